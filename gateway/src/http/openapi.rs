@@ -79,6 +79,8 @@ fn finish(mut api: OpenApi) -> OpenApi {
             .map_or_else(String::new, |noun| format!("_{noun}"));
         for operation in operations(&mut item) {
             operation.operation_id = operation.operation_id.take().map(|verb| verb + &noun);
+            // The summary is a doc comment's first paragraph, and must be one line.
+            operation.summary = operation.summary.take().map(|text| text.replace('\n', " "));
             operation.responses.responses.insert(
                 "default".to_owned(),
                 RefOr::Ref(Ref::from_response_name(REFUSAL)),
