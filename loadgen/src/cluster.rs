@@ -43,8 +43,12 @@ impl Layout {
             let Value::Array(parts) = range else {
                 return Err(invalid());
             };
-            let (Some(Value::Integer(first)), Some(Value::Integer(last)), Some(Value::Array(node))) =
-                (parts.first(), parts.get(1), parts.get(2))
+            let [
+                Value::Integer(first),
+                Value::Integer(last),
+                Value::Array(node),
+                ..,
+            ] = &parts[..]
             else {
                 return Err(invalid());
             };

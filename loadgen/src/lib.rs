@@ -6,11 +6,13 @@
 //! with the server except the key-to-slot hash.
 //!
 //! ```text
-//! options ── plan ── session ── pass ── worker ─┬─ arrivals   start times
-//!                       │                       ├─ source     operations (workload, keys, random)
-//!                       │                       ├─ flight     in-flight requests (request, reply, tally)
-//!                       │                       └─ port       socket I/O (ring: io_uring, poll: epoll)
-//!                       └─ report (table, markdown, plot, interval log), knee, compare
+//! options ── plan ── session ─┬─ pass ── worker
+//!                             └─ report (table, markdown, plot, interval log), knee, compare
+//!
+//! worker ─┬─ arrivals   start times
+//!         ├─ source     operations (workload, keys, random)
+//!         ├─ flight     in-flight requests (request, reply, tally)
+//!         └─ port       socket I/O (ring: io_uring, poll: epoll)
 //! ```
 //!
 //! A pass never drops a scheduled request. If no connection has capacity, the request is sent as

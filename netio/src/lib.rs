@@ -3,11 +3,10 @@
 //! This crate knows nothing about keys, commands or shards. Workers do their I/O through
 //! [`Kernel`], which has three backends:
 //!
-//! | Backend | Use | Properties |
-//! | --- | --- | --- |
-//! | [`Uring`] | Default, Linux 5.19 or later | One system call per iteration for all receives; idle connections hold no buffer |
-//! | [`Epoll`] | Where io_uring is unavailable | One system call per receive, plus one per iteration |
-//! | [`Sim`] | Tests | Deterministic for a given seed; time advances only on request |
+//! - [`Uring`]: the default, on Linux 5.19 or later. One system call per iteration for all
+//!   receives; idle connections hold no buffer.
+//! - [`Epoll`]: where io_uring is unavailable. One system call per receive, plus one per iteration.
+//! - [`Sim`]: for tests. Deterministic for a given seed; time advances only on request.
 //!
 //! One conformance suite runs against all three. [`choose`] tries io_uring and reports the reason
 //! if it falls back to epoll.

@@ -35,7 +35,8 @@
 //!
 //! let mut runtime = Runtime::new(&Settings::default(), 1);
 //! let mut reply = Vec::new();
-//! // EVAL uses `script` and EVALSHA uses `find`. The server checks the returned script's flags before running it.
+//! // EVAL uses `script` and EVALSHA uses `find`. The server checks the returned script's flags
+//! // before running it.
 //! let script = runtime.script(b"return redis.call(ARGV[1])")?;
 //! let call = Call { keys: &[], args: &[b"PING"], resp3: false };
 //! let mut step = runtime.run(&script, call, &mut Echo, &mut reply);

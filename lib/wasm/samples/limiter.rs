@@ -2,7 +2,8 @@
 //!
 //! ```sh
 //! rustup target add wasm32-unknown-unknown
-//! rustc --edition 2024 --target wasm32-unknown-unknown --crate-type cdylib -O -C lto -C strip=symbols limiter.rs
+//! rustc --edition 2024 --target wasm32-unknown-unknown --crate-type cdylib \
+//!     -O -C lto -C strip=symbols limiter.rs
 //! ```
 //!
 //! The module's allocator is interpreted like the rest of it, so these functions keep their data on

@@ -1,9 +1,10 @@
 //! Administrative requests. Any node accepts them and forwards them to the leader.
 
 use crate::{MemberId, NodeInfo};
+use rkyv::Archive;
 
 /// An administrative request. A string names a member by its ID, peer address or client address.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum AdminRequest {
     /// Adds a learner, or updates what a member advertises. Nodes send this themselves.
     Join(MemberId, NodeInfo),
@@ -18,7 +19,7 @@ pub enum AdminRequest {
 }
 
 /// The result of an [`AdminRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum AdminReply {
     /// The member that joined, was promoted, was removed or now leads.
     Done(MemberId),
@@ -33,7 +34,7 @@ pub enum AdminReply {
 
 /// A summary of one node's data.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Clone, Copy, Debug, Default, PartialEq, Eq, Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct Digest {
     /// Equal for equal data.
@@ -44,7 +45,7 @@ pub struct Digest {
 
 /// Why an [`AdminRequest`] failed.
 #[derive(
-    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Clone, Debug, PartialEq, Eq, thiserror::Error, Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub enum AdminError {
     /// No leader is reachable.

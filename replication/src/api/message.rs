@@ -1,14 +1,13 @@
 //! Messages between the cores and the replication shard. Each core receives its events in order.
 
+use rkyv::Archive;
 use shards::wal::Lsn;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Consecutive WAL entries of one of the leader's cores. The replication shard does not interpret
 /// `bytes`.
-#[derive(
-    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Payload {
     /// The core that executed the entries.
     pub core: u16,
@@ -40,7 +39,7 @@ pub struct Batch {
 
 /// A snapshot of committed data. Its partitions may be from different moments.
 #[derive(
-    Clone, Debug, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Clone, Debug, PartialEq, Eq, serde::Serialize, Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct Snapshot {
     /// The directory with its files, relative to the data directory.

@@ -1,20 +1,26 @@
 //! What a database's store holds beside the front end's versioned keys. This is part of the disk
 //! format.
 //!
-//! | Unversioned row | Value |
-//! | --- | --- |
-//! | `a` | A large commit that is being applied and holds every key: the revision before it, and its transaction ID |
-//! | `a` transaction ID | From feature level 4: the same, then whether it changes primary keys, and the packed bounds of its ranges |
-//! | `c` | The ceiling of the timestamps that were issued |
-//! | `d` start | The end of a dropped range |
-//! | `f` | The format version |
-//! | `m` number | Nothing. It lists another store of the database |
-//! | `n` number | From feature level 6: how many commits this store has decided for that one, and applied from it |
-//! | `o` transaction ID | The decision to commit: its timestamp, its time, and the numbers of the prepared stores |
-//! | `p` transaction ID | Packed: the timestamp, or zero while in doubt; the primary; the operations that are not staged or applied |
-//! | `q` ID | A sequence's last value, and whether it was handed out |
-//! | `s` transaction ID, index | Staged operations, as packed arguments. `PUTS` needs feature level 4 |
-//! | `t` | The highest timestamp that was applied |
+//! The unversioned rows, as key → value:
+//!
+//! - `a` → A large commit that is being applied and holds every key: the revision before it, and
+//!   its transaction ID
+//! - `a` transaction ID → From feature level 4: the same, then whether it changes primary keys, and
+//!   the packed bounds of its ranges
+//! - `c` → The ceiling of the timestamps that were issued
+//! - `d` start → The end of a dropped range
+//! - `f` → The format version
+//! - `m` number → Nothing. It lists another store of the database
+//! - `n` number → From feature level 6: how many commits this store has decided for that one, and
+//!   applied from it
+//! - `o` transaction ID → The decision to commit: its timestamp, its time, and the numbers of the
+//!   prepared stores
+//! - `p` transaction ID → Packed: the timestamp, or zero while in doubt; the primary; the
+//!   operations that are not staged or applied
+//! - `q` ID → A sequence's last value, and whether it was handed out
+//! - `s` transaction ID, index → Staged operations, as packed arguments. `PUTS` needs feature level
+//!   4
+//! - `t` → The highest timestamp that was applied
 //!
 //! Numbers are big-endian. Only a distributed database has `c`, `m`, `n`, `o`, `p` and `t`.
 

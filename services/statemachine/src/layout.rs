@@ -1,16 +1,18 @@
 //! The store's keys and records, which are part of the disk format. `0` stands for a zero byte.
 //!
-//! | Versioned key | Value |
-//! | --- | --- |
-//! | `m` machine `0` version (big-endian) | The canonical definition |
-//! | `i` ID | [`Instance`]. The key's versions are the instance's history, and its deadline is the timeout or expiry. |
+//! The versioned keys, as key → value:
 //!
-//! | Row | Value |
-//! | --- | --- |
-//! | `x` machine `0` state `0` ID | None. An instance has four rows: an empty machine or state matches any. |
-//! | `k` operation, ID `0` idempotency key | The request's fingerprint, then the reply |
-//! | `c` setting | A big-endian number |
-//! | `s` | In a root store that others have replaced: a version byte (1) and their number |
+//! - `m` machine `0` version (big-endian) → The canonical definition
+//! - `i` ID → [`Instance`]. The key's versions are the instance's history, and its deadline is the
+//!   timeout or expiry.
+//!
+//! The unversioned rows:
+//!
+//! - `x` machine `0` state `0` ID → None. An instance has four rows: an empty machine or state
+//!   matches any.
+//! - `k` operation, ID `0` idempotency key → The request's fingerprint, then the reply
+//! - `c` setting → A big-endian number
+//! - `s` → In a root store that others have replaced: a version byte (1) and their number
 
 use rkyv::with::AsString;
 use rkyv::{Archive, Serialize};

@@ -5,16 +5,21 @@
 //! of partition bounds. A partition's identifiers name its [store](sql_storage::Place), where its
 //! catalog key is mirrored with an empty value.
 //!
-//! | Key after the identifier | Value |
-//! | --- | --- |
-//! | Catalog: record kind, OID | JSON |
-//! | Catalog log: nothing; entry number | The last entry's number; the kinds and OIDs of the changed records, as JSON |
-//! | Bounds: 16 bytes of the SHA-256 of their JSON, innermost first | The first identifier of their store, as JSON |
-//! | Row: primary key, or a generated row number | The column values; columns added later are absent, and read as their [`missing_value`] |
-//! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
-//! | Other index entry: indexed values, row's key | The same |
-//! | Either entry, with `INCLUDE` | 0xFF, the length of that key in 2 bytes, the key, and the row with NULL for other columns |
-//! | Entry of another method than B-tree: key part, [term](sql_types::index), row's key | The row's key without its identifier |
+//! The key after the identifier → its value:
+//!
+//! - Catalog: record kind, OID → JSON
+//! - Catalog log: nothing; entry number → The last entry's number; the kinds and OIDs of the
+//!   changed records, as JSON
+//! - Bounds: 16 bytes of the SHA-256 of their JSON, innermost first → The first identifier of their
+//!   store, as JSON
+//! - Row: primary key, or a generated row number → The column values; columns added later are
+//!   absent, and read as their [`missing_value`]
+//! - Unique index entry without NULLs: indexed values → The row's key without its identifier
+//! - Other index entry: indexed values, row's key → The same
+//! - Either entry, with `INCLUDE` → 0xFF, the length of that key in 2 bytes, the key, and the row
+//!   with NULL for other columns
+//! - Entry of another method than B-tree: key part, [term](sql_types::index), row's key → The row's
+//!   key without its identifier
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -1,23 +1,27 @@
 //! The stored form of system records: users, roles, tokens, namespaces, search indexes and the
 //! cluster map.
 //!
-//! Each value starts with a format version byte. In version 1 the rest is text:
+//! Each value starts with a format version byte. In version 1 the rest is text. The records, as
+//! name → value:
 //!
-//! | Name | Value |
-//! | --- | --- |
-//! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
-//! | `revoked/HASH` | Sequence number of the revocation of a token, user or namespace |
-//! | `user-generation/NAME` | From feature level 6, the sequence number of the last deletion of a user with that name |
-//! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
-//! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
-//! | `index/alias/NUMBER/NAME` | The name of the index that this alias stands for |
-//! | `machine-stores/NUMBER` | How many stores that namespace has for its state machines |
-//! | `changes/NUMBER` | That namespace's links, counters and sinks, in the binary form of `shards::change_index` |
-//! | `setting/NAME` | In a replica set, a setting that affects replay. Also the counter floor, and the times of a [fork] |
-//! | `feature-level` | One byte, in format version 2; see `level` |
-//! | `cluster/...` | The [map](cluster_map) of a sharded cluster |
-//! | `partition-pins` | JSON: the group of each pinned partition |
-//! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
+//! - `user/NAME`, `role/NAME` → ACL rules, with hashed passwords and tokens
+//! - `revoked/HASH` → Sequence number of the revocation of a token, user or namespace
+//! - `user-generation/NAME` → From feature level 6, the sequence number of the last deletion of a
+//!   user with that name
+//! - `namespace/NUMBER` → The definition, as in the `namespaces` setting
+//! - `index/NUMBER/NAME` → A search index of that namespace: the length-prefixed arguments of
+//!   `FT.CREATE`
+//! - `index/alias/NUMBER/NAME` → The name of the index that this alias stands for
+//! - `machine-stores/NUMBER` → How many stores that namespace has for its state machines
+//! - `changes/NUMBER` → That namespace's links, counters and sinks, in the binary form of
+//!   `shards::change_index`
+//! - `setting/NAME` → In a replica set, a setting that affects replay. Also the counter floor, and
+//!   the times of a [fork]
+//! - `feature-level` → One byte, in format version 2; see `level`
+//! - `cluster/...` → The [map](cluster_map) of a sharded cluster
+//! - `partition-pins` → JSON: the group of each pinned partition
+//! - `configured/...` → The baseline: what the configuration declared when it was last read or
+//!   written
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
 

@@ -3,7 +3,8 @@
 //! ```text
 //! query  = union ["=>[KNN" k "@"field vector options "]" [attributes]]
 //! union  = clause+ ("|" clause+)*
-//! clause = ("-" clause | "~" clause | "(" union ")" | "*" | "ismissing(@"field")" | "@"field condition | words) [attributes]
+//! clause = ("-" clause | "~" clause | "(" union ")" | "*" | "ismissing(@"field")"
+//!           | "@"field condition | words) [attributes]
 //! words  = ["*"] word ["*"] | '"'phrase'"' | "%"word"%" | "w'"pattern"'"
 //! ```
 //!
