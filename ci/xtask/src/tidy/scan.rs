@@ -26,6 +26,25 @@ pub(super) fn code_only(text: &str) -> String {
     code
 }
 
+/// The numbers of the lines that hold part of a raw string, counted from 1.
+pub(super) fn raw_string_lines(text: &str) -> Vec<usize> {
+    let chars: Vec<char> = text.chars().collect();
+    let mut lines = Vec::new();
+    let mut line = 1;
+    let mut at = 0;
+    while at < chars.len() {
+        let end = literal_end(&chars, at).max(at + 1);
+        let token = &chars[at..end];
+        let last_line = line + token.iter().filter(|&&char| char == '\n').count();
+        if matches!(token, ['r', _, ..] | ['b' | 'c', 'r', ..]) {
+            lines.extend(line..=last_line);
+        }
+        line = last_line;
+        at = end;
+    }
+    lines
+}
+
 /// Where the comment or literal that starts at `at` ends, or `at` where none starts.
 fn literal_end(chars: &[char], at: usize) -> usize {
     let before = if at == 0 { ' ' } else { chars[at - 1] };

@@ -1,7 +1,7 @@
 //! What is true of any file: it opens by saying what it is, it is one noun, it can be read in one
 //! sitting, and it names no place that exists on one machine only.
 
-use super::scan::word_positions;
+use super::scan::{raw_string_lines, word_positions};
 use super::{File, Finding};
 
 /// Names that stand where a noun is still missing.
@@ -20,6 +20,11 @@ const NAMES_REFUSED: [&str; 9] = [
 /// Longer than this a file is two nouns, or a table. Tables are named in [`LONG_FILES`] with the
 /// reason.
 const FILE_LINES_MAX: usize = 1_000;
+/// rustfmt gives each argument and each call of a chain a line of its own.
+const RUST_FILE_LINES_MAX: usize = 1_250;
+
+/// rustfmt's width. It leaves longer comments, literals and macro bodies as they are.
+const RUST_COLUMNS_MAX: usize = 100;
 
 /// Files that are long for a reason.
 const LONG_FILES: &[(&str, &str)] = &[];
@@ -35,6 +40,7 @@ pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     check_head(file, found);
     check_name(file, found);
     check_length(file, found);
+    check_width(file, found);
     check_machine_paths(file, found);
 }
 
@@ -78,9 +84,14 @@ fn check_name(file: &File, found: &mut Vec<Finding>) {
 
 fn check_length(file: &File, found: &mut Vec<Finding>) {
     let lines = file.text.lines().count();
+    let lines_max = if file.is_rust() {
+        RUST_FILE_LINES_MAX
+    } else {
+        FILE_LINES_MAX
+    };
     let long_for_a_reason = LONG_FILES.iter().any(|(path, _reason)| *path == file.path);
     if KINDS_READ.iter().any(|kind| file.path.ends_with(kind))
-        && lines > FILE_LINES_MAX
+        && lines > lines_max
         && !long_for_a_reason
     {
         found.push(file.finding(
@@ -88,6 +99,26 @@ fn check_length(file: &File, found: &mut Vec<Finding>) {
             "length",
             format!("{lines} lines: which two nouns are in here?"),
         ));
+    }
+}
+
+fn check_width(file: &File, found: &mut Vec<Finding>) {
+    if !file.is_rust() || file.path.contains("/generated/") {
+        return;
+    }
+    let mut wide_lines: Vec<usize> = (1..)
+        .zip(file.text.lines())
+        .filter(|(_, text)| text.chars().count() > RUST_COLUMNS_MAX)
+        .map(|(line, _)| line)
+        .collect();
+    if !wide_lines.is_empty() {
+        // A raw string has no escape with which to continue a line.
+        let exempt = raw_string_lines(&file.text);
+        wide_lines.retain(|line| !exempt.contains(line));
+    }
+    for line in wide_lines {
+        let what = format!("wrap this line at {RUST_COLUMNS_MAX} columns");
+        found.push(file.finding(line, "width", what));
     }
 }
 
@@ -148,12 +179,29 @@ mod tests {
 
     #[test]
     fn a_file_of_two_nouns_is_reported() {
-        let text = format!("//! Head.\n{}", "\n".repeat(FILE_LINES_MAX));
+        let text = format!("//! Head.\n{}", "\n".repeat(RUST_FILE_LINES_MAX));
         check_findings(
             &[("shards/src/x.rs", &text)],
-            &["shards/src/x.rs:1001: length"],
+            &["shards/src/x.rs:1251: length"],
         );
+        let script = "\n".repeat(FILE_LINES_MAX + 1);
+        check_findings(&[("ci/x.py", &script)], &["ci/x.py:1001: length"]);
         check_findings(&[("docs/perf/raw.json", &text)], &[]);
+    }
+
+    #[test]
+    fn a_wide_line_is_reported_unless_a_raw_string_is_on_it() {
+        let filler = "é".repeat(RUST_COLUMNS_MAX - 3);
+        let lines = [
+            format!("//!{filler}"),
+            format!("/// {filler}"),
+            format!("f(\"{filler}\");"),
+            format!("f(br#\"\n{filler}{filler}\"#);"),
+        ];
+        check_findings(
+            &[("shards/src/x.rs", &lines.join("\n"))],
+            &["shards/src/x.rs:2: width", "shards/src/x.rs:3: width"],
+        );
     }
 
     #[test]
