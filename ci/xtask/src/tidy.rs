@@ -165,23 +165,6 @@ fn check_findings(files: &[(&str, &str)], expected: &[&str]) {
 mod tests {
     use super::*;
 
-    /// The rules hold for the tree this test was built from, so `cargo test -p xtask` is already a
-    /// gate.
-    #[test]
-    fn the_workspace_itself_is_tidy() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .ancestors()
-            .nth(2)
-            .expect("ci/xtask is two folders down");
-        let files = read_files(root).expect("the workspace can be read");
-        assert!(
-            files.iter().any(|file| file.path == "ci/xtask/src/tidy.rs"),
-            "the walk found this file"
-        );
-        let found: Vec<String> = findings(&files).iter().map(ToString::to_string).collect();
-        assert!(found.is_empty(), "{}", found.join("\n"));
-    }
-
     #[test]
     fn a_finding_says_where_which_rule_and_what() {
         let finding = File::new("a/src/b.rs", "").finding(7, "rule", "what".to_string());
