@@ -135,7 +135,7 @@ impl Node {
         }
         match self.cluster() {
             None if former_peers.len() < MEMBERS_MAX => {
-                drop(former_peers.insert(address.to_owned()))
+                former_peers.insert(address.to_owned());
             }
             // A replica set with several voters has merely inherited the address.
             Some(own)
