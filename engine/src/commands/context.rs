@@ -48,7 +48,7 @@ macro_rules! forward {
     ($target:tt $($conn:ident)? {}) => {};
     (
         $target:tt $($conn:ident)? {
-            fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?;
+            fn $name:ident(&self $(, $arg:ident: $ty:ty)* $(,)?) $(-> $result:ty)?;
             $($rest:tt)*
         }
     ) => {
@@ -59,7 +59,7 @@ macro_rules! forward {
     };
     (
         $target:tt $($conn:ident)? {
-            fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?;
+            fn $name:ident(&mut self $(, $arg:ident: $ty:ty)* $(,)?) $(-> $result:ty)?;
             $($rest:tt)*
         }
     ) => {
