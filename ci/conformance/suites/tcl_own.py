@@ -86,6 +86,8 @@ if os.fork() == 0:
             with socket.create_connection(("127.0.0.1", int(port))) as connection:
                 while call(connection, "EXISTS", "anything").startswith(b"-LOADING"):
                     time.sleep(0.01)
+                # One test writes a million commands before it reads, which takes a busy machine longer than this timeout.
+                call(connection, "CONFIG", "SET", "stuck-client-timeout", "0")
                 for line in [] if is_rewritten else lines:
                     if line[0].lower() not in AT_START | {"requirepass"}:
                         call(connection, "CONFIG", "SET", line[0], " ".join(line[1:]))
