@@ -396,10 +396,8 @@ fn use_up_descriptors(left: u64) -> Vec<File> {
         rlim_max: 300,
     };
     // SAFETY: `limit` outlives the call.
-    assert_eq!(
-        unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) },
-        0
-    );
+    let status = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
+    assert_eq!(status, 0);
     let mut ballast: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     ballast.truncate(ballast.len() - left as usize);
     ballast

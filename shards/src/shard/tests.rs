@@ -274,9 +274,10 @@ proptest! {
                 .filter_map(|(_, deadline)| *deadline)
                 .filter(|deadline| *deadline > now)
                 .min();
-            prop_assert!(earliest.is_none_or(|earliest| {
+            let is_on_time = earliest.is_none_or(|earliest| {
                 shard.next_deadline().is_some_and(|next| next.0 <= earliest)
-            }));
+            });
+            prop_assert!(is_on_time);
             if index % 50 == 0 {
                 compare(&mut shard, &model, now);
             }

@@ -416,10 +416,9 @@ mod tests {
                 arena.free(taken.swap_remove(rng.below(taken.len())));
             }
             // SAFETY: as above.
+            let is_intact = |page| unsafe { word(&arena, page).read() } == page;
             assert!(
-                taken
-                    .iter()
-                    .all(|page| unsafe { word(&arena, *page).read() } == *page),
+                taken.iter().copied().all(is_intact),
                 "a page in use was released or reallocated"
             );
             assert_eq!(arena.pages_used(), taken.len());
