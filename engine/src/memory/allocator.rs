@@ -48,10 +48,10 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the contract is the same, here and below.
         if layout.align() <= size_of::<usize>() {
             mi_malloc(layout.size())
         } else {
+            // SAFETY: the contract is the same, here and below.
             unsafe { MiMalloc.alloc(layout) }
         }
     }
