@@ -2,8 +2,8 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use shards::command::resolve;
-use shards::wire::{Args, Limits, Parsed, Proto, Reply, parse};
 use std::hint::black_box;
+use wire::{Args, Limits, Parsed, Proto, Reply, parse};
 
 fn requests(c: &mut Criterion) {
     let get = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";

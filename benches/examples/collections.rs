@@ -6,8 +6,8 @@
 //! count. Setup, such as pushing the elements to pop, happens outside `measured`.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
-use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
+use wire::{Args, Proto, Reply, Span};
 
 const NOW: u64 = 1_700_000_000_000;
 const ROUNDS: u64 = 100_000;

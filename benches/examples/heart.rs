@@ -11,9 +11,9 @@
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
 use shards::shard::Expiry;
-use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, Deadline, Key, KeySeed, Kind, Shard, ShardConfig};
 use std::time::{Duration, Instant};
+use wire::{Args, Proto, Reply, Span};
 
 const START_MS: u64 = 1_700_000_000_000;
 const BATCH: usize = 16;

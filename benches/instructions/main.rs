@@ -6,9 +6,9 @@
 
 use shards::command::{Resolved, resolve};
 use shards::shard::Expiry;
-use shards::wire::{Args, Limits, Parsed, Proto, Reply, Span, parse};
 use shards::{Db, KeySeed, Kind, Shard, ShardConfig};
 use std::hint::black_box;
+use wire::{Args, Limits, Parsed, Proto, Reply, Span, parse};
 
 const ROUNDS: usize = 1000;
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";

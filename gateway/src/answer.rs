@@ -1,8 +1,8 @@
 //! Conversions from RESP replies. A reply of an unexpected type is an error, never a panic.
 
 use crate::pool::PoolError;
-use shards::wire::Value;
 use std::collections::HashMap;
+use wire::Value;
 
 /// A number.
 pub(crate) fn integer(value: Value) -> Result<i64, PoolError> {

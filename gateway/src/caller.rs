@@ -2,11 +2,11 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use shards::wire::put_request;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use wire::put_request;
 use zeroize::Zeroizing;
 
 /// The client on whose behalf the gateway sends commands.

@@ -2,13 +2,13 @@
 
 use crate::answer;
 use crate::pool::{Pool, PoolError};
-use shards::wire::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use wire::Value;
 
 /// Timeout for that check, after which the cached configuration is used.
 const ASK_WITHIN: Duration = Duration::from_secs(1);

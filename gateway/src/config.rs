@@ -2,10 +2,10 @@
 
 use crate::backups::Source;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use wire::Value;
 
 /// Everything that the gateway process is started with.
 #[derive(Clone, Serialize, Deserialize)]

@@ -3,7 +3,6 @@
 use crate::config::Config;
 use crate::forward;
 use crate::pool::{Call, PoolError};
-use shards::wire::{Extent, Value, put_request};
 use std::collections::VecDeque;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -12,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use wire::{Extent, Value, put_request};
 
 /// Maximum calls in flight per connection.
 const IN_FLIGHT_MAX: usize = 256;

@@ -18,7 +18,6 @@ use crate::pool::{Pool, PoolError};
 use crate::tenants::Resource;
 use request::Request;
 use shards::share::{Limit, Tenant};
-use shards::wire::{Args, Proto, Reply};
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{future, io, thread};
@@ -26,6 +25,7 @@ use stores::Stores;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use wire::{Args, Proto, Reply};
 
 /// Commands in progress.
 const COMMANDS: Limit = Limit::per_tenant(4096);

@@ -7,12 +7,12 @@
 use crate::connection::{ReplyReader, Route, Target, connect};
 use crate::pool::PoolError;
 use shards::share::Permit;
-use shards::wire::Value;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
+use wire::Value;
 
 /// Maximum idle connections kept for reuse.
 const IDLE_MAX: usize = 64;

@@ -5,9 +5,9 @@
 //! lost connection or a timeout is reported to the caller.
 
 use crate::pool::PoolError;
-use shards::wire::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use wire::Value;
 
 /// How long a call waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(5);

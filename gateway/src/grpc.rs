@@ -18,7 +18,7 @@ use health::HealthService;
 use shards::share::Limit;
 use std::net::SocketAddr;
 use std::time::Duration;
-use store::{Store, wire};
+use store::{Store, protobuf};
 use tokio::time::{Instant, timeout};
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
@@ -37,10 +37,10 @@ const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) fn router(pool: Pool) -> Router {
     let describe = || {
         tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(wire::FILES)
+            .register_encoded_file_descriptor_set(protobuf::FILES)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone()))
+    let store = protobuf::kv_store_server::KvStoreServer::new(Store(pool.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let limiter = (
         pool.clone(),

@@ -11,14 +11,14 @@ use crate::queue::Queue;
 use crate::routing::{COORDINATION_STORE, MAP_TTL, PartitionMap, Router};
 use crate::tenants::{Resource, Tenants};
 use shards::share::{Limit, Permit, REFUSAL_PREFIX, Tenant};
-use shards::slot::Slot;
-use shards::wire::{Value, put_request};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
+use wire::slot::Slot;
+use wire::{Value, put_request};
 
 /// Calls on dedicated connections.
 const DEDICATED_CALLS: Limit = Limit::per_tenant(4096);

@@ -7,12 +7,12 @@
 use crate::connection::{self, Target};
 use crate::pool::{Call, PoolError};
 use shards::share::Tenant;
-use shards::wire::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
+use wire::Value;
 
 /// The capacity of a queue. Further calls wait for space until their deadline.
 const CALLS_WAITING_MAX: usize = 1024;

@@ -2,9 +2,9 @@
 //! runs its requests.
 
 mod admin;
+mod framing;
 mod session;
 mod watch;
-mod wire;
 
 use crate::admission::Admission;
 use crate::caller::Caller;
@@ -13,6 +13,7 @@ use crate::listener::{Client, Handler, Transport};
 use crate::machines::bad_request;
 use crate::pool::{Pool, PoolError};
 use crate::tenants::Resource;
+use framing::Decoder;
 use session::Session;
 use shards::share::Limit;
 use std::io;
@@ -21,7 +22,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 use watch::Subscriptions;
-use wire::Decoder;
 
 /// A larger request needs authentication and one of the [`LARGE_REQUESTS`] permits, which bounds
 /// the buffered input.
@@ -86,7 +86,7 @@ async fn serve(
         Err(Fatal::Io(error)) => return tracing::debug!(%peer, %error, "lost an RCP connection"),
         Err(Fatal::Reported(error)) => {
             tracing::debug!(%peer, %error, "closing an RCP connection");
-            _ = connection.send([wire::response(None, Err(error))]).await;
+            _ = connection.send([framing::response(None, Err(error))]).await;
         }
     }
     let Connection { mut stream, .. } = connection;
@@ -164,7 +164,7 @@ impl Connection {
             self.send(
                 ids.into_iter()
                     .zip(results)
-                    .map(|(id, result)| wire::response(id, result))
+                    .map(|(id, result)| framing::response(id, result))
                     .collect::<Vec<_>>(),
             )
             .await?;

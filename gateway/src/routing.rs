@@ -7,12 +7,12 @@ use crate::pool::{Pool, PoolError};
 use crate::{answer, forward};
 use futures_util::future::join_all;
 use serde::Deserialize;
-use shards::slot::{SLOT_COUNT, Slot};
-use shards::wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use wire::Value;
+use wire::slot::{SLOT_COUNT, Slot};
 
 /// How long the map is used without a redirect.
 pub(crate) const MAP_TTL: Duration = Duration::from_secs(1);

@@ -7,8 +7,8 @@ use crate::routing::{MAP_TTL, PartitionMap};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use futures_util::future::try_join_all;
-use shards::slot::Slot;
 use std::time::Duration;
+use wire::slot::Slot;
 
 /// Maximum `COUNT` of one `SCAN`.
 const STEP_KEYS_MAX: usize = 1000;

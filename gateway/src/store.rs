@@ -22,10 +22,10 @@ use crate::pool::{Pool, PoolError, TIMEOUT};
 use crate::{answer, forward};
 use bytes::Bytes;
 use reply::RangePage;
-use shards::wire::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use wire::Value;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 

@@ -1,11 +1,11 @@
 //! A stand-in for the server in unit tests. It accepts every login, and its store is empty.
 
 use crate::{Caller, Config, Pool, Proof};
-use shards::wire::Value;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
+use wire::Value;
 
 /// A pool with its own server. No other test may use `name`.
 pub(crate) fn pool(name: &str) -> Pool {

@@ -8,9 +8,9 @@ use crate::config::Collector;
 use crate::otlp::{Exporter, attribute, scope, traces_url};
 use crate::pool::{Pool, PoolError};
 use serde_json::{Value as Json, json};
-use shards::wire::Value;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+use wire::Value;
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_secs(1);

@@ -2,13 +2,13 @@
 //! late, does not read, does not answer.
 
 use gateway::{Caller, Config, Pool, PoolError, Proof};
-use shards::wire::Value;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener as StdListener};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
+use wire::Value;
 
 /// Requests that wait, and connections that each take one more.
 const QUEUE: usize = 1024;

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use shards::wire::Value;
+use wire::Value;
 
 use crate::control::Control;
 
-const SLOT_COUNT: usize = shards::slot::SLOT_COUNT as usize;
+const SLOT_COUNT: usize = wire::slot::SLOT_COUNT as usize;
 
 /// The slot map and node addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ pub(crate) fn address(host: &str, port: u16, origin: SocketAddr) -> Result<Socke
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::slot::Slot;
+    use wire::slot::Slot;
 
     const ORIGIN: &str = "127.0.0.1:7000";
 

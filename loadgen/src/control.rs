@@ -2,7 +2,7 @@
 //! `CLUSTER SLOTS`.
 
 use client::{Connection, Error, Stream};
-use shards::wire::Value;
+use wire::Value;
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of lines in a memcached reply.

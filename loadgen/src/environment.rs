@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use time::UtcDateTime;
 use time::format_description::well_known::Rfc3339;
+use wire::Value;
 
 use crate::control::Control;
 use crate::machine;

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use shards::slot::Slot;
+use wire::slot::Slot;
 
 use crate::command::Command;
 use crate::random::{Random, mix64};

@@ -31,9 +31,36 @@ pub mod touched {
     pub use crate::modified_keys::{Fate, LookupCounts, ModifiedKeys as Touched, Touch};
 }
 
+pub mod slot {
+    pub use ::wire::slot::{SLOT_COUNT, Slot};
+}
+
+pub mod wire {
+    pub use ::wire::{
+        Args, Extent, Garbled, Limits, Malformed, Parsed, Partial, Proto, REQUEST_BYTES_MAX, Reply,
+        Span, Value, parse, parse_rest, put_request, split_words,
+    };
+
+    pub mod reply {
+        pub use ::wire::reply::{Proto, Reply};
+    }
+
+    pub mod request {
+        pub use ::wire::request::{
+            Args, Limits, Malformed, Parsed, Partial, REQUEST_BYTES_MAX, Span, parse, parse_rest,
+            put_request, split_words,
+        };
+    }
+
+    pub mod value {
+        pub use ::wire::value::{Extent, Garbled, Value};
+    }
+}
+
 /// Re-exported by [`crate::command`].
 pub(crate) mod in_command {
     pub use crate::command::{blocking as patience, errors as texts, hash_expire as fields};
 }
 
 pub use crate::Prefaulter as Ground;
+pub use ::wire::slot::Slot;

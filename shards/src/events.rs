@@ -8,8 +8,8 @@ use crate::command::properties::Transfer;
 use crate::command::{Command, Spread, keys_of};
 use crate::key::Db;
 use crate::modified_keys::{Fate, Touch};
-use crate::wire::Args;
 use std::fmt;
+use wire::Args;
 
 /// A bit set of event classes and of the channels on which they are published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Keys with their precomputed hash and slot, and database and partition IDs.
 
-use crate::slot::{SLOT_COUNT, Slot};
 use std::hash::{BuildHasher, Hasher};
+use wire::slot::{SLOT_COUNT, Slot};
 
 /// A numbered database; the namespace that `SELECT n` picks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

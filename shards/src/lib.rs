@@ -39,7 +39,6 @@ mod scan;
 pub mod shard;
 #[doc(hidden)]
 pub mod share;
-pub mod slot;
 pub mod snapshot;
 mod storage;
 pub mod stores;
@@ -47,7 +46,6 @@ pub mod system;
 mod value;
 pub mod wal;
 pub mod wheel;
-pub mod wire;
 
 #[doc(hidden)]
 pub use collection::excerpt::Excerpt;
@@ -64,7 +62,6 @@ pub use key::{Db, Key, KeySeed, PartitionId};
 pub use libraries::{LIBRARIES, LIBRARIES_AT, Libraries, LibraryStep};
 pub use quota::{Bound, Full};
 pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
-pub use slot::Slot;
 pub use storage::arena::Prefaulter;
 pub use storage::table::TableStats;
 #[doc(hidden)]

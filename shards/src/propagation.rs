@@ -6,7 +6,7 @@
 
 use crate::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use crate::shard::Shard;
-use crate::wire::{Args, Span};
+use wire::{Args, Span};
 
 /// A reusable buffer of the commands to propagate in place of the last executed command.
 pub struct Propagation {

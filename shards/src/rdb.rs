@@ -130,7 +130,7 @@ const ENCODED_I32: u8 = 0xC2;
 const ENCODED_LZF: u8 = 0xC3;
 
 /// The maximum length of a decoded string, which equals the longest that a client may send.
-pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
+pub const STRING_BYTES_MAX: usize = wire::Limits::OPEN.bulk_bytes_max;
 /// Shorter strings are not compressed, as in Redis.
 const COMPRESS_BYTES_MIN: usize = 21;
 

@@ -17,12 +17,12 @@ use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::keyspace::Keyspace;
 use crate::libraries::LIBRARIES;
 use crate::shard::Shard;
-use crate::slot::Slot;
 use crate::storage::record::Record;
 use crate::stores::StoreId;
 use crate::system::SYSTEM_DB;
 use crate::wal::{Body, Entry, LogError, PARTITION_ALL};
-use crate::wire::{Args, Proto, Reply, Span};
+use wire::slot::Slot;
+use wire::{Args, Proto, Reply, Span};
 
 /// Buffers that replay reuses.
 #[derive(Default)]

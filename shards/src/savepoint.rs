@@ -11,9 +11,9 @@ use crate::key::Db;
 use crate::modified_keys::{Fate, Touch};
 use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::record::Record;
-use crate::wire::Args;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use wire::Args;
 
 /// Strings up to this length are always copied whole.
 const COPIED_STRING_BYTES_MAX: usize = 4096;

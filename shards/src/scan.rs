@@ -5,11 +5,11 @@
 
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::shard::{Cursor, Found, Shard};
-use crate::slot::Slot;
 use crate::storage::record::{Deadline, Record};
 use crate::storage::table::TableStats;
 use crate::value::{Stored, ValueType, with_type};
 use std::hash::Hasher;
+use wire::slot::Slot;
 
 /// Records that [`Shard::random_key`] tries before it treats the database as empty. Expired ones
 /// are removed along the way, so a second call tries others.

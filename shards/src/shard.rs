@@ -21,13 +21,13 @@ use crate::propagation::Propagation;
 use crate::quota::Bounds;
 use crate::replay::ReplayBuffers;
 use crate::rng::Rng;
-use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
 use crate::storage::arena::Prefaulter;
 use crate::storage::heap::{BufferOffer, Handle, Heap, RECORD_BYTES_MAX};
 use crate::storage::record::{self, Record, Shape, earlier};
 use crate::storage::table::Place;
 use crate::wheel::Wheel;
+use wire::slot::Slot;
 
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 #[doc(hidden)]

@@ -11,12 +11,12 @@ use crate::key::{Db, PartitionId};
 use crate::partitions::RELEASED;
 use crate::replay::refused;
 use crate::shard::Shard;
-use crate::slot::Slot;
 use crate::wal::LogError;
-use crate::wire::{Args, Reply};
 use services::SERVICES;
 use std::sync::LazyLock;
 use store::{Outcome, Scope, Service, Value};
+use wire::slot::Slot;
+use wire::{Args, Reply};
 
 pub(crate) use layouts::tag_of;
 #[doc(hidden)]

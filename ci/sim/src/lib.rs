@@ -18,7 +18,7 @@ pub mod replica_set;
 mod streams;
 mod workload;
 
-pub use shards::wire::Value;
+pub use wire::Value;
 
 use base::slot_map::SlotMap;
 use config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
@@ -27,10 +27,10 @@ use engine::runtime::core::Core;
 use engine::shared_state::SharedState;
 use netio::sim::{ClientId, ClientView, Rng, Sim, SimNet, SimOptions};
 use netio::{Kernel, Listen, Options};
-use shards::wire::{put_request, split_words};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use wire::{put_request, split_words};
 
 /// The server's main address.
 const MAIN: &str = "10.0.0.1:6379";

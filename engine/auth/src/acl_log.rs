@@ -1,8 +1,8 @@
 //! The `ACL LOG`: recent denied commands and failed logins, with similar ones merged.
 
-use shards::wire::tokens::redact_prefix;
 use std::collections::VecDeque;
 use telemetry::redaction::without_tokens;
+use wire::tokens::redact_prefix;
 
 /// A denied command or failed login.
 #[derive(Clone, Debug, PartialEq, Eq)]

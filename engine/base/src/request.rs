@@ -3,9 +3,9 @@
 use crate::slot_map::CoreId;
 use netio::ConnId;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
-use shards::wire::{Args, Proto, Span};
 use shards::{Db, Key, Slot};
 use std::ops::Range;
+use wire::{Args, Proto, Span};
 
 /// A request that owns its bytes.
 #[derive(Clone, Debug)]

@@ -1,9 +1,9 @@
 //! Maps hash slots to cores. Fixed for the life of the process.
 
 use shards::key::PARTITION_COUNT;
-use shards::slot::SLOT_COUNT;
 use shards::{PartitionId, Slot};
 use std::ops::Range;
+use wire::slot::SLOT_COUNT;
 
 /// One core of this process, counted from zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

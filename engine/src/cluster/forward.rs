@@ -14,13 +14,13 @@ pub use crate::compat::in_forward::start;
 use config::gateway_socket::GatewaySocket;
 use replication::{GroupId, MemberId};
 use rustix::net::sockopt::socket_peercred;
-use shards::slot::SLOT_COUNT;
 use shards::{PartitionId, Slot};
 use std::io::{self, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::thread;
 use std::time::Duration;
+use wire::slot::SLOT_COUNT;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, which usually means that file descriptors are exhausted.

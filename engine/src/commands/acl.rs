@@ -10,7 +10,7 @@ use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, categories, errors, resolve};
 use shards::number;
 use shards::wal::FeatureLevel;
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 const NO_SUCH_USER: &[u8] = b"There is no such user";
 

@@ -12,8 +12,8 @@ use shards::change_index::{Definition, Sink, SinkCursor, SinkPage};
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
 use shards::wal::FeatureLevel;
-use shards::wire::Reply;
 use std::sync::Arc;
+use wire::Reply;
 
 /// An error's text, with its code.
 type Outcome<T = ()> = Result<T, String>;

@@ -10,7 +10,7 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// The maximum length of a client or library name.
 const NAME_BYTES_MAX: usize = 4096;

@@ -18,9 +18,9 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use layout::Layout;
 use netio::Kernel;
-use shards::slot::SLOT_COUNT;
-use shards::wire::Reply;
 use shards::{Slot, number};
+use wire::Reply;
+use wire::slot::SLOT_COUNT;
 
 /// `CLUSTER` and its subcommands.
 pub(super) fn cluster<K: Kernel>(

@@ -4,7 +4,7 @@ use crate::commands::CommandContext;
 use base::request::Request;
 use netio::Kernel;
 use shards::command::{help, introspect, table};
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 macro_rules! introspection_handlers {
     ($($(#[$doc:meta])* $name:ident;)*) => {

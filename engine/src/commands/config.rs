@@ -7,9 +7,9 @@ use base::request::Request;
 use config::settings::{HIDDEN, Settings};
 use netio::Kernel;
 use shards::glob;
-use shards::wire::Reply;
 use std::convert::Infallible;
 use std::sync::Arc;
+use wire::Reply;
 
 /// `CONFIG GET parameter [parameter ...]`
 pub(super) fn get<K: Kernel>(

@@ -7,8 +7,8 @@ use auth::DEFAULT_USER;
 use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
-use shards::wire::{Proto, Reply};
 use shards::{Db, number};
+use wire::{Proto, Reply};
 
 /// `PING [message]`
 pub(super) fn ping<K: Kernel>(

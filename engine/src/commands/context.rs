@@ -32,8 +32,8 @@ use scripts::{Digest, Library};
 use shards::Db;
 use shards::share::{Refusal, Tenant};
 use shards::wal::Lsn;
-use shards::wire::{Args, Reply};
 use std::sync::Arc;
+use wire::{Args, Reply};
 
 /// The context of one engine command: the calling connection on its core.
 pub(crate) struct CommandContext<'a, K: Kernel> {

@@ -6,10 +6,10 @@ use crate::net::connection::Modes;
 use base::request::Request;
 use netio::Kernel;
 use shards::command::STRING_BYTES_MAX;
-use shards::wire::{Args, Proto, Reply};
 use shards::{glob, number};
 use std::sync::Arc;
 use std::time::Duration;
+use wire::{Args, Proto, Reply};
 
 /// The maximum duration of `DEBUG SLEEP`.
 const SLEEP_S_MAX: f64 = 60.0;

@@ -8,8 +8,8 @@ use netio::Kernel;
 use scripts::Library;
 use shards::glob;
 use shards::rdb::encode_functions;
-use shards::wire::{Args, Reply};
 use std::collections::BTreeMap;
+use wire::{Args, Reply};
 
 /// `FUNCTION LOAD [REPLACE] code`, `FUNCTION DELETE library`, `FUNCTION FLUSH [ASYNC | SYNC]`,
 /// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`

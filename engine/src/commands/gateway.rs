@@ -14,9 +14,9 @@ use shards::Db;
 use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::number::parse_u64;
-use shards::wire::Reply;
 use telemetry::prometheus::Format;
 use telemetry::request_trace::Trace;
+use wire::Reply;
 
 pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
 

@@ -16,9 +16,9 @@ use netio::Kernel;
 use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;
 use shards::command::properties::{Action, Attribute, properties_of};
-use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
 use std::sync::Arc;
+use wire::{Proto, Reply};
 
 /// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `FINALIZE-UPGRADE [DRYRUN]`,
 /// `REBALANCE [DRYRUN] [RATE bytes]` and `DRAIN group [DRYRUN] [RATE bytes]`

@@ -6,8 +6,8 @@ use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
-use shards::wire::Reply;
 use telemetry::hotkeys::{BigKey, HotKey};
+use wire::Reply;
 
 /// The default and maximum number of keys returned.
 const COUNT_DEFAULT: usize = 10;

@@ -13,8 +13,8 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::find;
-use shards::wire::Reply;
 use shards::{glob, number};
+use wire::Reply;
 
 /// Keys visited per step and shard.
 pub(crate) const KEYS_SLICE: usize = 2048;

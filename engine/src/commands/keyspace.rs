@@ -9,8 +9,8 @@ use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::{Args, Proto, Reply};
 use shards::{PartitionId, number};
+use wire::{Args, Proto, Reply};
 
 impl<K: Kernel> CommandContext<'_, K> {
     /// Runs a request on every core and merges the replies.

@@ -6,9 +6,9 @@ use base::request::Request;
 use netio::Kernel;
 use shards::command::table::{container_of, find_full};
 use shards::command::{COMMAND_COUNT, COMMANDS_BY_NUMBER};
-use shards::wire::Reply;
 use telemetry::latency::Event;
 use telemetry::metrics::CommandCount;
+use wire::Reply;
 
 /// `LATENCY LATEST`
 pub(super) fn latest<K: Kernel>(
@@ -311,8 +311,8 @@ fn short_age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::wire::Proto;
     use telemetry::latency::{LatencyEventKind, Sample};
+    use wire::Proto;
 
     #[test]
     fn histograms_are_cumulative_in_powers_of_two_of_microseconds() {

@@ -9,7 +9,7 @@ use base::coordinator::{COORDINATOR, Job};
 use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// Stalls the connection until the coordinator has run its request.
 pub(super) fn coordinate<K: Kernel>(

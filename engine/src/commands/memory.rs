@@ -8,7 +8,7 @@ use base::host_memory::resident_bytes;
 use base::request::Request;
 use netio::Kernel;
 use shards::shard::Memory;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// Totals for `MEMORY` and `INFO memory`.
 pub(super) struct Usage {

@@ -7,8 +7,8 @@ use config::tls::TlsSettings;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
 use shards::number;
-use shards::wire::{Args, Reply};
 use std::time::Duration;
+use wire::{Args, Reply};
 use zeroize::Zeroizing;
 
 /// The default timeout of each step.

@@ -51,8 +51,8 @@ pub(crate) use keys::KEYS_SLICE;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::stores::ServiceCommand;
-use shards::wire::Reply;
 use telemetry::metrics::Metrics;
+use wire::Reply;
 
 /// The advertised Redis version. Some clients require a minimum, but it must not promise
 /// unimplemented features.

@@ -4,8 +4,8 @@
 use crate::commands::CommandContext;
 use base::request::Request;
 use netio::Kernel;
-use shards::wire::Reply;
 use std::io::Write;
+use wire::Reply;
 
 const BUILT_IN: [&str; 2] = ["search", "ReJSON"];
 /// 8.4.0, as Redis numbers the modules that it bundles.

@@ -5,7 +5,7 @@ use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Modes;
 use base::request::Request;
 use netio::Kernel;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// `MONITOR`: replies once every core has enabled its feed, so that no later command is missed.
 /// Earlier commands, including those pipelined by the same client, go only to the existing

@@ -8,7 +8,7 @@ use base::request::{DbKey, Request};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// `MULTI`
 pub(super) fn multi<K: Kernel>(

@@ -13,10 +13,10 @@ use replication::GroupId;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
 use shards::stores::{Access, KeyRange, Tally};
-use shards::wire::{Args, Reply};
 use shards::{Db, Kind, number};
 use std::convert::Infallible;
 use std::sync::Arc;
+use wire::{Args, Reply};
 
 /// Maximum passes of [`erase`], so that it ends even if matching keys keep being written.
 const PASSES_MAX: u64 = 8;

@@ -5,7 +5,7 @@ use crate::net::connection::Stalls;
 use base::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::errors;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// The error when there is no data directory.
 const NO_DIRECTORY: &str = "ERR cannot save without a data directory (start the server with --dir)";

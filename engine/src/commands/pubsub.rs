@@ -10,8 +10,8 @@ use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::properties::{Action, properties_of};
 use shards::wal::Lsn;
-use shards::wire::Reply;
 use std::collections::BTreeSet;
+use wire::Reply;
 
 /// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`: sends one push confirmation per name.
 pub(super) fn subscribe<K: Kernel>(

@@ -12,7 +12,7 @@ use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, 
 use serde_json::json;
 use shards::command::errors;
 use shards::wal::FeatureLevel;
-use shards::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 /// The limit on a member's ID or address.
 const MEMBER_BYTES_MAX: usize = 300;

@@ -16,7 +16,7 @@ use config::settings::Origin;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// The maximum length of a replica's announced address.
 const ADDRESS_BYTES_MAX: usize = 255;

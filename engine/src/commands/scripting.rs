@@ -10,7 +10,7 @@ use base::request::Request;
 use netio::Kernel;
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
-use shards::wire::Reply;
+use wire::Reply;
 
 /// `EVAL script numkeys [key ...] [arg ...]`, `EVALSHA`, `FCALL` and their read-only variants.
 pub(super) fn eval<K: Kernel>(

@@ -12,7 +12,7 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::Resolved;
-use shards::wire::Reply;
+use wire::Reply;
 
 const UNKNOWN: &str = "ERR No such master with that name";
 

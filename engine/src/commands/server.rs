@@ -10,7 +10,7 @@ use netio::{Kernel, MonotonicNs, Now};
 use persistence::snapshot::{AfterSave, FinalSave};
 use shards::command::errors;
 use shards::number;
-use shards::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 /// `TIME`
 pub(super) fn time<K: Kernel>(

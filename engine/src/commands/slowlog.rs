@@ -5,10 +5,10 @@ use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use base::request::Request;
 use netio::Kernel;
 use shards::number;
-use shards::wire::Reply;
-use shards::wire::tokens::redact_tokens;
 use telemetry::request_trace::Times;
 use telemetry::slowlog::SlowRequest;
+use wire::Reply;
+use wire::tokens::redact_tokens;
 
 /// The default count of `SLOWLOG GET`.
 const COUNT_DEFAULT: usize = 10;

@@ -10,8 +10,8 @@ use config::durability::Level;
 use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{errors, find};
-use shards::wire::{Args, Reply};
 use shards::{Db, Slot};
+use wire::{Args, Reply};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
 /// - `LEVEL` returns the feature level.

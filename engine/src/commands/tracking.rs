@@ -8,7 +8,7 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// `CLIENT TRACKING (ON | OFF) [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT]
 /// [NOLOOP]`

@@ -22,8 +22,8 @@ use shards::Slot;
 use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
-use shards::wire::{Malformed, Proto, Reply};
 use telemetry::metrics::Metrics;
+use wire::{Malformed, Proto, Reply};
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply

@@ -15,9 +15,9 @@ use base::coordinator::{Replies, Responder};
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
-use shards::wire::{Proto, Reply};
 use std::collections::HashMap;
 use std::sync::Arc;
+use wire::{Proto, Reply};
 
 /// The handler table and this core's pending scatter-gather queries.
 pub(crate) struct EngineCommands<K: Kernel> {

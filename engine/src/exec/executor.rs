@@ -26,7 +26,6 @@ use shards::cold::Reader;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, keys_of};
 use shards::partitions::RELEASED;
 use shards::wal::Lsn;
-use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 use telemetry::hotkeys::KeyStats;
@@ -34,6 +33,7 @@ use telemetry::latency::{LatencyEventKind, LatencyMonitor};
 use telemetry::metrics::Metrics;
 use telemetry::request_trace::{Times, TraceSample, Tracer};
 use telemetry::slowlog::{Slowlog, SlowlogRef};
+use wire::Args;
 
 /// A shard and the state that executing a request updates.
 pub struct Executor {

@@ -25,8 +25,8 @@ use shards::command::fused::{Fused, SharedBytes};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
-use shards::wire::Args;
 use telemetry::request_trace::TraceSample;
+use wire::Args;
 
 /// The capacity that the list of keys to prefetch keeps between batches.
 const HASHED_KEYS_KEPT: usize = 4096;

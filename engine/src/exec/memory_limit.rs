@@ -13,7 +13,7 @@ use shards::Db;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, STRING_BYTES_MAX};
 use shards::headroom::{UNCHECKED_BYTES_MAX, Write};
 use shards::stores::Allocation;
-use shards::wire::Args;
+use wire::Args;
 
 /// Whether a write is admitted by its size, and not only by whether memory is full.
 #[inline(always)]

@@ -11,9 +11,9 @@ use shards::command::changes::{created_keys, other_db, written_keys};
 use shards::command::properties::{Attribute, Transfer};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, find, keys_of};
 use shards::stores::Allocation;
-use shards::wire::{Args, Proto, Span};
 use shards::{Db, Deadline, Full, Shard};
 use std::collections::HashMap;
+use wire::{Args, Proto, Span};
 
 /// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);

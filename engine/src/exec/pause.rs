@@ -10,7 +10,7 @@ use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::Reply;
+use wire::Reply;
 
 impl<K: Kernel> Core<K> {
     /// Whether a request must wait for the pause to end. A write pause only delays commands that

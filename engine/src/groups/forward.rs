@@ -13,8 +13,8 @@ use shards::command::properties::{
     Action, Attribute, LibraryAction, NamespaceAction, properties_of,
 };
 use shards::share::{Limit, Tenant};
-use shards::wire::{Proto, Reply, Value, put_request};
 use std::collections::BTreeSet;
+use wire::{Proto, Reply, Value, put_request};
 
 /// Precedes the client's address on the connection that runs a forwarded command, which is not
 /// forwarded again.

@@ -9,9 +9,9 @@ use crate::groups::forward::Client;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use search::{Partial, Partitions, Plan, Verb};
-use shards::wire::{Proto, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use wire::{Proto, Value};
 
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Merging more than this lets Raft run in between.

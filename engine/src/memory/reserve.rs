@@ -11,10 +11,10 @@ use config::settings::Settings;
 use shards::command::{Command, Flags};
 use shards::headroom::{SMALL_WRITE_BYTES_MAX, SPILLED_WRITE_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
-use shards::wire::Args;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
+use wire::Args;
 
 const RESERVE_DIVISOR: usize = 16;
 /// The server's usage includes buffers, which vary by more than a small limit's reserve.

@@ -13,9 +13,9 @@ use base::request::{DbKey, ReplyHandle};
 use sender::Outcome;
 use shards::Db;
 use shards::number::Digits;
-use shards::wire::{Reply, put_request};
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
+use wire::{Reply, put_request};
 
 pub use pool::Idle;
 pub(crate) use sender::{Server, Target};

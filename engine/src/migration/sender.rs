@@ -5,11 +5,11 @@ mod dialect;
 use super::pool::Idle;
 use client::{Connection, Connector, Endpoint, Error, TlsConfig};
 use shards::number::Digits;
-use shards::wire::{Value, put_request};
 use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
+use wire::{Value, put_request};
 use zeroize::Zeroizing;
 
 /// The target only sends short replies.

@@ -12,10 +12,10 @@ use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::key::PARTITION_COUNT;
 use shards::stores::{Layouts, ServiceCommand};
-use shards::wire::Args;
 use shards::{Db, PartitionId, Slot};
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::SeqCst;
+use wire::Args;
 
 /// After a partition has been held for this long, its requests fail instead of waiting.
 const HOLD_NS_MAX: u64 = 5_000_000_000;

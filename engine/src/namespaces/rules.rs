@@ -3,7 +3,7 @@
 use base::request::DbKey;
 use shards::command::properties::Transfer;
 use shards::command::{Command, Flags};
-use shards::wire::Args;
+use wire::Args;
 
 pub(crate) const TOO_MANY_KEYS: &[u8] =
     b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";

@@ -14,9 +14,9 @@ use shards::Db;
 use shards::acl::Denial;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::Args;
 use std::sync::Arc;
 use telemetry::metrics::Metrics;
+use wire::Args;
 
 /// The error for a locked-out client, whose credentials are not checked.
 fn locked_out(wait_s: u64) -> String {

@@ -13,10 +13,10 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;
-use shards::wire::Proto;
 use std::collections::VecDeque;
 use std::fmt::Write;
 use std::time::Duration;
+use wire::Proto;
 
 /// Connections that `CLIENT LIST` visits per event-loop iteration. Each takes two system calls.
 const LISTED_PER_ITERATION: usize = 128;

@@ -13,9 +13,9 @@ use shards::Db;
 use shards::command::fused::SHARED_BYTES_MIN;
 use shards::share::Permit;
 use shards::wal::Lsn;
-use shards::wire::{Partial, Proto};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use wire::{Partial, Proto};
 
 /// One accepted connection. An idle one owns no buffer.
 pub struct Connection {
@@ -341,7 +341,7 @@ const INPUT_BACKLOG_BYTES: usize = 256 * 1024;
 /// be thousands of them.
 const UNAUTHENTICATED_BACKLOG_BYTES: usize = 32 * 1024;
 const _: () =
-    assert!(UNAUTHENTICATED_BACKLOG_BYTES >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
+    assert!(UNAUTHENTICATED_BACKLOG_BYTES >= wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
 
 /// The largest single reply: a string of the largest size with its header.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024 + 64;

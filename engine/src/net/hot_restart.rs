@@ -20,7 +20,6 @@ use auth::LoginToken;
 use netio::FdChannel;
 use serde::{Deserialize, Serialize};
 use shards::Db;
-use shards::wire::Proto;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -28,6 +27,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 use upstream::Peer;
+use wire::Proto;
 
 /// The polling interval of the restart thread.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

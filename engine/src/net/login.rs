@@ -10,9 +10,9 @@ use shards::Db;
 use shards::acl::{Denial, Find, by_number};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
 use shards::stores::ServiceCommand;
-use shards::wire::Args;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use wire::Args;
 
 /// The error for remote clients in protected mode. Clients match its prefix.
 pub(crate) const PROTECTED: &[u8] =

@@ -36,10 +36,10 @@ use base::slot_map::CoreId;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;
-use shards::wire::{Proto, Reply};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use wire::{Proto, Reply};
 
 /// Subscribers flushed per iteration. A send takes several microseconds, mostly in the kernel.
 pub(crate) const FLUSHES_PER_ITERATION: usize = 64;

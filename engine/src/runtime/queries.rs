@@ -12,9 +12,9 @@ use base::request::Request;
 use netio::{Kernel, MonotonicNs};
 use shards::command::properties::{Action, properties_of};
 use shards::command::{find, object};
-use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Shard, Slot};
 use std::time::Duration;
+use wire::{Args, Proto, Reply};
 
 impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.

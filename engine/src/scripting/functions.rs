@@ -13,9 +13,9 @@ use shards::Shard;
 use shards::command::properties::{Action, LibraryAction, properties_of};
 use shards::rdb::decode_functions;
 use shards::wal::{FeatureLevel, Lsn};
-use shards::wire::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use wire::Reply;
 
 /// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always
 /// belongs to core 0.

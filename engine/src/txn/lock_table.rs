@@ -12,8 +12,8 @@ use base::request::{DbKey, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use netio::ConnId;
 use shards::Db;
-use shards::wire::Args;
 use std::collections::{HashMap, HashSet, VecDeque};
+use wire::Args;
 
 /// One core's lock table.
 #[derive(Default)]

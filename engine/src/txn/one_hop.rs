@@ -32,10 +32,10 @@ use shards::command::Flags;
 use shards::headroom::SMALL_WRITE_BYTES_MAX;
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
-use shards::wire::{Proto, Reply};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::slowlog::Deferred;
+use wire::{Proto, Reply};
 
 /// A slot keeps its buffers for reuse if the request and the reply together are no larger than
 /// this.

@@ -11,9 +11,9 @@ use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
-use shards::wire::Args;
 use shards::{PartitionId, Shard, Slot};
 use std::ops::Range;
+use wire::Args;
 
 /// The keys that a command names.
 pub(crate) fn named_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {

@@ -12,8 +12,8 @@ use shards::command::changes::written_keys;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::events::Classes;
 use shards::modified_keys::{Fate, Touch};
-use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
+use wire::Args;
 
 /// Created on first use, and kept empty between uses.
 #[derive(Default)]

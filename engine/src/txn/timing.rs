@@ -9,9 +9,9 @@ use crate::txn::multi::Outcome;
 use crate::txn::runner::Runner;
 use base::request::Request;
 use netio::{ConnId, Kernel};
-use shards::wire::Args;
 use telemetry::metrics::CommandCount;
 use telemetry::slowlog::Deferred;
+use wire::Args;
 
 impl Executor {
     /// Runs part of a command without a slow log entry.

@@ -7,8 +7,8 @@ use shards::command::{Command, Flags, keys_of};
 use shards::key::PARTITION_COUNT;
 use shards::shard::Cursor;
 use shards::stores::ServiceCommand;
-use shards::wire::Args;
 use shards::{Db, Key, PartitionId, Shard};
+use wire::Args;
 
 /// The number of hot keys, and of big keys, to retain.
 const KEYS_MAX: usize = 64;
@@ -431,8 +431,8 @@ mod tests {
     use super::*;
     use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
     use shards::shard::{Expiry, Kind};
-    use shards::wire::Span;
     use shards::{KeySeed, ShardConfig};
+    use wire::Span;
 
     struct Bench {
         stats: KeyStats,

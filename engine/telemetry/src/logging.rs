@@ -1,6 +1,5 @@
 //! The process log on standard error. Levels, format and redaction can change at runtime.
 
-use shards::wire::tokens::redact_tokens;
 use std::fmt;
 use std::io::{self, IsTerminal, Write, stderr};
 use std::str::FromStr;
@@ -14,6 +13,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
+use wire::tokens::redact_tokens;
 
 /// The environment variable for the log levels until settings are loaded.
 pub const LEVELS_VARIABLE: &str = "COREWHEEL_LOG";

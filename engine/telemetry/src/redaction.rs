@@ -2,9 +2,9 @@
 
 use shards::acl::Permissions;
 use shards::command::properties::{Attribute, properties_of};
-use shards::wire::Args;
-use shards::wire::tokens::{REDACTED, redact_prefix, redact_tokens};
 use std::borrow::Cow;
+use wire::Args;
+use wire::tokens::{REDACTED, redact_prefix, redact_tokens};
 
 /// Bytes shown of one argument.
 const ARG_BYTES_MAX: usize = 16 * 1024;
@@ -117,7 +117,7 @@ mod tests {
     use base::request::Request;
     use shards::Db;
     use shards::command::{Resolved, resolve};
-    use shards::wire::Proto;
+    use wire::Proto;
 
     #[track_caller]
     fn check(words: &str, expected: &str) {

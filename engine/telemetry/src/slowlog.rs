@@ -3,10 +3,10 @@
 use crate::redaction::shortened_to;
 use crate::request_trace::{Times, TraceCompletion};
 use base::slot_map::CoreId;
-use shards::wire::Args;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use wire::Args;
 
 /// Maximum arguments per entry and bytes per argument, as in Redis.
 const ARGS_MAX: usize = 32;
@@ -219,7 +219,7 @@ fn shorten(arg: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::wire::Span;
+    use wire::Span;
 
     #[test]
     fn entries_and_arguments_are_bounded() {

@@ -62,7 +62,7 @@ impl Stepped {
     fn get(&mut self, core: usize) -> String {
         self.client.send(&format!("GET {}", KEYS[core]));
         self.run(self.home);
-        shards::wire::Value::Bulk(format!("of-{}", KEYS[core]).into_bytes()).to_string()
+        wire::Value::Bulk(format!("of-{}", KEYS[core]).into_bytes()).to_string()
     }
 
     fn home_sleeps(&mut self) -> bool {

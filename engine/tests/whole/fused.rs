@@ -2,9 +2,9 @@
 //! observed.
 
 use netio::sim::Rng;
-use shards::wire::put_request;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
+use wire::put_request;
 
 const KEYS: u64 = 24;
 /// Pipelines start this far apart. No TTL ends, or rounds differently, within 100 ms of such a

@@ -1,8 +1,8 @@
 //! A command, transaction or script sees one time on all shards, although the cores' clocks differ.
 
-use shards::wire::Value;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
+use wire::Value;
 
 const DRIFT_MS: u64 = 8;
 const KEYS: [&str; 4] = ["{a}k", "{b}k", "{c}k", "{d}k"];

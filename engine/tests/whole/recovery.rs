@@ -12,10 +12,10 @@ use shards::wal::{
     PartMode, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Words, encode,
     frame_header,
 };
-use shards::wire::{Args, Span};
 use shards::{Db, Slot};
 use simulation::{Client, Recipe, World};
 use std::path::PathBuf;
+use wire::{Args, Span};
 
 const DIR: &str = "/data";
 const NODE: NodeId = NodeId(*b"recovery's node!");
@@ -309,7 +309,7 @@ impl Log {
 }
 
 fn encode_words(command: &str, clock_ms: u64, part: Option<Part<'_>>, payload: &mut Vec<u8>) {
-    let words = shards::wire::split_words(command.as_bytes()).expect("balanced quotes");
+    let words = wire::split_words(command.as_bytes()).expect("balanced quotes");
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
     for word in &words {

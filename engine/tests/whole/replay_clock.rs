@@ -2,10 +2,10 @@
 
 use shards::replay::{Resolution, StreamReplay};
 use shards::wal::{Body, Cores, Entry, Part, PartMode, Words};
-use shards::wire::{Args, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use simulation::{Recipe, World, drift, play};
 use std::time::Duration;
+use wire::{Args, Span};
 
 #[test]
 fn replayed_state_equals_live_state_under_clock_drift() {

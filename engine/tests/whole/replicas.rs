@@ -4,10 +4,10 @@
 use netio::sim::Rng;
 use shards::rdb::{Entry, Item, Reader, Value, decode_functions};
 use shards::shard::Kind;
-use shards::wire::{Limits, Parsed, parse};
 use simulation::{Client, Recipe, World};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use wire::{Limits, Parsed, parse};
 
 /// The value and expiry time of each string, by database and key.
 type Keys = BTreeMap<(u16, Vec<u8>), (Vec<u8>, Option<u64>)>;

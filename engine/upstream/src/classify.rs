@@ -4,7 +4,7 @@
 use super::UpstreamError;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::rdb;
-use shards::wire::Args;
+use wire::Args;
 
 /// The role of a command in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::wire::{Limits, Parsed, parse, put_request};
+    use wire::{Limits, Parsed, parse, put_request};
 
     fn classify(words: &[&[u8]]) -> String {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());

@@ -4,12 +4,12 @@
 use super::UpstreamError;
 use super::address::{Address, Password};
 use client::{Connector, Endpoint, Error, ReplyReader, Stream, TlsConfig};
-use shards::wire::{Value, put_request};
 use socket2::SockRef;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::Duration;
+use wire::{Value, put_request};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const IO_TIMEOUT: Duration = Duration::from_secs(60);

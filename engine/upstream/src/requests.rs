@@ -1,8 +1,8 @@
 //! Splits an AOF or a replication stream into commands.
 
 use super::UpstreamError;
-use shards::wire::{Args, Limits, Parsed, Partial};
 use std::io::{self, Read};
+use wire::{Args, Limits, Parsed, Partial};
 
 /// The minimum size of one read.
 const READ_BYTES: usize = 256 * 1024;

@@ -1,7 +1,7 @@
 //! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
 use shards::rdb::Value;
-use shards::wire::put_request;
+use wire::put_request;
 
 /// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an
 /// unsupported type.

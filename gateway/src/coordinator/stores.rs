@@ -11,10 +11,10 @@ use futures_util::future::select_all;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use shards::share::Tenant;
-use shards::wire::Value;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
+use wire::Value;
 
 /// The pause at the namespace's rate limit, which delays RESP clients instead of refusing them.
 const THROTTLE_DELAY: Duration = Duration::from_millis(10);

@@ -9,8 +9,8 @@ use crate::caller::Caller;
 use crate::pool::{Pool, PoolError};
 use crate::store::{FromReply, pb};
 use bytes::Bytes;
-use shards::wire::Value;
 use tonic::Status;
+use wire::Value;
 
 /// etcd's name for the built-in role with all permissions, and ours.
 const ROOT: &str = "root";

@@ -9,7 +9,7 @@ use crate::pool::{Pool, PoolError, TIMEOUT};
 use crate::store::{FromReply, pb};
 use bytes::Bytes;
 use prost::Message;
-use shards::wire::Value;
+use wire::Value;
 
 /// The store has no file to rewrite, so this returns the memory that compaction has freed to the
 /// operating system.

@@ -1,8 +1,7 @@
 //! `grpc.health.v1.Health`, the gRPC equivalent of `GET /readyz`.
 
-use super::store::wire::kv_store_server::SERVICE_NAME;
+use super::store::protobuf::kv_store_server::SERVICE_NAME;
 use crate::pool::Pool;
-use shards::wire::Value;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -10,6 +9,7 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+use wire::Value;
 
 /// Polling interval for `Watch`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -5,18 +5,18 @@ use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
 use crate::scan::{KeyScan, pattern_of, start_of};
-use shards::wire::Value;
-use tonic::{Request, Response, Status};
-use wire::kv_store_server::KvStore;
-use wire::{
+use protobuf::kv_store_server::KvStore;
+use protobuf::{
     CompareAndSwapRequest, CompareAndSwapResponse, DeleteRequest, DeleteResponse, GetManyRequest,
     GetManyResponse, GetRequest, GetResponse, KeyValuePair, ListRequest, ListResponse,
     SetManyRequest, SetManyResponse, SetRequest, SetResponse,
 };
+use tonic::{Request, Response, Status};
+use wire::Value;
 
 /// Code generated from `proto/kvstore.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
-pub(super) mod wire {
+pub(super) mod protobuf {
     include!("../../proto/generated/kvstore.v1.rs");
     /// File descriptors for reflection.
     pub(crate) const FILES: &[u8] = include_bytes!("../../proto/generated/kvstore.bin");

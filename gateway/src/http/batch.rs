@@ -9,8 +9,8 @@ use crate::answer;
 use crate::pool::PoolError;
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// Maximum number of operations per batch.
 const OPERATIONS_MAX: usize = 1000;

@@ -7,8 +7,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use shards::wire::Value;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// Commands that would trust the gateway's connection instead of the caller: it is privileged and
 /// local.

@@ -10,8 +10,8 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use shards::wire::Value;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// Base64 with optional padding.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(

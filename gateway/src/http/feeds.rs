@@ -19,12 +19,12 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use shards::wire::Value;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use utoipa::IntoParams;
+use wire::Value;
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 

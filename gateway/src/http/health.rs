@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use shards::wire::Value;
+use wire::Value;
 
 /// Liveness probe. Also succeeds while the data set is loading.
 #[utoipa::path(

@@ -9,8 +9,8 @@ use crate::pool::PoolError;
 use crate::store::FromReply;
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use utoipa::{IntoParams, ToSchema};
+use wire::Value;
 
 /// Maximum and default value of `limit`.
 const KEYS_MAX: usize = 1000;

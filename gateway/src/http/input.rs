@@ -12,10 +12,10 @@ use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use shards::wire::Value;
 use std::net::SocketAddr;
 use tokio::time::Instant;
 use utoipa::IntoParams;
+use wire::Value;
 
 /// The namespace query parameter.
 #[derive(Deserialize, IntoParams)]

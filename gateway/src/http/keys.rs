@@ -14,9 +14,9 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::convert::Infallible;
 use utoipa::{IntoParams, ToSchema};
+use wire::Value;
 
 /// Maximum and default value of `limit`.
 const KEYS_MAX: usize = 10_000;

@@ -15,11 +15,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use shards::share::{Limit, Tenant};
-use shards::wire::Value;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
+use wire::Value;
 
 /// Size limit for one request body.
 pub(super) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -46,7 +46,7 @@ fn params_of(input: &impl Serialize) -> Result<Params, ApiError> {
         .map_err(|_| ApiError::internal())
 }
 
-fn respond(json: shards::wire::Value) -> Reply {
+fn respond(json: wire::Value) -> Reply {
     Ok(([(CONTENT_TYPE, "application/json")], answer::text(json)?).into_response())
 }
 

@@ -8,10 +8,10 @@ use crate::answer::{self, Fields};
 use crate::config::{SettingInfo, Setup};
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use utoipa::{IntoParams, ToSchema};
+use wire::Value;
 
 /// Users are read from the leader, and the other findings matter most when there is none.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@ use crate::answer;
 use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// A namespace with its settings and usage.
 #[derive(Default, Serialize, ToSchema)]

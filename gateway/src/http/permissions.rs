@@ -8,8 +8,8 @@ use crate::connection::Route;
 use crate::pool::PoolError;
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use utoipa::ToSchema;
+use wire::Value;
 
 const COMMANDS_MAX: usize = 100;
 

@@ -8,9 +8,9 @@ use crate::pool::PoolError;
 use crate::store::{Command, FromReply};
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// The search indexes of a namespace.
 #[derive(Serialize, ToSchema)]

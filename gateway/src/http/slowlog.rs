@@ -10,9 +10,9 @@ use crate::store::FromReply;
 use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use std::collections::HashMap;
 use utoipa::{IntoParams, ToSchema};
+use wire::Value;
 
 /// Maximum and default value of `limit`.
 const REQUESTS_MAX: usize = 1000;

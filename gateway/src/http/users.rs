@@ -49,10 +49,7 @@ pub(super) async fn list(session: Session) -> Reply<Vec<String>> {
 )]
 pub(super) async fn read(session: Session, Name(name): Name) -> Reply<User> {
     let told = session.ask(&[&b"ACL"[..], b"GETUSER", &name]).await?;
-    if matches!(
-        told,
-        shards::wire::Value::NullBulk | shards::wire::Value::NullArray
-    ) {
+    if matches!(told, wire::Value::NullBulk | wire::Value::NullArray) {
         return Err(ApiError::not_found("user"));
     }
     let mut user = User {

@@ -12,8 +12,8 @@ use crate::pool::PoolError;
 use axum::Json;
 use axum::extract::RawQuery;
 use serde::{Deserialize, Serialize};
-use shards::wire::Value;
 use utoipa::{IntoParams, ToSchema};
+use wire::Value;
 
 /// The size of a page of a string, and the length at which elements and keys are truncated.
 const EXCERPT_BYTES_MAX: usize = 64 * 1024;

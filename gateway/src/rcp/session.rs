@@ -1,8 +1,8 @@
 //! A connection's state, and the dispatch of its operations.
 
 use super::admin;
+use super::framing::{self, Outcome, PIPELINE_MAX};
 use super::watch::Subscriptions;
-use super::wire::{self, Outcome, PIPELINE_MAX};
 use crate::answer;
 use crate::caller::{Caller, Proof};
 use crate::machines::{
@@ -13,7 +13,7 @@ use client::rcp::{FrameError, PAYLOAD_BYTES_MAX, VERSION};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use shards::share::Tenant;
-use shards::wire::Value;
+use wire::Value;
 use zeroize::Zeroizing;
 
 const FEATURES: [&str; 4] = ["idempotency", "batch", "wal_read", "watch"];
@@ -162,7 +162,7 @@ impl Session {
     fn hello(&mut self, mut params: Params) -> Result<Json, PoolError> {
         let version: u64 = params.require("protocol_version")?;
         if version != u64::from(VERSION) {
-            return Err(wire::frame_error(&FrameError::Version(version)));
+            return Err(framing::frame_error(&FrameError::Version(version)));
         }
         let wanted: Vec<String> = params.take("features")?.unwrap_or_default();
         let modes: Vec<String> = params.take("wire_modes")?.unwrap_or_default();
@@ -259,8 +259,8 @@ impl Session {
                     }
                     Ok(result) => format!(r#"{{"status":"ok","result":{result},"error":null}}"#),
                     Err(error) => {
-                        json!({"status": "error", "result": null, "error": wire::describe(&error)})
-                            .to_string()
+                        let error = framing::describe(&error);
+                        json!({"status": "error", "result": null, "error": error}).to_string()
                     }
                 });
             }

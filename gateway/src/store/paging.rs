@@ -9,7 +9,7 @@ use super::{Command, FromReply, KeyRange, Store, command, compacted_revision, pb
 use crate::pool::PoolError;
 use bytes::Bytes;
 use prost::Message;
-use shards::wire::Value;
+use wire::Value;
 
 /// Size limit for a result that is assembled from several pages.
 const RESULT_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -7,7 +7,7 @@ use super::pb::{self, header};
 use crate::answer;
 use crate::pool::PoolError;
 use bytes::Bytes;
-use shards::wire::Value;
+use wire::Value;
 
 /// A type that a reply converts to. An array converts to a tuple of its leading elements.
 pub(crate) trait FromReply: Sized {

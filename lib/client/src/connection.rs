@@ -1,8 +1,8 @@
 //! RESP requests and replies over a stream.
 
 use crate::{Error, Stream};
-use shards::wire::{Extent, Value, put_request};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use wire::{Extent, Value, put_request};
 use zeroize::Zeroizing;
 
 const BUFFER_BYTES: usize = 64 * 1024;

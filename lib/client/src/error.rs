@@ -1,8 +1,8 @@
 //! Connection and protocol errors.
 
 use crate::certificate::explain;
-use shards::wire::Garbled;
 use std::io::{self, ErrorKind};
+use wire::Garbled;
 
 /// A failed connection attempt or request. The message omits the server's address, which the caller
 /// adds.

@@ -15,10 +15,10 @@ use crate::{
     CallError, Event, GroupId, GroupRequest, REGISTRATION_SERVICE, Registration, Responder,
     Topology,
 };
-use shards::wire::Extent;
 use std::fmt::Display;
 use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wire::Extent;
 
 pub(crate) async fn serve(
     node: &Rc<Node>,

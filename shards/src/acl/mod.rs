@@ -14,7 +14,6 @@ use crate::Db;
 use crate::command::properties::{Action, NamespaceAction, properties_of};
 use crate::command::table::find_full;
 use crate::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys};
-use crate::wire::Args;
 #[doc(hidden)]
 pub use databases::DbGrant;
 pub use ordered::OrderedMap;
@@ -22,6 +21,7 @@ pub use reach::{Find, Reach, by_number};
 use selector::Selector;
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
+use wire::Args;
 
 /// A user's permissions. A request is allowed if any one selector allows all of it. Roles apply
 /// only within the root selector's databases.

@@ -4,7 +4,7 @@ use super::databases::Databases;
 use crate::Db;
 use crate::command::{Command, Handler, keys_of};
 use crate::number;
-use crate::wire::Args;
+use wire::Args;
 
 /// The database, or all databases, that a request accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
 use crate::command::{Flags, KeyAccess, categories, keys_with_access};
 use crate::glob;
 use crate::stores::{self, KeyRange, ServiceCommand};
-use crate::wire::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use wire::Args;
 
 const ALL_KEYS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allkeys' flag) is \
     not valid and does not have any effect. Try 'resetkeys' to start with an empty list of \

@@ -3,7 +3,7 @@
 use super::*;
 use crate::command::Category;
 use crate::command::test_support::{command_of, number_of, with_args};
-use crate::wire::Span;
+use wire::Span;
 
 fn permissions(rules: &str) -> Permissions {
     let mut permissions = Permissions::none(false);

@@ -29,13 +29,13 @@ pub use sink::{SINK_ROLLED_BACK, SinkCursor, SinkPage};
 use crate::command::Command;
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::shard::Shard;
-use crate::slot::Slot;
 use crate::stores::{StoreId, tag_of};
-use crate::wire::Args;
 use partition::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store::CHANGE_INDEX_PREFIX;
+use wire::Args;
+use wire::slot::Slot;
 
 const KEY_BYTES_MAX: usize = store::limits::KEY_BYTES_MAX;
 const PARTITIONS: usize = PARTITION_COUNT as usize;

@@ -5,8 +5,8 @@ use super::codec::{put_bytes, put_list, put_numbers, take_bytes, take_list, take
 use super::counter::Share;
 use super::partition::Version;
 use crate::key::{PARTITION_COUNT, PartitionId};
-use crate::slot::Slot;
 use crate::storage::record::Record;
+use wire::slot::Slot;
 
 /// A consumer's place in a partition's index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use crate::command::{Category, Command, Flags, KeyAccess, Spread};
 use crate::key::{Db, Key};
 use crate::number::parse_u64;
 use crate::shard::Shard;
-use crate::wire::Args;
+use wire::Args;
 
 /// Every write of a linked key sends its whole value.
 const VALUE_BYTES_MAX: usize = 1 << 20;

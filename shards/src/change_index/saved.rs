@@ -13,7 +13,7 @@ use crate::command::Command;
 use crate::key::Db;
 use crate::shard::Shard;
 use crate::wal::FeatureLevel;
-use crate::wire::{Args, Proto, Reply};
+use wire::{Args, Proto, Reply};
 
 /// The most that one command may leave saved on a shard. It is logged as one atomic group.
 const SAVED_BYTES_MAX: usize = 16 << 20;

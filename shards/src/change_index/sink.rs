@@ -7,8 +7,8 @@ use super::{PARTITIONS, Position, Sink, partitions_from};
 use crate::command::{Call, Handler, find};
 use crate::key::{Db, Key, PartitionId};
 use crate::shard::Shard;
-use crate::wire::{Args, Proto, Reply, Span};
 use rkyv::{Archive, Deserialize, Serialize};
+use wire::{Args, Proto, Reply, Span};
 
 /// One shard's work for a reply, in bytes. A single value may exceed it.
 const REPLY_BYTES: usize = if cfg!(test) { 1024 } else { 512 << 10 };

@@ -7,9 +7,9 @@ use crate::command::test_support::{command_of, execute, with_args};
 use crate::key::KeySeed;
 use crate::rng::Rng;
 use crate::shard::ShardConfig;
-use crate::wire::Value;
 use crate::{Eviction, Lfu};
 use std::collections::VecDeque;
+use wire::Value;
 
 const DB: Db = Db(0);
 const START_MS: u64 = 1_800_000_000_000;

@@ -14,9 +14,9 @@ use crate::modified_keys::Fate;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
 use crate::storage::record::Record;
-use crate::wire::Args;
 use std::borrow::Cow;
 use std::sync::Arc;
+use wire::Args;
 
 /// Table entries visited per step of a search. Each is a cache miss, so a step takes about 0.1 ms.
 const VISITS_PER_STEP: usize = 1024;

@@ -13,9 +13,9 @@ use crate::command::{Command, Flags, keys_of};
 use crate::evict::Eviction;
 use crate::key::Db;
 use crate::shard::Shard;
-use crate::slot::Slot;
-use crate::wire::Args;
 use std::collections::BTreeMap;
+use wire::Args;
+use wire::slot::Slot;
 
 /// The lost keys, each with the time until which it is known to have a TTL. `None` if it may have
 /// none.

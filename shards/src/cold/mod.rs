@@ -31,10 +31,10 @@ use crate::storage::record::{self, Record, Shape, Tag};
 use crate::storage::retained::Retained;
 use crate::storage::table::Place;
 use crate::stores::ServiceCommand;
-use crate::wire::Args;
 use std::borrow::Cow;
 use std::sync::Arc;
 use stub::Stub;
+use wire::Args;
 
 /// How many cold reads are remembered. A value that is read again within about this many returns to
 /// memory.

@@ -12,7 +12,7 @@ use crate::command::{Category, Command, Keys, Spread, keys_of, sort, streams};
 use crate::key::{Db, Key};
 use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::record::Record;
-use crate::wire::Args;
+use wire::Args;
 
 /// `RENAME` and `COPY` export a longer string only once they are known to succeed.
 const EAGER_COPY_BYTES_MAX: usize = 16 * 1024;

@@ -9,8 +9,8 @@ use super::members::Members;
 use super::{LargeId, Larges};
 use crate::key::{Db, PartitionId};
 use crate::shard::Shard;
-use crate::slot::Slot;
 use crate::value::{LargeValue, with_large};
+use wire::slot::Slot;
 
 /// Identifies a large collection for prefetching. It remains safe to use after the collection
 /// changes or is deleted.

@@ -6,7 +6,7 @@ use super::strings::{clamped_range, string_len};
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::number;
 use crate::shard::{Expiry, Kind, Shard};
-use crate::wire::Reply;
+use wire::Reply;
 
 /// `SETBIT key offset value`
 pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {

@@ -6,7 +6,7 @@
 use super::Call;
 use crate::number;
 use crate::storage::record::Kind;
-use crate::wire::Args;
+use wire::Args;
 
 /// The blocking behavior of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl Call<'_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Span;
+    use wire::Span;
 
     #[test]
     fn timeout_parsing_matches_redis() {

@@ -11,7 +11,7 @@ use crate::events::{Event, name_touches};
 use crate::key::{Db, Key};
 use crate::propagation::Propagation;
 use crate::shard::Shard;
-use crate::wire::Args;
+use wire::Args;
 
 /// What one command did. It is valid until the shard runs another.
 ///

@@ -8,7 +8,7 @@ use super::table::number_of;
 use super::{Call, Handler, keys, strings};
 use crate::key::Key;
 use crate::shard::{HashedKey, Shard};
-use crate::wire::Span;
+use wire::Span;
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
 pub use strings::{Unfinished, get_or_share};
@@ -149,7 +149,7 @@ pub struct Head {
 
 impl Head {
     /// Recognizes the head that `input` starts with. Anything unusual is left to
-    /// [`crate::wire::parse`].
+    /// [`wire::parse`].
     pub fn parse(input: &[u8]) -> Option<Head> {
         let (args, at) = short_header(input, b'*')?;
         let (len, header_len) = short_header(&input[at..], b'$')?;
@@ -189,7 +189,7 @@ impl Head {
             .is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.bytes)
     }
 
-    /// Parses a request with this head, like [`crate::wire::parse`], and returns its length.
+    /// Parses a request with this head, like [`wire::parse`], and returns its length.
     /// Appends nothing to `spans` and returns `None` unless it is complete, and all of its
     /// arguments have 1 to 9,999 bytes.
     #[inline(always)]
@@ -267,7 +267,7 @@ pub fn handler_of(number: u16) -> fn(&mut Shard, &mut Call<'_, '_>) {
 mod tests {
     use super::*;
     use crate::command::{COMMANDS_BY_NUMBER, Flags, Keys, Resolved, resolve};
-    use crate::wire::{Args, Limits, Parsed, parse, put_request};
+    use wire::{Args, Limits, Parsed, parse, put_request};
 
     fn named(name: &[u8]) -> Option<u16> {
         Fused::named(

@@ -7,8 +7,8 @@ pub mod search;
 use super::sorted_sets::{AddOptions, put_scored};
 use super::{Call, errors};
 use crate::shard::Shard;
-use crate::wire::Proto;
 use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Position, STEP_MAX};
+use wire::Proto;
 
 /// Metres per unit, by case-insensitive unit name.
 const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];

@@ -8,7 +8,7 @@ use crate::collection::hash::HashEditor;
 use crate::long_double::LongDouble;
 use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
-use crate::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 /// Looks up the hash at the call's key. Replies with an error and returns `None` if the key has
 /// another type.

@@ -6,7 +6,7 @@
 
 use super::spec::{Command, Handler};
 use super::table::COMMANDS_BY_NUMBER;
-use crate::wire::Reply;
+use wire::Reply;
 
 /// Argument syntax as Redis prints it after the subcommand's name, by full name. A newline starts
 /// another reply line.
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::command::find;
     use crate::command::table::find_full;
-    use crate::wire::Proto;
+    use wire::Proto;
 
     /// The lines of a container's help.
     fn lines_of(name: &str) -> Vec<String> {

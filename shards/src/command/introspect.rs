@@ -9,7 +9,7 @@ use super::table::{self, COMMANDS};
 use super::{categories, keys_of};
 use crate::glob;
 use crate::number;
-use crate::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// `COMMAND`, and `COMMAND INFO` without names.
 pub fn command(_: Args<'_>, reply: &mut Reply<'_>) {
@@ -382,7 +382,7 @@ mod tests {
     use crate::command::COMMANDS_BY_NUMBER;
     use crate::command::help::help;
     use crate::command::test_support::{command_of, number_of, with_args};
-    use crate::wire::Proto;
+    use wire::Proto;
 
     /// Runs a command and returns its reply, with `|` for CRLF.
     fn run(line: &str, proto: Proto) -> String {

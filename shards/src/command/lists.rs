@@ -8,8 +8,8 @@ use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::{Kind, Shard};
 use crate::storage::heap::Handle;
-use crate::wire::Args;
 use std::ops::Range;
+use wire::Args;
 
 /// `LPUSH key element [element ...]`
 #[inline]

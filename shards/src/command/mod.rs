@@ -57,11 +57,11 @@ pub use table::{
 use crate::key::{Db, Key};
 use crate::number;
 use crate::shard::{Found, HashedKey, Kind, Shard};
-use crate::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits
 /// in both a reply and a request.
-pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
+pub const STRING_BYTES_MAX: usize = wire::Limits::OPEN.bulk_bytes_max;
 
 /// The maximum sample size with repetition (a negative count), which the collection's size does not
 /// bound.

@@ -11,9 +11,9 @@ use crate::events::Events;
 use crate::key::Db;
 use crate::shard::Shard;
 use crate::value::json;
-use crate::wire::Args;
 use std::ops::Range;
 use store::FeatureLevel;
+use wire::Args;
 
 /// What other subsystems need to know of a command. The defaults suit a command that only reads its
 /// keys.

@@ -6,7 +6,7 @@
 
 use crate::key::Db;
 use crate::shard::Shard;
-use crate::wire::Reply;
+use wire::Reply;
 
 const BASE_BYTES: usize = 64 << 20;
 /// Small elements are larger in a reply than in memory.

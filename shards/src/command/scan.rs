@@ -10,9 +10,9 @@ use crate::collection::elements::Elements;
 use crate::glob;
 use crate::key::Db;
 use crate::shard::{Cursor, Kind, Shard};
-use crate::slot::Slot;
 use crate::value::Type;
-use crate::wire::{Proto, Reply};
+use wire::slot::Slot;
+use wire::{Proto, Reply};
 
 /// The maximum number of keys that one `SCAN` call visits, regardless of `COUNT`. Bounds the delay
 /// for other clients.

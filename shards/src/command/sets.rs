@@ -9,7 +9,7 @@ use crate::collection::set::Algebra;
 use crate::headroom::collection_bytes;
 use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
-use crate::wire::Reply;
+use wire::Reply;
 
 /// Looks up the set at the call's key. Replies with an error and returns `None` if the key has
 /// another type.

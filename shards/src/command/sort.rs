@@ -13,9 +13,9 @@ use crate::collection::{View, WrongKind};
 use crate::key::Db;
 use crate::number;
 use crate::shard::{Expiry, Kind, Shard};
-use crate::wire::Args;
 use std::cmp::Ordering;
 use std::ops::Range;
+use wire::Args;
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]
 /// [STORE destination]`

@@ -12,7 +12,7 @@ use super::{Call, errors};
 use crate::collection::sorted_set::{SortedSet, SortedSetEdit};
 use crate::number;
 use crate::shard::{Kind, Shard};
-use crate::wire::Proto;
+use wire::Proto;
 
 /// The result of adding infinities of opposite signs.
 const NOT_A_NUMBER: &str = "ERR resulting score is not a number (NaN)";

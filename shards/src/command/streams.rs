@@ -26,9 +26,9 @@ use crate::collection::stream::{Entry, EntryId, FoundStream, Keep, Row, Toward, 
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::wire::{Args, Reply};
 use options::{AddOptions, IdSpec};
 use std::ops::ControlFlow;
+use wire::{Args, Reply};
 
 /// The error for a malformed entry ID.
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";

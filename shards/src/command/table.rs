@@ -34,8 +34,8 @@ mod transactions;
 use super::properties::Properties;
 use super::spec::{Command, Handler, Keys};
 use crate::number;
-use crate::wire::{Args, Reply};
 use row::{Group, Row};
+use wire::{Args, Reply};
 
 /// Every group's commands.
 const GROUPS: &[Group] = &[
@@ -698,8 +698,8 @@ mod tests {
     use crate::command::properties::{Attribute, Form};
     use crate::command::spec::{Categories, Category, Flags, Handler, Spread};
     use crate::command::test_support::with_args;
-    use crate::wire::Proto;
     use store::FeatureLevel;
+    use wire::Proto;
 
     #[track_caller]
     fn check(line: &str, expected: &str) {

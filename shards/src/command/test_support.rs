@@ -3,7 +3,7 @@
 use super::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use crate::key::Db;
 use crate::shard::Shard;
-use crate::wire::{Args, Limits, Parsed, Proto, Reply, Span, parse, split_words};
+use wire::{Args, Limits, Parsed, Proto, Reply, Span, parse, split_words};
 
 /// The words of `line` between single spaces, for `Args::new(line.as_bytes(), ..)`.
 pub(crate) fn spans_of(line: &str) -> Vec<Span> {

@@ -11,7 +11,7 @@ use super::properties::{Action, ScriptSource, Transfer};
 use super::{Command, Spread, errors};
 use crate::key::Db;
 use crate::number;
-use crate::wire::Args;
+use wire::Args;
 
 /// Checks a data command whose arity is valid. A request that fails must reach its handler unsplit;
 /// the handler then returns the same error without touching a key.

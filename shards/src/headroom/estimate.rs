@@ -18,9 +18,9 @@ use crate::shard::{Kind, Shard};
 use crate::storage::heap::Handle;
 use crate::storage::record::Record;
 use crate::value::{Type, json};
-use crate::wire::Args;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use wire::Args;
 
 /// The least by which the record of an element exceeds its packed form.
 const HEADER_BYTES: usize = 4;

@@ -13,7 +13,6 @@ use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
 use crate::replay::refused;
 use crate::shard::Shard;
-use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, SnapshotItem, Tally};
 use crate::storage::heap::Handle;
 use crate::storage::record::{self, Record};
@@ -22,6 +21,7 @@ use crate::wal::{LogError, appended, varint};
 use seahash::SeaHasher;
 use std::hash::Hasher;
 use std::mem::{replace, swap, take};
+use wire::slot::Slot;
 
 /// How long the timer of a hidden record that is due waits before it fires again.
 const TIMER_RETRY_MS: u64 = 250;

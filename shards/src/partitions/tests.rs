@@ -5,8 +5,8 @@ use crate::command::test_support::{command_of, spans_of};
 use crate::command::{Call, Handler};
 use crate::rng::Rng;
 use crate::wal::{PARTITION_ALL, Words};
-use crate::wire::{Args, Proto, Reply};
 use crate::{KeySeed, ShardConfig, Slot};
+use wire::{Args, Proto, Reply};
 
 const NOW: u64 = 1_000_000;
 

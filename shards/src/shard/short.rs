@@ -5,11 +5,11 @@
 
 use super::{Deadline, Expiry, Shard};
 use crate::key::{Db, Key, PartitionId};
-use crate::slot::Slot;
 use crate::storage::bytes;
 use crate::storage::heap::Handle;
 use crate::storage::record::{self, DEADLINE_BYTES, ShortString, short_deadline};
-use crate::wire::Reply;
+use wire::Reply;
+use wire::slot::Slot;
 
 /// Keys whose buckets are prefetched before the first of their records. About as many cache misses
 /// as a CPU can overlap.

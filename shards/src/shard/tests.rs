@@ -417,7 +417,7 @@ fn a_slot_can_be_counted_and_listed() {
         let key = shard.key(bytes.as_bytes());
         shard.put(Db(0), &key, Kind::String, b"v", Expiry::Never, START);
     }
-    let slot = crate::slot::Slot::of(b"user");
+    let slot = wire::slot::Slot::of(b"user");
     assert_eq!(shard.count_in_slot(slot, START), 500);
     assert_eq!(shard.count_in_slot(slot, START + 1), 400);
     let mut keys = BTreeSet::new();
@@ -428,7 +428,7 @@ fn a_slot_can_be_counted_and_listed() {
     assert_eq!(keys.len(), 10);
     assert!(
         keys.iter().all(
-            |key| PartitionId::of(crate::slot::Slot::of(key)) == PartitionId::of(slot)
+            |key| PartitionId::of(wire::slot::Slot::of(key)) == PartitionId::of(slot)
                 && key.starts_with(b"{user}")
         )
     );

@@ -3,13 +3,13 @@
 
 use super::ServiceCommand;
 use crate::key::{Db, PARTITION_COUNT, PartitionId};
-use crate::slot::Slot;
-use crate::wire::Args;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, LazyLock};
 use store::layout::{Layout, Target, store_name};
 use store::{Error, FeatureLevel, Result, SharedLevel};
+use wire::Args;
+use wire::slot::Slot;
 
 /// About 256 divided by the golden ratio, and odd. Consecutive stores and namespaces thus differ in
 /// their core, which owns a contiguous range of partitions, and in their group, which owns evenly

@@ -9,7 +9,7 @@
 use super::frame::FrameHeader;
 use super::{LogError, Lsn, varint};
 use crate::key::Db;
-use crate::wire::{Args, Span};
+use wire::{Args, Span};
 
 /// One WAL entry, borrowed from its frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

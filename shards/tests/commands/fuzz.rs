@@ -9,12 +9,10 @@ use shards::command::{
     COMMANDS_BY_NUMBER, Call, Handler, Resolved, help, introspect, keys_of, resolve, table,
 };
 use shards::rdb::{self, Decoded, Entry, Item, ReadError, Reader, Value};
-use shards::wire::{
-    Args, Limits, Malformed, Parsed, Partial, Proto, Reply, Span, parse, split_words,
-};
 use shards::{Db, KeySeed, Shard, ShardConfig, glob};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
+use wire::{Args, Limits, Malformed, Parsed, Partial, Proto, Reply, Span, parse, split_words};
 
 #[test]
 fn fragmentation_does_not_change_requests() {

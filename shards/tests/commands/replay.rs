@@ -9,10 +9,10 @@ use shards::savepoint::Savepoint;
 use shards::wal::{
     Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries,
 };
-use shards::wire::{Args, Proto, Reply, Span};
 use shards::{
     Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot,
 };
+use wire::{Args, Proto, Reply, Span};
 
 const START: u64 = 2_000_000_000_000;
 const DBS: u16 = 3;

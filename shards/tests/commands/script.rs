@@ -7,8 +7,8 @@
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
 use shards::savepoint::Savepoint;
 use shards::shard::Deadline;
-use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
+use wire::{Args, Proto, Reply, Span};
 
 /// The start time of scripts: 2033-05-18T03:33:20Z.
 const NOW_MS: u64 = 2_000_000_000_000;

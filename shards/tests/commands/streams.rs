@@ -3,8 +3,8 @@
 
 use super::script::Session;
 use shards::command::streams::pinned;
-use shards::wire::{Args, Span};
 use shards::{Db, NodeLimits, PackLimits};
+use wire::{Args, Span};
 
 /// Passes `words` to `inspect` as a request.
 fn with_args<T>(words: &[&str], inspect: impl FnOnce(Args<'_>) -> T) -> T {

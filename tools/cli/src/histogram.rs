@@ -2,8 +2,8 @@
 //! and subtracted across time.
 
 use crate::reply::{field, number, pairs};
-use shards::wire::Value;
 use std::collections::BTreeMap;
+use wire::Value;
 
 /// Non-cumulative command counts, keyed by each bucket's upper bound in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,10 +4,10 @@
 use crate::target::Login;
 use crate::{ToolError, reply};
 use client::{Connection, Connector, Endpoint, Error};
-use shards::wire::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use wire::Value;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);

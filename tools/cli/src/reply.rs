@@ -1,7 +1,7 @@
 //! Lenient reply accessors: a missing or mistyped element yields `None` or an empty result.
 
 use crate::ToolError;
-use shards::wire::Value;
+use wire::Value;
 
 /// The elements of an array, set or map. Map keys and values alternate, so a map reads the same in
 /// RESP2 and RESP3.

@@ -2,7 +2,7 @@
 
 use crate::ToolError;
 use crate::coordination::failover::FailoverLink;
-use shards::wire::Value;
+use wire::Value;
 
 /// A command name and its arguments.
 #[derive(Clone)]

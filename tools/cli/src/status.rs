@@ -148,7 +148,7 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     Ok(if status.healthy { 0 } else { EXIT_WRONG })
 }
 
-fn latency_of(reply: &shards::wire::Value) -> Option<Latency> {
+fn latency_of(reply: &wire::Value) -> Option<Latency> {
     let mut all = Histogram::default();
     Histogram::read_all(reply)
         .values()

@@ -288,7 +288,7 @@ impl Session {
                 Vec::new(),
             );
             for command in &commands {
-                shards::wire::put_request(
+                wire::put_request(
                     &mut bytes,
                     &command.iter().map(String::as_bytes).collect::<Vec<_>>(),
                 );

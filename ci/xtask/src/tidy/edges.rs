@@ -48,10 +48,18 @@ const fn program(to: &'static str) -> Edge {
     }
 }
 
+/// The crate that every other may name.
+const COMMON: &str = "wire";
+
 const MEMBERS: &[Member] = &[
     Member {
         name: "netio",
         folder: "netio/",
+        may_name: &[],
+    },
+    Member {
+        name: "wire",
+        folder: "lib/wire/",
         may_name: &[],
     },
     Member {
@@ -113,7 +121,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "replication",
         folder: "replication/",
-        may_name: &[module("shards", "wal"), module("shards", "wire")],
+        may_name: &[module("shards", "wal")],
     },
     Member {
         name: "objects",
@@ -123,35 +131,22 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "client",
         folder: "lib/client/",
-        may_name: &[module("shards", "wire")],
+        may_name: &[],
     },
     Member {
         name: "gateway",
         folder: "gateway/",
-        may_name: &[
-            free("client"),
-            module("shards", "share"),
-            module("shards", "slot"),
-            module("shards", "wire"),
-        ],
+        may_name: &[free("client"), module("shards", "share")],
     },
     Member {
         name: "terminal",
         folder: "tools/cli/",
-        may_name: &[
-            free("client"),
-            free("statemachine"),
-            module("shards", "wire"),
-        ],
+        may_name: &[free("client"), free("statemachine")],
     },
     Member {
         name: "loadgen",
         folder: "loadgen/",
-        may_name: &[
-            free("client"),
-            module("shards", "slot"),
-            module("shards", "wire"),
-        ],
+        may_name: &[free("client")],
     },
     // Nested folders come before `engine/`, because the first match decides.
     Member {
@@ -348,7 +343,7 @@ fn check_manifest(member: &Member, file: &File, found: &mut Vec<Finding>) {
 
 fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut Vec<Finding>) {
     let ours = MEMBERS.iter().any(|other| other.name == name);
-    if ours && !member.may_name.iter().any(|edge| edge.to == name) {
+    if ours && name != COMMON && !member.may_name.iter().any(|edge| edge.to == name) {
         found.push(file.finding(
             line,
             "edge",
@@ -362,7 +357,8 @@ fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     // Where a module of one's own has a crate's name, the module is meant.
     for other in MEMBERS
         .iter()
-        .filter(|other| other.name != member.name && !modules.contains(&other.name))
+        .filter(|other| other.name != member.name && other.name != COMMON)
+        .filter(|other| !modules.contains(&other.name))
     {
         let edges = || member.may_name.iter().filter(|edge| edge.to == other.name);
         for path in paths(&file.code, other.name) {
@@ -556,10 +552,10 @@ mod tests {
         );
         check_findings(
             &[(
-                "loadgen/src/client.rs",
-                "//! Head.\nuse shards::{wire::Reply, wal};\n",
+                "gateway/src/pool.rs",
+                "//! Head.\nuse shards::{share::Limit, wal};\n",
             )],
-            &["loadgen/src/client.rs:2: edge"],
+            &["gateway/src/pool.rs:2: edge"],
         );
         check_findings(
             &[(

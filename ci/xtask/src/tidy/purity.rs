@@ -34,6 +34,12 @@ const PURE: &[Pure] = &[
         except: &[],
     },
     Pure {
+        folder: "lib/wire/src/",
+        modules: &["fs", "net", "thread", "process", "env", "os"],
+        types: &["Instant", "SystemTime"],
+        except: &[],
+    },
+    Pure {
         folder: "lib/lua/src/",
         modules: &["fs", "net", "thread", "process", "env", "os"],
         types: &["Instant", "SystemTime"],
@@ -110,8 +116,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "lib/lua/src/vm",            // … with its memory,
     "lib/lua/src/memory",        // … addresses that it keeps
     "lib/lua/src/coroutine",     // … and stacks to run it on
+    "lib/wire/src/short_copy",   // copies of short strings
     "shards/src/storage/arena",  // addresses, and memory behind them
-    "shards/src/storage/bytes",  // copies of short strings
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place
     "shards/src/storage/table",  // cache-line buckets

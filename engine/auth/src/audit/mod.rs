@@ -14,7 +14,6 @@ use base::clock::timestamp;
 use flume::{Receiver, Sender, TrySendError};
 use serde::Serialize;
 use shards::command::properties::{Attribute, properties_of};
-use shards::wire::tokens::redact_prefix;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -23,6 +22,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use telemetry::logging::UserData;
+use wire::tokens::redact_prefix;
 
 /// Maximum entries queued for the writer thread.
 const WAITING_MAX: usize = 4096;

@@ -4,10 +4,10 @@ use crate::mesh::direct_reply::SocketOffer;
 use crate::mesh::sequencer::Stamp;
 use crate::request::{Departure, ForwardedRequest, ReplyHandle};
 use shards::command::fused::{BufferOffer, SharedBytes};
-use shards::wire::{Args, Span};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use wire::{Args, Span};
 
 /// The size at which a batch counts as full. A single request may exceed it.
 pub const BATCH_BYTES_TARGET: usize = 256 * 1024;

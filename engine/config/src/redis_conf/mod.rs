@@ -7,8 +7,8 @@ mod tests;
 
 use super::{ConfigError, text_file};
 use directives::{VARIADIC, canonical_name};
-use shards::wire::split_words;
 use std::path::{Path, PathBuf};
+use wire::split_words;
 
 /// Nesting limit for `include`, which also stops cycles.
 const INCLUDE_DEPTH_MAX: usize = 8;

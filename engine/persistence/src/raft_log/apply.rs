@@ -5,11 +5,11 @@ use crate::records::cluster_map;
 use crate::wal::replicated::{Position, split_payload};
 use replication::{Batch, Payload};
 use shards::key::PARTITION_COUNT;
-use shards::slot::SLOT_COUNT;
 use shards::system::SYSTEM_DB;
 use shards::wal::{Body, Entry, Generation, Lsn, PARTITION_ALL, appended};
 use shards::{LIBRARIES, PackLimits, Shard};
 use std::ops::Range;
+use wire::slot::SLOT_COUNT;
 
 const SLOTS_PER_PARTITION: u16 = SLOT_COUNT / PARTITION_COUNT;
 

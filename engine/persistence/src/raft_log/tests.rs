@@ -7,8 +7,8 @@ use base::slot_map::SlotMap;
 use netio::sim::Rng;
 use replication::{Batch, Payload};
 use shards::wal::{Lsn, PARTITION_ALL, encode_command};
-use shards::wire::Proto;
 use shards::{Db, KeySeed, PackLimits, PartitionId, Shard, ShardConfig, Slot};
+use wire::Proto;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 

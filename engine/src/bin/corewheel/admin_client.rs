@@ -2,10 +2,10 @@
 
 use client::{Connection, Error, Stream};
 use config::gateway_socket::GatewaySocket;
-use shards::wire::Value;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::time::Duration;
+use wire::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -15,12 +15,12 @@ use config::args::ServerOptions;
 use config::gateway_socket::GatewayPort;
 use gateway::{Bound, Protocol};
 use netio::signals::Signals;
-use shards::wire::put_request;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+use wire::put_request;
 
 const BEAT_INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);

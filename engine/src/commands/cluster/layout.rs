@@ -7,10 +7,10 @@ use config::replica_set::topology::Address;
 use netio::Kernel;
 use replication::{GroupId, Health, Topology};
 use shards::key::PARTITION_COUNT;
-use shards::slot::SLOT_COUNT;
-use shards::wire::Reply;
 use shards::{PartitionId, Slot};
 use std::ops::Range;
+use wire::Reply;
+use wire::slot::SLOT_COUNT;
 
 const PARTITION_SLOTS: u16 = SLOT_COUNT / PARTITION_COUNT;
 

@@ -12,8 +12,8 @@ use search::{Error, Result, Schema, Value};
 use shards::Db;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
-use shards::wire::Reply;
 use std::sync::Arc;
+use wire::Reply;
 
 pub(super) fn list<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, reply: &mut Reply<'_>) {
     let catalog = ctx.shared().catalog.get();

@@ -12,8 +12,8 @@ use netio::Kernel;
 use search::{Schema, Verb};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::stores::{Access, KeyRange, write_value};
-use shards::wire::Reply;
 use std::sync::Arc;
+use wire::Reply;
 
 /// Every `FT.*` command but those for suggestions, which are data commands.
 pub(super) fn handle<K: Kernel>(

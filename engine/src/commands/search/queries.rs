@@ -20,8 +20,8 @@ use search::{
 use shards::share::Tenant;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
-use shards::wire::{Proto, Reply};
 use std::sync::Arc;
+use wire::{Proto, Reply};
 
 /// Parses a request for an existing index, and starts it.
 pub(super) fn start<K: Kernel>(

@@ -2,7 +2,7 @@
 
 use search::{Correction, Form, Page, Plan, Record, Value, Verb};
 use shards::stores::write_value;
-use shards::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 /// What each record of a reply has, besides a score.
 #[derive(Clone, Copy)]

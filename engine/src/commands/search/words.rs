@@ -8,7 +8,7 @@ use netio::Kernel;
 use search::{Error, Result, Value};
 use shards::Db;
 use shards::wal::FeatureLevel;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// The catalog keeps the dictionaries under this index name.
 pub(super) const DICTIONARIES: &str = "";

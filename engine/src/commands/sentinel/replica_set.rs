@@ -6,7 +6,7 @@ use base::slot_map::CoreId;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
 use replication::{Health, Member, Status};
-use shards::wire::{Args, Reply};
+use wire::{Args, Reply};
 
 /// One client's view.
 pub(super) struct View<'a> {

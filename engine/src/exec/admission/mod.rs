@@ -21,7 +21,7 @@ use shard::Demand;
 use shards::Slot;
 use shards::command::properties::{Action, Attribute};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, resolve};
-use shards::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 const SNAPSHOT_FAILED: &[u8] = b"-MISCONF the last snapshot failed: writes are rejected until one \
     succeeds (stop-writes-on-bgsave-error); see the log\r\n";

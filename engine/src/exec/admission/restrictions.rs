@@ -7,7 +7,7 @@ use config::settings::Settings;
 use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
-use shards::wire::Args;
+use wire::Args;
 
 /// The restrictions on one connection's requests. They hold until it runs a command on the general
 /// path.

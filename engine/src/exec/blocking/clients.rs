@@ -13,7 +13,7 @@ use netio::{ConnId, MonotonicNs};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, streams};
 use shards::stores::ServiceCommand;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// A blocked connection.
 pub(crate) struct BlockedClient {

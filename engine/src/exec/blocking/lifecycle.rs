@@ -17,7 +17,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};
-use shards::wire::{Reply, put_request};
+use wire::{Reply, put_request};
 
 impl<K: Kernel> Core<K> {
     /// Runs a step on this core's blocked connections, then carries out its actions in order.

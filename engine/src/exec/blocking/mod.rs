@@ -46,11 +46,11 @@ use shards::command::{Command, Flags, keys_of};
 use shards::modified_keys::Touch;
 use shards::stores::ServiceCommand;
 use shards::wal::Lsn;
-use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
 pub(crate) use sockets::Sockets;
 use std::collections::{BTreeSet, HashMap};
 use waitlist::{Client, Waitlist};
+use wire::{Args, Proto, Reply};
 
 /// Maximum retries per event-loop iteration. With more waiters on one key, other commands may run
 /// between them.

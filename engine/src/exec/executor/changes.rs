@@ -6,8 +6,8 @@ use config::durability::Level;
 use shards::command::changes::ChangeRecord;
 use shards::command::properties::Attribute;
 use shards::command::{Call, Category, Command, keys_of};
-use shards::wire::Reply;
 use shards::{Db, Shard};
+use wire::Reply;
 
 impl Executor {
     /// Calls the handler and passes its effects to the WAL, replicas and keyspace notifications.

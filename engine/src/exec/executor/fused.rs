@@ -14,7 +14,7 @@ use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, strings};
 use shards::partitions::RELEASED;
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
-use shards::wire::Reply;
+use wire::Reply;
 
 /// The longest streak. Each of its requests is assigned their mean time.
 const STREAK_MAX: u32 = 32;

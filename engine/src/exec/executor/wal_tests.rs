@@ -11,12 +11,12 @@ use proptest::prelude::*;
 use shards::command::properties::properties_of;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, find, keys_of, resolve};
 use shards::wal::{Body, FeatureLevel, FrameFlags, FrameHeader, Lsn, PartMode, entries};
-use shards::wire::{Args, Proto, Span, split_words};
 use shards::{Db, KeySeed, PartitionId, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 use telemetry::latency::LatencyMonitor;
 use telemetry::metrics::Metrics;
 use telemetry::slowlog::Slowlog;
+use wire::{Args, Proto, Span, split_words};
 
 const CLOCK: u64 = 1_700_000_000_000;
 

@@ -4,8 +4,8 @@ use super::router::Router;
 use super::{ParsedRequest, Requests, Route};
 use shards::command::fused::{Head, Op};
 use shards::shard::HashedKey;
-use shards::wire::Args;
 use shards::{Db, Key, Shard};
+use wire::Args;
 
 impl Requests {
     /// Takes fused requests from `bytes[at..]` until the batch has `requests_end`, or another

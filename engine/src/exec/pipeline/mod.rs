@@ -11,11 +11,11 @@ use netio::{BufferId, ConnId, Kernel};
 use prefetch::Prefetcher;
 use shards::command::fused::{BufferOffer, Fused, Head, SharedBytes};
 use shards::shard::HashedKey;
-use shards::wire::{Args, Malformed, Partial, Span};
 use shards::{Db, Slot};
 use std::cell::Cell;
 use std::ops::Range;
 use tenants::Tenants;
+use wire::{Args, Malformed, Partial, Span};
 
 mod fused;
 mod order;

@@ -13,7 +13,7 @@ use base::slot_map::CoreId;
 use netio::Wake;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::Args;
+use wire::Args;
 
 impl Connection {
     /// The route that keeps `request` after earlier work, or the reason why it must wait.

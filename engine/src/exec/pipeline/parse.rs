@@ -8,9 +8,9 @@ use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::fused::{BufferOffer, Fused, SHARED_BYTES_MIN};
-use shards::wire::{Args, Limits, Malformed, Parsed, Partial, parse, parse_rest};
 use shards::{Db, Shard, Slot};
 use std::cell::Cell;
+use wire::{Args, Limits, Malformed, Parsed, Partial, parse, parse_rest};
 
 /// Maximum requests in a timing batch.
 const TIMING_BATCH_MAX: usize = 8;

@@ -4,7 +4,7 @@
 use super::{ParsedRequest, Route};
 use crate::moves::Moves;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::{Args, Span};
+use wire::{Args, Span};
 
 /// The general path then delays or redirects them. It checks the other routes anyway.
 #[inline(never)]

@@ -12,8 +12,8 @@ use shards::command::{
 };
 use shards::shard::HashedKey;
 use shards::stores::ServiceCommand;
-use shards::wire::{Args, Span};
 use shards::{Key, Shard, Slot};
+use wire::{Args, Span};
 
 /// Routing state for one connection's pipeline.
 pub(super) struct Router<'a> {

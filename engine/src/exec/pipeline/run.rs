@@ -11,7 +11,7 @@ use netio::Kernel;
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::stores::ServiceCommand;
-use shards::wire::put_request;
+use wire::put_request;
 
 /// The largest buffer that is kept for the next `MGET` that spans shards.
 const SPLIT_BYTES_KEPT: usize = 16 * 1024;

@@ -21,9 +21,9 @@ use scripts::{Answer, Call, Host, Level, MetricKind, Pulse, Step};
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve};
 use shards::wal::Lsn;
-use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
 use telemetry::custom::CustomSample;
+use wire::{Args, Proto, Reply};
 
 /// How long a script runs before yielding to the event loop.
 const SLICE_NS: u64 = 5_000_000;

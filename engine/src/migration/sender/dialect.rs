@@ -2,7 +2,7 @@
 //! [`Dialect`].
 
 use shards::rdb::{self, Dialect};
-use shards::wire::{Args, Limits, Parsed, Value, parse, put_request};
+use wire::{Args, Limits, Parsed, Value, parse, put_request};
 
 /// The index of the payload in a `RESTORE` request.
 const PAYLOAD: usize = 3;

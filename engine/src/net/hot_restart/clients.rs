@@ -6,10 +6,10 @@ use crate::net::sessions::Sessions;
 use crate::runtime::core::{Core, context};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
-use shards::wire::Proto;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use wire::Proto;
 
 impl<K: Kernel> Core<K> {
     /// Advances the new server's takeover on each periodic tick.

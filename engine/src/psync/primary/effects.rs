@@ -17,9 +17,9 @@ use shards::command::{Command, Spread, find};
 use shards::number::Digits;
 use shards::propagation::key_of;
 use shards::shard::Kind;
-use shards::wire::Args;
 use shards::{Db, Key, Shard};
 use std::collections::HashSet;
+use wire::Args;
 
 /// Maximum bytes buffered for the coordinator. One command may exceed it.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -5,12 +5,12 @@
 
 use shards::command::find;
 use shards::command::properties::{Action, KeyspaceAction};
-use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use telemetry::logging::UserData;
 use upstream::{Answer, Peer, UpstreamError};
+use wire::put_request;
 
 /// The size at which a batch is sent.
 const BATCH_BYTES: usize = 64 * 1024;

@@ -9,7 +9,6 @@ use super::read_ahead::ReadAhead;
 use super::{Config, Server, Stage, now_ms};
 use persistence::replica_state::StateFile;
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
-use shards::wire::put_request;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use upstream::{
     Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_restore,
     put_store, stream_database,
 };
+use wire::put_request;
 
 /// The read timeout, after which the periodic checks run.
 const WAIT: Duration = Duration::from_millis(100);

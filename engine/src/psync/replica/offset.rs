@@ -1,9 +1,9 @@
 //! Replication offset tracking, `PSYNC` reply parsing and reconnect backoff. Performs no I/O.
 
-use shards::wire::{Args, put_request};
 use std::borrow::Cow;
 use std::time::Duration;
 use upstream::{CommandClass, UpstreamError, replay_arguments};
+use wire::{Args, put_request};
 
 /// A position from which a partial resync can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,7 +141,7 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::wire::{Limits, Parsed, parse};
+    use wire::{Limits, Parsed, parse};
 
     fn position(id: &str, offset: u64, db: u32) -> StreamPosition {
         StreamPosition {

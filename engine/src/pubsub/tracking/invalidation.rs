@@ -8,8 +8,8 @@ use crate::pubsub::{Action, Context, Envelope, Name, PubsubMessage, WAITING_BYTE
 use config::settings::ClientClass;
 use netio::{ConnId, Kernel};
 use shards::modified_keys::{Fate, ModifiedKeys, Touch};
-use shards::wire::{Proto, Reply};
 use std::sync::Arc;
+use wire::{Proto, Reply};
 
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Enforces `tracking-table-max-keys` for the whole server, once per iteration.

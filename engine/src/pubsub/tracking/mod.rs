@@ -20,9 +20,9 @@ use crate::pubsub::Name;
 use base::request::Request;
 use shards::command::properties::{Action, Attribute};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
-use shards::wire::Reply;
 use std::collections::HashSet;
 use std::sync::Arc;
+use wire::Reply;
 
 /// The invalidated keys; `None` means all.
 pub type Invalidation = Option<Arc<[Name]>>;
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
     use shards::Db;
     use shards::command::find;
-    use shards::wire::Proto;
+    use wire::Proto;
 
     #[test]
     fn split_read_separates_keys_written_later() {

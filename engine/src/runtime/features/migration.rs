@@ -17,7 +17,7 @@ use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::find;
 use shards::wal::Lsn;
-use shards::wire::{Proto, Reply};
+use wire::{Proto, Reply};
 
 impl<K: Kernel> Core<K> {
     /// Runs one step of the migration of connection `id`. Only the last step writes to `reply`.

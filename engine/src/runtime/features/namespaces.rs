@@ -14,7 +14,7 @@ use shards::command::table::find_full;
 use shards::shard::Cursor;
 use shards::stores::{Erasure, Tally};
 use shards::wal::{FeatureLevel, Lsn};
-use shards::wire::Proto;
+use wire::Proto;
 
 impl StoreErasure<'_> {
     /// It travels as a [`ShardQuery::Run`], which no client's `NAMESPACE ERASE` does.

@@ -18,8 +18,8 @@ use persistence::records::cluster_map::View;
 use replication::{Event, Handle, Synced};
 use shards::PartitionId;
 use shards::command::COMMANDS_BY_NUMBER;
-use shards::wire::Reply;
 use std::borrow::Cow;
+use wire::Reply;
 
 const FOLLOWER: &str =
     "READONLY this node is a follower: use the leader, or send READONLY to accept stale reads";

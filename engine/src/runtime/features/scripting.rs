@@ -16,7 +16,7 @@ use netio::{ConnId, Kernel};
 use scripts::Digest;
 use shards::rdb::encode_functions;
 use shards::wal::Lsn;
-use shards::wire::Reply;
+use wire::Reply;
 
 impl<K: Kernel> Server for Core<K> {
     type Kernel = K;

@@ -27,9 +27,9 @@ use shards::Slot;
 use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::wal::Lsn;
-use shards::wire::Reply;
 use std::sync::Arc;
 use telemetry::slowlog::Deferred;
+use wire::Reply;
 
 /// A transaction to execute.
 #[derive(Clone, Debug, Default)]

@@ -28,7 +28,7 @@ use queries::{QueriedPrefixes, WRITE_AFTER_QUERY};
 use shards::Db;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wire::Reply;
+use wire::Reply;
 
 const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
 
@@ -207,8 +207,7 @@ impl Clients {
         if multi.queued.is_empty() {
             multi.queried = QueriedPrefixes::default();
         }
-        multi.queued_bytes +=
-            request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
+        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<wire::Span>();
         let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
         let refusal = if !has_room
             && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize))

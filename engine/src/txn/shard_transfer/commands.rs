@@ -15,10 +15,10 @@ use netio::Kernel;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::partitions::RELEASED;
-use shards::wire::Reply;
 use shards::{Excerpt, PartitionId, Slot, number};
 use std::collections::BTreeSet;
 use std::slice;
+use wire::Reply;
 
 const TOO_LONG: &[u8] =
     b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";

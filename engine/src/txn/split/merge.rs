@@ -4,9 +4,9 @@
 use super::{PlannedCommand, SplitPlan};
 use base::slot_map::CoreId;
 use shards::command::Spread;
-use shards::wire::{Proto, Reply};
 use shards::{EntryId, number};
 use std::ops::Range;
+use wire::{Proto, Reply};
 
 /// A reply's length and execution time.
 const HEADER_BYTES: usize = size_of::<u128>();

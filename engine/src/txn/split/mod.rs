@@ -21,13 +21,13 @@ use shards::command::{
 };
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
-use shards::wire::{Args, Proto, Span};
 use shards::{Db, Key, Shard};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::ops::Range;
 use std::sync::Arc;
 use telemetry::metrics::CommandCount;
+use wire::{Args, Proto, Span};
 
 /// Commands and their subcommands.
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@ use crate::http::datum::Datum;
 use crate::pool::PoolError;
 use crate::store::FromReply;
 use serde::Serialize;
-use shards::wire::Value;
 use std::collections::HashMap;
 use utoipa::ToSchema;
+use wire::Value;
 
 /// Declares bodies with their conversion: from a `map` reply with the same field names, or from a
 /// `single` value.

@@ -9,9 +9,9 @@ use crate::key::{KeySeed, PartitionId};
 use crate::rng::Rng;
 use crate::shard::{Deadline, Expiry, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
-use crate::wire::{Args, Proto, Reply, Span};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
+use wire::{Args, Proto, Reply, Span};
 
 const NOW: u64 = 1_000;
 const DB: Db = Db(0);

@@ -6,7 +6,7 @@
 use crate::key::Db;
 use crate::shard::Shard;
 use crate::value::json::{Budget, Kind, Path, find_simple};
-use crate::wire::Args;
+use wire::Args;
 
 /// For `JSON.SET` and `JSON.MERGE`.
 pub(in crate::command) fn of_set(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> u64 {

@@ -14,7 +14,7 @@ use crate::collection::WrongKind;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
 use crate::value::json::{Error, Kind, Number, Path, Value};
-use crate::wire::Reply;
+use wire::Reply;
 
 /// A handler that fails writes no reply and changes nothing.
 type Outcome = Result<(), Error>;

@@ -11,8 +11,8 @@ use crate::shard::Shard;
 use crate::value::json::{
     Budget, Document, Error, Format, Kind, Path, Printer, Value, find_simple,
 };
-use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
+use wire::{Proto, Reply};
 
 /// Looks up the document at the call's key, and counts the access.
 #[inline]

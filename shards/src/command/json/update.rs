@@ -7,8 +7,8 @@ use super::{
 use crate::command::Call;
 use crate::shard::Shard;
 use crate::value::json::{Budget, Document, Error, Kind, Operation, Path, Plan, Value};
-use crate::wire::Proto;
 use std::borrow::Cow;
+use wire::Proto;
 
 /// Plans a change of each match of this type, and then makes all of them. Returns a result per
 /// match, `None` for those of another type. A legacy path must have a match of this type.

@@ -7,8 +7,8 @@ use crate::command::errors;
 use crate::key::Key;
 use crate::number::Digits;
 use crate::shard::{Kind, Shard};
-use crate::wire::Proto;
 use std::ops::Range;
+use wire::Proto;
 
 /// The ranks of the `count` lowest members for `Up`, or the `count` highest for `Down`.
 fn end(len: usize, direction: Direction, count: i64) -> Range<usize> {

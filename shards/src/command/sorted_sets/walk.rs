@@ -6,8 +6,8 @@ use crate::collection::sorted_set::SortedSet;
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{REPEATED_DRAWS_MAX, errors};
 use crate::shard::{Kind, Shard};
-use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
+use wire::{Proto, Reply};
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`
 pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {

@@ -11,7 +11,7 @@ use crate::command::{Call, errors};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::wire::Reply;
+use wire::Reply;
 
 /// The options of a claim.
 struct Claim {

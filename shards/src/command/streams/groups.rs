@@ -5,7 +5,7 @@ use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, FoundStream, Group, Stream};
 use crate::command::{Call, errors};
 use crate::shard::Shard;
-use crate::wire::Reply;
+use wire::Reply;
 
 /// `XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]`
 pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {

@@ -6,7 +6,7 @@ use crate::collection::stream::{EntryId, Group, Stream, Toward};
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::shard::Shard;
-use crate::wire::Reply;
+use wire::Reply;
 
 /// Looks up the stream at argument 2. Replies with an error and returns `None` if it is missing or
 /// has another type.

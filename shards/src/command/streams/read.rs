@@ -13,9 +13,9 @@ use crate::key::Db;
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::wire::{Args, Proto, Reply};
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
+use wire::{Args, Proto, Reply};
 
 /// The argument range of the keys of an `XREAD` or `XREADGROUP`. Empty unless the keys are followed
 /// by the same number of IDs.

@@ -2,7 +2,7 @@
 //! request, so they accept anything.
 
 use crate::number;
-use crate::wire::Args;
+use wire::Args;
 
 /// The options that set an expiry time.
 pub(super) const EXPIRY_OPTIONS: &[&str] = &["ex", "px", "exat", "pxat"];

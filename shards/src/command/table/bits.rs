@@ -8,8 +8,8 @@ use crate::command::properties::{ByteRanges, Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 use crate::events::{Classes, Events};
-use crate::wire::Args;
 use std::ops::Range;
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "bitmap",

@@ -12,7 +12,7 @@ use crate::command::spec::{Category, Flags, Handler, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
 use crate::events::{Classes, Events};
 use crate::key::Db;
-use crate::wire::Args;
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "generic",

@@ -12,7 +12,7 @@ use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
-use crate::wire::Args;
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "list",

@@ -11,8 +11,8 @@ use crate::command::spec::{
 };
 use crate::events::Events;
 use crate::shard::Kind;
-use crate::wire::Args;
 use store::FeatureLevel;
+use wire::Args;
 
 /// The declaration of one command or subcommand.
 #[derive(Clone, Copy)]

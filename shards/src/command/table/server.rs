@@ -13,7 +13,7 @@ use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::command::{dump, keys, object};
 use crate::events::{Classes, Events};
 use crate::key::Db;
-use crate::wire::Args;
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "server",

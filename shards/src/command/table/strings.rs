@@ -11,7 +11,7 @@ use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Handler, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
-use crate::wire::Args;
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "string",

@@ -4,10 +4,10 @@ use super::*;
 use crate::evict::{Eviction, Lfu};
 use crate::key::KeySeed;
 use crate::shard::{Cursor, Expiry, Kind, ShardConfig};
-use crate::slot::Slot;
 use crate::snapshot::Tally;
 use crate::{Deadline, PartitionId};
 use proptest::prelude::*;
+use wire::slot::Slot;
 
 const START: u64 = 1_700_000_000_000;
 const DBS: u16 = 3;

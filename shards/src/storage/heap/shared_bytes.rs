@@ -7,10 +7,10 @@
 
 use super::{CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, Descriptor, Handle, Heap, LARGE};
 use crate::storage::record::HEADER_BYTES_MAX;
-use crate::wire::Span;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
+use wire::Span;
 
 /// Values of this size are shared instead of copied.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;

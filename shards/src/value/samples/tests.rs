@@ -7,7 +7,7 @@ use crate::rdb::{self, Binding, Entry, Item, Leaf, OtherKind, Reader, Value};
 use crate::savepoint::Savepoint;
 use crate::shard::{Deadline, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
-use crate::wire::{Args, Proto, Reply, Span};
+use wire::{Args, Proto, Reply, Span};
 
 const DB: Db = Db(0);
 const NOW: u64 = 1_000;

@@ -2,7 +2,7 @@
 //! to be typed.
 
 use crate::reply::{field, harmless, parts, text};
-use shards::wire::Value;
+use wire::Value;
 
 /// Maximum argument nesting depth; no server nests deeper.
 const DEPTH_MAX: usize = 8;

@@ -8,8 +8,8 @@ use super::confirm::{Danger, danger};
 use super::session::is_streaming;
 use crate::link::Link;
 use crate::{ToolError, reply};
-use shards::wire::{Args, Limits, Parsed, Partial, REQUEST_BYTES_MAX, Value, parse};
 use std::io::{self, BufRead, BufReader};
+use wire::{Args, Limits, Parsed, Partial, REQUEST_BYTES_MAX, Value, parse};
 
 /// Small enough for the socket buffers, even after inline commands are expanded to RESP; see
 /// [`Link::pipeline`].

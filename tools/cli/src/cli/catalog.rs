@@ -3,8 +3,8 @@
 
 use super::argument::{Argument, synopsis};
 use crate::reply::{field, harmless, number, pairs, parts, text};
-use shards::wire::Value;
 use std::collections::BTreeMap;
+use wire::Value;
 
 /// Commands by lowercase name. Subcommands have the form `config set`.
 #[derive(Default)]

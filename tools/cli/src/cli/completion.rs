@@ -9,11 +9,11 @@ use rustyline::highlight::Highlighter;
 use rustyline::hint::{Hint, Hinter};
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
-use shards::wire::{Value, split_words};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use wire::{Value, split_words};
 
 /// Maximum number of keys offered.
 const KEYS_MAX: usize = 50;

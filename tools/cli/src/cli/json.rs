@@ -6,7 +6,7 @@ use crate::reply;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use shards::wire::Value;
+use wire::Value;
 
 /// Formats a reply as one line. An `INFO` reply becomes an object.
 pub(crate) fn show(value: &Value) -> String {

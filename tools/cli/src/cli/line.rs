@@ -1,8 +1,8 @@
 //! Parses a prompt line: a request, a request piped to a shell command, or a client-side command.
 
 use crate::format::read_span;
-use shards::wire::split_words;
 use std::time::Duration;
+use wire::split_words;
 
 /// A parsed line.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -33,13 +33,13 @@ use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
 use scan::Scan;
 use session::{Session, is_streaming, redirection};
-use shards::wire::{REQUEST_BYTES_MAX, Value, split_words};
 use std::cell::RefCell;
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
+use wire::{REQUEST_BYTES_MAX, Value, split_words};
 
 /// Run commands from the command line, standard input or an interactive prompt.
 #[derive(Args)]

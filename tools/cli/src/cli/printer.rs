@@ -2,9 +2,9 @@
 
 use super::{json, text};
 use crate::ToolError;
-use shards::wire::Value;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
+use wire::Value;
 
 /// Output format for replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -11,10 +11,10 @@ use crate::format::micros;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{CompletionType, Config, Editor};
-use shards::wire::Value;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use wire::Value;
 
 const HELP: &str = "Type a command. Tab completes commands, options and keys.
   GET k | jq .name       pipe the reply to a shell command

@@ -4,9 +4,9 @@ use super::printer::{Format, print};
 use crate::link::Link;
 use crate::{ToolError, reply};
 use serde::Serialize;
-use shards::wire::{Value, put_request};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use wire::{Value, put_request};
 
 /// Parameters of a scan over the selected database.
 pub(super) struct Scan<'a> {

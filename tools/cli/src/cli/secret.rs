@@ -1,6 +1,6 @@
 //! Detects lines that may contain a password and must be excluded from the history.
 
-use shards::wire::split_words;
+use wire::split_words;
 
 /// Keywords that indicate a secret.
 const SECRET_KEYWORDS: [&str; 6] = [

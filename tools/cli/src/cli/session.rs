@@ -11,8 +11,8 @@ use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
 use crate::{ToolError, reply};
 use client::Endpoint;
-use shards::wire::Value;
 use std::time::{Duration, Instant};
+use wire::Value;
 
 const NAME: &str = "corewheel-cli";
 /// Maximum redirects per request, in case nodes redirect to each other.

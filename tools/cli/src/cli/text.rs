@@ -5,7 +5,7 @@
 
 use crate::format;
 use crate::reply::harmless;
-use shards::wire::Value;
+use wire::Value;
 
 /// Maximum width of the key column of a map.
 const KEY_WIDTH_MAX: usize = 32;

@@ -5,9 +5,9 @@ use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
 use crate::{ToolError, reply};
 use client::Endpoint;
-use shards::wire::Value;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+use wire::Value;
 
 const CLIENT_NAME: &str = "corewheel-coordination";
 const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -10,7 +10,6 @@ use crate::target::TargetOptions;
 use crate::{ToolError, ended, reply};
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
-use shards::wire::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -20,6 +19,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
+use wire::Value;
 
 const EXAMPLES: &str = "Examples:
   corewheel lock deploy -- ./deploy.sh              Wait for the lock, then run the script

@@ -5,8 +5,8 @@ pub mod lock;
 pub mod watch;
 
 use crate::{ToolError, reply};
-use shards::wire::Value;
 use std::time::Duration;
+use wire::Value;
 
 /// How long one call blocks. It is shorter than the reply timeout, so that an unresponsive node is
 /// noticed.

@@ -9,10 +9,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
 use serde_json::json;
-use shards::wire::Value;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
+use wire::Value;
 
 const EXAMPLES: &str = "Examples:
   corewheel watch /config/                     Current keys, then changes

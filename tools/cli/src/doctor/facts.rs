@@ -13,9 +13,9 @@ use crate::target::Login;
 use crate::tune::{self, ServerProfile, TunerResult};
 use client::Endpoint;
 use serde::Serialize;
-use shards::wire::Value;
 use std::collections::BTreeMap;
 use std::fs;
+use wire::Value;
 
 const NAME: &str = "corewheel-doctor";
 

@@ -16,10 +16,10 @@ use checks::{Finding, Verdict, examine};
 use clap::Args;
 use facts::Facts;
 use serde::Serialize;
-use shards::wire::Value;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
+use wire::Value;
 
 /// Diagnose a server and its host, and suggest fixes.
 #[derive(Args)]

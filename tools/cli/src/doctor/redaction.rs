@@ -1,7 +1,7 @@
 //! Redacts passwords and user data from the settings and requests in a support bundle.
 
 use crate::reply::{field, harmless, parts, text};
-use shards::wire::Value;
+use wire::Value;
 
 const HIDDEN: &str = "(hidden)";
 /// Substrings of the names of secret settings.

@@ -177,7 +177,7 @@ fn purge(args: &InState, link: &mut FailoverLink) -> Outcome {
     {
         total += deleted;
     }
-    print(&shards::wire::Value::Integer(total)).map(|()| 0)
+    print(&wire::Value::Integer(total)).map(|()| 0)
 }
 
 fn print_pages(request: &Request, items: &str, link: &mut FailoverLink) -> Outcome {

@@ -3,8 +3,8 @@
 use crate::ToolError;
 use crate::cli::json;
 use crate::machine::print_json;
-use shards::wire::Value;
 use std::io::{self, Read};
+use wire::Value;
 
 /// The server's limit for payloads and results.
 const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;

@@ -8,7 +8,6 @@ use crate::request::Request;
 use crate::{ToolError, reply};
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};
-use shards::wire::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -18,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use wire::Value;
 
 pub(super) const HELP: &str = "The program reads the payload from standard input, and gets \
     COREWHEEL_JOB_ID and COREWHEEL_JOB_ATTEMPT.

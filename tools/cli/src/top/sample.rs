@@ -7,11 +7,11 @@ use crate::link::{Link, WaitPolicy};
 use crate::reply::{field, number, parts, text};
 use crate::target::Login;
 use client::Endpoint;
-use shards::wire::Value;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
+use wire::Value;
 
 /// Slow log queries: with a time breakdown, and the fallback for other servers.
 const SLOW: [&str; 2] = ["SLOWLOG TIMES 32", "SLOWLOG GET 32"];

@@ -18,7 +18,6 @@ use client::TlsOptions;
 use config::args::human_bytes;
 use formats::{Format, Sink, count_again};
 use shards::rdb;
-use shards::wire::put_request;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -27,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use target::{Support, Target};
 use upstream::{Address, Answer, Password, Peer};
+use wire::put_request;
 
 /// The environment variable for the source's password, as an alternative to a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";

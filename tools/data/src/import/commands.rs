@@ -2,8 +2,8 @@
 //! and reports what cannot be replayed.
 
 use crate::ToolError;
-use shards::wire::{Args, Limits, Parsed, parse, put_request};
 use upstream::CommandClass;
+use wire::{Args, Limits, Parsed, parse, put_request};
 
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 

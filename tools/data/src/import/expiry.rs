@@ -15,10 +15,10 @@ use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
 use shards::number::parse_i64;
 use shards::rdb;
-use shards::wire::Args;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use upstream::{Answer, replay_arguments};
+use wire::Args;
 
 /// About 1,100 years. A whole number of seconds, so that it can be added to an argument in either
 /// unit.

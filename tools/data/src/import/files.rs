@@ -134,7 +134,7 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
             continue;
         }
         let wrong = |what: &str| format!("line {}: {what}", index + 1);
-        let words = shards::wire::split_words(line).ok_or_else(|| wrong("quotes do not match"))?;
+        let words = wire::split_words(line).ok_or_else(|| wrong("quotes do not match"))?;
         let words: Vec<String> = words
             .into_iter()
             .map(String::from_utf8)

@@ -736,7 +736,7 @@ impl Import {
 }
 
 impl Replay for Import {
-    fn write(&mut self, db: u32, args: shards::wire::Args<'_>) -> Result<(), ToolError> {
+    fn write(&mut self, db: u32, args: wire::Args<'_>) -> Result<(), ToolError> {
         // Databases that are only named as a destination must appear in the report, which also
         // sizes the verification.
         if ["MOVE", "COPY", "SWAPDB"]
@@ -759,7 +759,7 @@ impl Replay for Import {
         self.replay(db, args)
     }
 
-    fn skip(&mut self, db: u32, args: shards::wire::Args<'_>, reason: &str) {
+    fn skip(&mut self, db: u32, args: wire::Args<'_>, reason: &str) {
         let what = format!(
             "command {}",
             args.get(0).to_ascii_uppercase().escape_ascii()

@@ -4,9 +4,9 @@
 use super::report::Tally;
 use crate::ToolError;
 use crate::value::Value;
-use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use upstream::{Answer, Peer};
+use wire::put_request;
 
 /// A batch is sent when it reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;

@@ -1,8 +1,8 @@
 //! Batched reads of a running server's keyspace.
 
 use crate::ToolError;
-use shards::wire::put_request;
 use upstream::{Answer, Peer};
+use wire::put_request;
 
 /// Request bytes sent before replies are read. Small enough for the socket buffers, so neither side
 /// blocks the other.

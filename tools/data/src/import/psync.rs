@@ -12,11 +12,11 @@ use crate::value::{Decoded, Entry};
 use crate::{Outcome, Stop, ToolError};
 use client::{Stream, TlsConfig};
 use shards::rdb::Reader;
-use shards::wire::put_request;
 use std::collections::HashSet;
 use std::io::{BufReader, Write};
 use std::time::{Duration, Instant};
 use upstream::{Address, Answer, Next, Password, Peer, Requests, announce_capabilities};
+use wire::put_request;
 
 /// The read timeout on the command stream, after which periodic work runs.
 const WAIT: Duration = Duration::from_millis(100);

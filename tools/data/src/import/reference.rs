@@ -11,10 +11,10 @@ use crate::ToolError;
 use crate::value::{Decoded, Entry};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use shards::shard::Cursor;
-use shards::wire::{Args, Proto, Reply};
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use std::collections::HashSet;
 use upstream::replay_arguments;
+use wire::{Args, Proto, Reply};
 
 /// Roughly how many input bytes are replayed.
 const SAMPLE_BYTES: u64 = 128 * 1024 * 1024;

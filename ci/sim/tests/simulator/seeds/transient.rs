@@ -2,10 +2,10 @@
 //! buffers must return to their budget.
 
 use netio::sim::{DiskOptions, Rng, SimOptions};
-use shards::wire::put_request;
 use simulation::cold::set_disk_limit;
 use simulation::{Client, Recipe, Value, World};
 use std::time::Duration;
+use wire::put_request;
 
 const MIB: u64 = 1 << 20;
 /// What `maxmemory` allows beyond the memory of the idle cores.

@@ -29,9 +29,9 @@ use shards::wal::{
     Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled,
     gap_of,
 };
-use shards::wire::{Args, Span};
 use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
 use std::collections::VecDeque;
+use wire::{Args, Span};
 
 /// Bytes of entries after which a frame is closed. A single group may be larger.
 pub const FRAME_BYTES_TARGET: usize = 256 * 1024;

@@ -2,7 +2,7 @@
 
 use super::Client;
 use client::Error;
-use shards::wire::Value;
+use wire::Value;
 
 const EMAILS: usize = 24;
 const WEEK_MS: &str = "604800000";

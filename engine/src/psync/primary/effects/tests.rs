@@ -9,12 +9,12 @@ use persistence::scan_lock::ScanLock;
 use persistence::wal::buffer::WalBuffer;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::wal::Lsn;
-use shards::wire::{Proto, Span, split_words};
 use shards::{KeySeed, PartitionId, ShardConfig, Slot};
 use std::sync::Arc;
 use telemetry::latency::LatencyMonitor;
 use telemetry::metrics::Metrics;
 use telemetry::slowlog::Slowlog;
+use wire::{Proto, Span, split_words};
 
 const NOW: u64 = 1_700_000_000_000;
 

@@ -12,7 +12,7 @@ use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Handler};
 use shards::number;
 use shards::wal::Lsn;
-use shards::wire::Reply;
+use wire::Reply;
 
 impl<K: Kernel> Core<K> {
     /// Runs the commands that a connection has queued since `MULTI`.

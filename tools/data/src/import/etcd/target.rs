@@ -4,9 +4,9 @@ use super::Failure;
 use crate::ToolError;
 use client::TlsConfig;
 use gateway::etcd_messages::KeyValue;
-use shards::wire::put_request;
 use std::collections::BTreeSet;
 use upstream::{Address, Answer, Password, Peer, UpstreamError};
+use wire::put_request;
 
 /// The limits of one request, which are within those of a transaction.
 const REQUEST_CHANGES_MAX: usize = 10_000;

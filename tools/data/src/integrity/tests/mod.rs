@@ -17,11 +17,11 @@ use shards::wal::{
     Lsn, NodeId, Part, PartMode, Plan, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
     Words, encode, frame_header, opening_name, segment_name,
 };
-use shards::wire::{Args, Span};
 use shards::{Db, Slot};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
+use wire::{Args, Span};
 
 const NODE: NodeId = NodeId(*b"a node of a test");
 const CLOCK_MS: u64 = 1_800_000_000_000;

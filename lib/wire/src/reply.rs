@@ -5,7 +5,7 @@
 //! where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
-use crate::storage::bytes::append_line;
+use crate::short_copy::append_line;
 use memchr::memchr2;
 
 /// The headers of short bulk strings. The last byte of each is its length.
@@ -56,8 +56,10 @@ impl<'a> Reply<'a> {
         self.proto
     }
 
+    /// The same reply, for a shorter lifetime.
+    #[doc(hidden)]
     #[inline(always)]
-    pub(crate) fn reborrow(&mut self) -> Reply<'_> {
+    pub fn reborrow(&mut self) -> Reply<'_> {
         Reply {
             out: self.out,
             proto: self.proto,
@@ -65,14 +67,16 @@ impl<'a> Reply<'a> {
     }
 
     /// The length of the output buffer.
+    #[doc(hidden)]
     #[inline]
-    pub(crate) fn position(&self) -> usize {
+    pub fn position(&self) -> usize {
         self.out.len()
     }
 
     /// Discards what was written since `position`, and frees its memory.
+    #[doc(hidden)]
     #[cold]
-    pub(crate) fn rewind(&mut self, position: usize) {
+    pub fn rewind(&mut self, position: usize) {
         self.out.truncate(position);
         self.out.shrink_to_fit();
     }
@@ -143,8 +147,9 @@ impl<'a> Reply<'a> {
     }
 
     /// A bulk string of at most 255 bytes.
+    #[doc(hidden)]
     #[inline(always)]
-    pub(crate) fn short_bulk(&mut self, bytes: &[u8]) {
+    pub fn short_bulk(&mut self, bytes: &[u8]) {
         let header = BULK_HEADERS[bytes.len()];
         append_line(self.out, header, usize::from(header[7] % 8), bytes);
     }
@@ -157,7 +162,9 @@ impl<'a> Reply<'a> {
     }
 
     /// The header of a bulk string, whose bytes and line ending the caller sends.
-    pub(crate) fn bulk_header(&mut self, len: usize) {
+    #[doc(hidden)]
+    #[inline]
+    pub fn bulk_header(&mut self, len: usize) {
         self.length(b'$', len);
     }
 
@@ -209,6 +216,7 @@ impl<'a> Reply<'a> {
     }
 
     /// The header of a map; `pairs` times two replies follow.
+    #[inline]
     pub fn map(&mut self, pairs: usize) {
         match self.proto {
             Proto::Resp2 => self.length(b'*', pairs * 2),
@@ -217,6 +225,7 @@ impl<'a> Reply<'a> {
     }
 
     /// The header of a set; `count` replies follow.
+    #[inline]
     pub fn set(&mut self, count: usize) {
         match self.proto {
             Proto::Resp2 => self.length(b'*', count),

@@ -54,6 +54,7 @@ impl<'a> Args<'a> {
     }
 
     /// The arguments after the first `count`. At least one must remain.
+    #[inline]
     pub fn skip(&self, count: usize) -> Args<'a> {
         assert!(count < self.spans.len());
         Args {
@@ -63,6 +64,7 @@ impl<'a> Args<'a> {
     }
 
     /// The arguments from `index` on.
+    #[inline]
     pub fn iter_from(&self, index: usize) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
         let bytes = self.bytes;
         self.spans[index.min(self.spans.len())..]
