@@ -6,7 +6,7 @@
 //! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`];
 //! [`shape`] holds what is true of any file; [`api`] keeps the released Rust API; [`budgets`]
 //! limits import cycles and nonstandard wording; [`command_names`] keeps decisions by a command's
-//! name in the command table.
+//! name in the command table; [`layers`] orders the modules inside a crate.
 
 use std::fmt;
 use std::fs;
@@ -87,6 +87,7 @@ pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
     let mut found = file_findings(files);
     found.extend(api::check(files));
     found.extend(budgets::check(files));
+    found.extend(layers::check(files));
     found
 }
 
@@ -96,7 +97,6 @@ fn file_findings(files: &[File]) -> Vec<Finding> {
     for file in files {
         command_names::check(file, &mut found);
         edges::check(file, &mut found);
-        layers::check(file, &mut found);
         purity::check(file, &mut found);
         shape::check(file, &mut found);
     }
