@@ -201,7 +201,8 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.put("early", Expiry::At(Deadline(5)), 1);
         fixture.put("late", Expiry::At(Deadline(50)), 1);
-        let (early, late) = (fixture.watch("early", 10), fixture.watch("late", 10));
+        let early = fixture.watch("early", 10);
+        let late = fixture.watch("late", 10);
         assert!(!fixture.is_changed(&early, 10) && !fixture.is_changed(&late, 10));
         assert!(
             fixture.is_changed(&late, 60),
@@ -216,7 +217,8 @@ mod tests {
     fn flush_changes_only_existing_keys() {
         let mut fixture = Fixture::new();
         fixture.put("there", Expiry::Never, 1);
-        let (there, absent) = (fixture.watch("there", 1), fixture.watch("absent", 1));
+        let there = fixture.watch("there", 1);
+        let absent = fixture.watch("absent", 1);
         fixture.shard.clear(Db(0));
         fixture.deliver_changes(1);
         assert!(fixture.is_changed(&there, 1) && !fixture.is_changed(&absent, 1));

@@ -52,11 +52,13 @@ fn measure() -> Option<Scale> {
     if !invariant {
         return None;
     }
-    let (from, from_ticks) = (Instant::now(), ticks());
+    let from = Instant::now();
+    let from_ticks = ticks();
     while from.elapsed() < PERIOD {
         std::hint::spin_loop();
     }
-    let (elapsed, elapsed_ticks) = (from.elapsed(), ticks().wrapping_sub(from_ticks));
+    let elapsed = from.elapsed();
+    let elapsed_ticks = ticks().wrapping_sub(from_ticks);
     if elapsed_ticks == 0 {
         return None;
     }

@@ -19,7 +19,8 @@ pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; 3]) -> Sent {
     });
     // SAFETY: all zeros are a valid message header, with no address and no control data.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-    (message.msg_iov, message.msg_iovlen) = (vectors.as_mut_ptr(), vectors.len() as _);
+    message.msg_iov = vectors.as_mut_ptr();
+    message.msg_iovlen = vectors.len() as _;
     // SAFETY: the header and the parts are valid for reading for the duration of the call.
     let sent =
         retry_send(|| unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, SEND_FLAGS) });

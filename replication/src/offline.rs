@@ -169,7 +169,8 @@ impl Log {
     /// The notes of its markers, in order.
     #[doc(hidden)]
     pub fn notes(&self) -> Result<Vec<Vec<u8>>, Error> {
-        let (mut next, mut notes) = (self.recovered.state.base().index + 1, Vec::new());
+        let mut next = self.recovered.state.base().index + 1;
+        let mut notes = Vec::new();
         while let entries @ [_, ..] = &self.read(next..self.recovered.state.last_index() + 1)?[..] {
             next += entries.len() as u64;
             notes.extend(entries.iter().filter_map(|entry| match &entry.body {
@@ -268,7 +269,8 @@ impl Log {
 /// The caller holds the lock on the data directory.
 pub fn force_recover(dir: &Path, codec: Arc<dyn Codec>) -> Result<Summary, Error> {
     let recovered = Log::open(dir, codec.clone())?.recovered;
-    let (state, id) = (&recovered.state, recovered.state.hard.id);
+    let state = &recovered.state;
+    let id = recovered.state.hard.id;
     let info = state
         .tail
         .membership
@@ -311,7 +313,8 @@ pub fn force_recover(dir: &Path, codec: Arc<dyn Codec>) -> Result<Summary, Error
             .and_then(|file| file.sync_data())
             .map_err(Error::io("sync", &last.segment.path))?;
     }
-    let (number, first_frame) = (recovered.next_segment(), recovered.next_frame);
+    let number = recovered.next_segment();
+    let first_frame = recovered.next_frame;
     let new = NewSegment {
         id,
         number,

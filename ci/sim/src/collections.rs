@@ -36,7 +36,9 @@ pub fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
         *next_value += count;
         (from..=*next_value).map(each).collect::<Vec<_>>().join(" ")
     };
-    let (key, other, number) = (rng.below(KEYS), rng.below(KEYS), rng.below(50));
+    let key = rng.below(KEYS);
+    let other = rng.below(KEYS);
+    let number = rng.below(50);
     let kind = ["list", "set", "hash", "sorted"][rng.below(4) as usize];
     let line = match rng.below(24) {
         0..3 => format!("RPUSH list{key} {}", new(&|number| format!("e{number}"))),
@@ -74,7 +76,8 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
     if let Some(reply) = streams::apply(state, db, args) {
         return Some(reply);
     }
-    let (name, key) = (*args.first()?, *args.get(1)?);
+    let name = *args.first()?;
+    let key = *args.get(1)?;
     let db_key = (db, key.to_owned());
     let rest = &args[2..];
     let kind = match name {
@@ -174,7 +177,10 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
 
 /// Renders the shard's value for a non-string key in the model's text format.
 pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
-    let (mut kind, mut list, mut map, mut stream) = ("", Vec::new(), Map(BTreeMap::new()), None);
+    let mut kind = "";
+    let mut list = Vec::new();
+    let mut map = Map(BTreeMap::new());
+    let mut stream = None;
     shard.remake(db, &shard.key(key), now, &mut |command| {
         if command[0] == b"RESTORE" {
             return stream = Some(streams::render(command[3]));
@@ -186,19 +192,21 @@ pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
         let pairs = || args[2..].chunks_exact(2);
         match args[0] {
             "RPUSH" => {
-                (kind, _) = (
-                    "list",
-                    list.extend(args[2..].iter().map(|element| (*element).to_owned())),
-                )
+                kind = "list";
+                list.extend(args[2..].iter().map(|element| (*element).to_owned()));
             }
             "SADD" => {
-                (kind, _) = (
-                    "set",
-                    args[2..].iter().for_each(|member| map.put(member, "")),
-                )
+                kind = "set";
+                args[2..].iter().for_each(|member| map.put(member, ""));
             }
-            "HSET" => (kind, _) = ("hash", pairs().for_each(|pair| map.put(pair[0], pair[1]))),
-            "ZADD" => (kind, _) = ("sorted", pairs().for_each(|pair| map.put(pair[1], pair[0]))),
+            "HSET" => {
+                kind = "hash";
+                pairs().for_each(|pair| map.put(pair[0], pair[1]));
+            }
+            "ZADD" => {
+                kind = "sorted";
+                pairs().for_each(|pair| map.put(pair[1], pair[0]));
+            }
             _ => {}
         }
     });

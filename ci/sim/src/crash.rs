@@ -205,7 +205,8 @@ struct Clock {
 impl Clock {
     fn at(&self, net: &SimNet) -> Moment {
         let now = net.now();
-        let (ns, wall_ms) = (now.monotonic.0, now.wall.0);
+        let ns = now.monotonic.0;
+        let wall_ms = now.wall.0;
         let elapsed_ms = |since_ns: u64| (ns - since_ns) / 1_000_000;
         // Cores count whole milliseconds and may round either way.
         let clock_min = (self.min.1 + elapsed_ms(self.min.0))
@@ -1000,7 +1001,8 @@ impl CrashWorld {
     fn crash(&mut self, end: End) {
         let now = self.now();
         if std::mem::take(&mut self.has_served) {
-            (self.crashed, self.end) = (now, end);
+            self.crashed = now;
+            self.end = end;
         } else {
             // Losses are measured from when clients were last served, assuming the most severe
             // crash since then.
@@ -1029,7 +1031,8 @@ impl CrashWorld {
             if let Some((path, bytes)) =
                 files.get(self.rng.below(files.len().max(1) as u64) as usize)
             {
-                let (at, bit) = (self.rng.below(*bytes), self.rng.below(8) as u32);
+                let at = self.rng.below(*bytes);
+                let bit = self.rng.below(8) as u32;
                 self.disk.flip_bit(path, at, bit).expect("the file exists");
                 self.corrupted_files.push(path.clone());
             }
@@ -1042,6 +1045,7 @@ impl CrashWorld {
             }
         }
         self.writers.clear();
-        (self.reader, self.operator) = (None, None);
+        self.reader = None;
+        self.operator = None;
     }
 }

@@ -221,7 +221,8 @@ impl Model {
     pub fn begin_life(&mut self, cores: u16) {
         self.cores = cores;
         self.policy = self.initial_policy.clone();
-        (self.pending_policy, self.policy_changed) = (None, false);
+        self.pending_policy = None;
+        self.policy_changed = false;
         self.has_base.clear();
     }
 
@@ -304,7 +305,8 @@ impl Model {
 
     /// Records that a client sent a command.
     pub fn call(&mut self, client: usize, db: u16, words: Vec<String>, called: Moment) {
-        let (level, expected) = (self.level(db), Expected::Text(String::new()));
+        let level = self.level(db);
+        let expected = Expected::Text(String::new());
         let has_base = self.has_base.contains(&db);
         // The server rejects this, and a crash may lose the reply.
         let refused = words[0] == "SWAPDB"
@@ -332,7 +334,9 @@ impl Model {
 
     /// Computes an operation's expected reply and effects, given all earlier operations.
     fn evaluate(&mut self, client: usize, index: usize) {
-        let (core_of, cores, policy) = (self.core_of, self.cores, &self.initial_policy);
+        let core_of = self.core_of;
+        let cores = self.cores;
+        let policy = &self.initial_policy;
         let state = &mut self.clients[client];
         let op = &mut state.ops[index];
         let (expected, mut after) = effect(&state.now, op.db, &op.words, op.called);
@@ -344,10 +348,8 @@ impl Model {
             .into_iter()
             .filter(|place| state.now.get(*place) != after.get(*place))
             .map(|place| {
-                let (core, logged) = (
-                    core_of(&place.1, cores),
-                    policy.level(Db(place.0)) != Level::None,
-                );
+                let core = core_of(&place.1, cores);
+                let logged = policy.level(Db(place.0)) != Level::None;
                 Change {
                     place: place.clone(),
                     core,
@@ -760,10 +762,12 @@ impl Model {
     ) -> Result<u64, String> {
         let mut lost_count = 0;
         for core in 0..self.cores {
-            let (mut lost, mut left): (Vec<&Op>, Vec<&Op>) = (Vec::new(), Vec::new());
+            let mut lost: Vec<&Op> = Vec::new();
+            let mut left: Vec<&Op> = Vec::new();
             for (state, cuts) in self.clients.iter().zip(cuts) {
                 let (cut, _) = &cuts[usize::from(core)];
-                let (most, least) = (cut.counts[0], cut.counts[cut.counts.len() - 1]);
+                let most = cut.counts[0];
+                let least = cut.counts[cut.counts.len() - 1];
                 lost.extend(cut.ops[most..].iter().map(|index| &state.ops[*index]));
                 left.extend(cut.ops[..least].iter().map(|index| &state.ops[*index]));
             }

@@ -161,7 +161,8 @@ impl Plan {
         };
         let lives = (0..crashes).map(|_| life(&mut rng, fault)).collect();
         let snapshot_keep = 1 + rng.below(3) as u32;
-        let (operated, encrypted) = (rng.one_in(3), rng.one_in(4));
+        let operated = rng.one_in(3);
+        let encrypted = rng.one_in(4);
         let compression = ["none", "none", "lz4", "zstd"][rng.below(4) as usize];
         let room_bytes = rng.one_in(8).then(|| rng.below(40_000));
         let policy = [
@@ -266,7 +267,8 @@ fn life(rng: &mut Rng, fault: Fault) -> Life {
         1 => rng.below(JUMP_MS_MAX) as i64,
         _ => 0,
     };
-    let (wall_jump_ms, wall_jump_within_ms) = (jump(6), jump(20));
+    let wall_jump_ms = jump(6);
+    let wall_jump_within_ms = jump(20);
     // Some lives have no commands, to check that two consecutive restarts recover the same data.
     let commands = if rng.one_in(8) { 0 } else { 5 + rng.below(60) };
     Life {

@@ -19,7 +19,9 @@ const LONG_BYTES: u64 = 40_000;
 pub(crate) fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
     let known = next_value.saturating_sub(rng.below(AGE_MAX)).max(1);
     let key = format!("stream{}", u8::from(rng.one_in(5)));
-    let (group, consumer, count) = (rng.below(2), rng.below(3), rng.below(12));
+    let group = rng.below(2);
+    let consumer = rng.below(3);
+    let count = rng.below(12);
     let line = match rng.below(24) {
         0..8 => {
             *next_value += 1;
@@ -185,7 +187,8 @@ fn missing(key: &str, group: &str, why: &str) -> String {
 
 /// Renders a stream's `RESTORE` payload in the model's text format.
 pub(crate) fn render(payload: &[u8]) -> String {
-    let (decoded, mut model) = (decode(payload).expect("a payload"), StreamModel::default());
+    let decoded = decode(payload).expect("a payload");
+    let mut model = StreamModel::default();
     let stream = decoded.collection().expect("a stream");
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     stream.visit_entries(&mut |id, fields| {

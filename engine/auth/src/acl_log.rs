@@ -129,7 +129,8 @@ mod tests {
     use super::*;
 
     fn refusal(object: &str, last_ms: u64) -> AclDenial {
-        let (object, user) = (object.into(), b"me".to_vec());
+        let object = object.into();
+        let user = b"me".to_vec();
         AclDenial {
             reason: "key",
             context: Context::TopLevel,

@@ -118,7 +118,8 @@ impl Password {
                 salt,
                 hash,
             }))) => {
-                let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
+                let salt = STANDARD_NO_PAD.encode(salt);
+                let hash = STANDARD_NO_PAD.encode(hash);
                 format!("$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${hash}")
             }
         }
@@ -189,15 +190,11 @@ impl Argon2Parts {
                 .ok()
                 .filter(|cost| (1..=max).contains(cost))
         };
-        let (memory_kib, passes, lanes) = (
-            cost(memory, "m=", MEMORY_KIB_MAX)?,
-            cost(passes, "t=", PASSES_MAX)?,
-            cost(lanes, "p=", LANES_MAX)?,
-        );
-        let (salt, hash) = (
-            STANDARD_NO_PAD.decode(salt).ok()?,
-            STANDARD_NO_PAD.decode(hash).ok()?,
-        );
+        let memory_kib = cost(memory, "m=", MEMORY_KIB_MAX)?;
+        let passes = cost(passes, "t=", PASSES_MAX)?;
+        let lanes = cost(lanes, "p=", LANES_MAX)?;
+        let salt = STANDARD_NO_PAD.decode(salt).ok()?;
+        let hash = STANDARD_NO_PAD.decode(hash).ok()?;
         let is_sound = (8..=64).contains(&salt.len()) && (16..=64).contains(&hash.len());
         let is_possible = Params::new(memory_kib, passes, lanes, Some(hash.len())).is_ok();
         (is_sound && is_possible).then_some(Argon2Parts {

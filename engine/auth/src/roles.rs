@@ -98,7 +98,8 @@ impl Roles {
     /// # Errors
     /// If one does not exist, or none is named.
     pub(super) fn named(&self, list: &[u8]) -> Result<Vec<Role>, BadRule> {
-        let (mut found, mut seen): (Vec<Role>, HashSet<&[u8]>) = (Vec::new(), HashSet::new());
+        let mut found: Vec<Role> = Vec::new();
+        let mut seen: HashSet<&[u8]> = HashSet::new();
         for name in list.split(|byte| *byte == b',') {
             if name.is_empty() {
                 return Err(SYNTAX);

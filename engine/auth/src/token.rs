@@ -63,11 +63,9 @@ impl Token {
     /// Parses the text after `token=` in a rule.
     pub(super) fn parse(text: &[u8]) -> Result<Token, BadRule> {
         let mut parts = text.split(|byte| *byte == b':');
-        let (name, hash, until) = (
-            parts.next().unwrap_or_default(),
-            parts.next().ok_or(BAD_TOKEN)?,
-            parts.next(),
-        );
+        let name = parts.next().unwrap_or_default();
+        let hash = parts.next().ok_or(BAD_TOKEN)?;
+        let until = parts.next();
         check_name(name)?;
         let until_s = until
             .map(|text| {

@@ -102,11 +102,15 @@ impl User {
             b"off" => self.is_on = false,
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
             b"sanitize-payload" => self.skips_sanitizing = false,
-            b"nopass" => (self.needs_no_password, self.passwords) = (true, OrderedMap::default()),
+            b"nopass" => {
+                self.needs_no_password = true;
+                self.passwords = OrderedMap::default();
+            }
             // Removes every credential, including tokens.
             b"resetpass" => {
-                (self.needs_no_password, self.passwords, self.tokens) =
-                    (false, OrderedMap::default(), OrderedMap::default());
+                self.needs_no_password = false;
+                self.passwords = OrderedMap::default();
+                self.tokens = OrderedMap::default();
             }
             b"reset" => *self = User::new(&self.name, self.birth, defaults),
             b"resetroles" => self.rights.set_roles(Vec::new()),

@@ -73,7 +73,9 @@ impl Users {
 
     fn unprotected() -> Users {
         let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
-        (user.is_on, user.needs_no_password, user.rights) = (true, true, Permissions::all());
+        user.is_on = true;
+        user.needs_no_password = true;
+        user.rights = Permissions::all();
         let by_name = BTreeMap::from([(DEFAULT_USER.into(), Arc::new(user))]);
         Users {
             by_name,
@@ -381,7 +383,8 @@ impl Users {
             generations: self.generations.clone(),
             ..Users::new(settings)
         };
-        let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
+        let mut seen: HashSet<&[u8]> = HashSet::new();
+        let mut errors: Vec<u8> = Vec::new();
         // Parse roles first, because users refer to them.
         let (roles, lines): (Vec<_>, Vec<_>) = lines
             .map(|(location, line)| (location, split_line(line)))

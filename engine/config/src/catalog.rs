@@ -80,10 +80,8 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
             )
         });
     let replica_set = OPTIONS.iter().map(|option| {
-        let (summary, default) = (
-            format!("{}.", option.help),
-            option.kind.show(option.default),
-        );
+        let summary = format!("{}.", option.help);
+        let default = option.kind.show(option.default);
         (
             option.name,
             Description {

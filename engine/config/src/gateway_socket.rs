@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn gateway_socket_accepts_only_its_own_secret() {
-        let (one, other) = (GatewaySocket::new(), GatewaySocket::new());
+        let one = GatewaySocket::new();
+        let other = GatewaySocket::new();
         assert!(one.opens_to(one.secret().as_bytes()) && !one.opens_to(other.secret().as_bytes()));
         assert!(!one.opens_to(b"") && one.socket != other.socket);
         assert!(

@@ -77,7 +77,11 @@ impl TlsSettings {
     /// # Errors
     /// Names the file and the cause, without the file's contents.
     pub fn load(&mut self) -> Result<(), String> {
-        (self.config, self.outgoing) = (self.read()?, self.read_outgoing()?);
+        // Read both first, so that an error replaces neither.
+        let config = self.read()?;
+        let outgoing = self.read_outgoing()?;
+        self.config = config;
+        self.outgoing = outgoing;
         self.reading = LOAD_COUNT.fetch_add(1, Relaxed) + 1;
         Ok(())
     }

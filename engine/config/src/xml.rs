@@ -50,8 +50,10 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Option<toml::Value>>,
 fn read_settings(
     reader: &mut Reader<&[u8]>,
 ) -> Result<BTreeMap<String, Vec<String>>, Box<dyn Error>> {
-    let (mut settings, mut value) = (BTreeMap::<String, Vec<String>>::new(), String::new());
-    let (mut depth, mut has_root) = (0, false);
+    let mut settings = BTreeMap::<String, Vec<String>>::new();
+    let mut value = String::new();
+    let mut depth = 0;
+    let mut has_root = false;
     loop {
         match reader.read_event()? {
             Event::Start(_) if depth == 0 && has_root => {
@@ -72,7 +74,10 @@ fn read_settings(
             {
                 return Err("settings are child elements of the root, not its attributes".into());
             }
-            Event::Start(_) => (depth, has_root) = (depth + 1, true),
+            Event::Start(_) => {
+                depth += 1;
+                has_root = true;
+            }
             Event::End(element) => {
                 if depth == 2 {
                     let name =

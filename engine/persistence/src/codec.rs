@@ -192,7 +192,8 @@ impl Encoder {
         if compressed.is_none() {
             stored[..bytes].copy_from_slice(raw);
         }
-        (spec.flags, spec.key_number) = (spec.flags.with(FrameFlags::ENCRYPTED), cipher.number);
+        spec.flags = spec.flags.with(FrameFlags::ENCRYPTED);
+        spec.key_number = cipher.number;
         *at_min = spec.at + frame_bytes(bytes + TAG_BYTES, *align_bytes) as u64;
         let vouched = spec.vouched((bytes + TAG_BYTES) as u32);
         let tag = cipher.key.seal_in_place_separate_tag(

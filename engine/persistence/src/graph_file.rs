@@ -56,22 +56,18 @@ impl GraphFile {
     /// Starts reading. The blocks arrive through [`GraphFile::take_block`]. A missing file has
     /// none.
     pub fn begin_read<K, S>(&mut self, cx: &Context<'_, K, S>) {
-        let (path, expected, keys, queue) = (
-            self.directory.graph_file(cx.id.0),
-            self.header(cx),
-            cx.state.settings.keys.clone(),
-            self.queue.clone(),
-        );
+        let path = self.directory.graph_file(cx.id.0);
+        let expected = self.header(cx);
+        let keys = cx.state.settings.keys.clone();
+        let queue = self.queue.clone();
         self.start(|ctx| read(ctx, path, expected, keys, queue));
     }
 
     /// Starts replacing the file with the blocks of [`GraphFile::put_block`].
     pub fn begin_write<K: Kernel, S>(&mut self, cx: &mut Context<'_, K, S>) {
-        let (directory, keys, queue) = (
-            self.directory.clone(),
-            cx.state.settings.keys.clone(),
-            self.queue.clone(),
-        );
+        let directory = self.directory.clone();
+        let keys = cx.state.settings.keys.clone();
+        let queue = self.queue.clone();
         // The header determines the file's key, so no two files may have the same one.
         let header = SegmentHeader {
             seq: cx.kernel.entropy(),
@@ -80,8 +76,8 @@ impl GraphFile {
         };
         queue.borrow_mut().push_back(FORMAT.into());
         self.start(|ctx| async move {
-            let (path, first_unused) =
-                (directory.graph_file(header.stream.core), header.core_count);
+            let path = directory.graph_file(header.stream.core);
+            let first_unused = header.core_count;
             // A crash may have left it.
             _ = ctx.unlink(&unfinished(&path)).await;
             let written = write(&ctx, &unfinished(&path), header, keys, queue).await;
@@ -100,8 +96,9 @@ impl GraphFile {
 
     /// Starts removing the file.
     pub fn begin_remove<K, S>(&mut self, cx: &Context<'_, K, S>) {
-        let (directory, core, first_unused) =
-            (self.directory.clone(), cx.id.0, cx.placement.core_count());
+        let directory = self.directory.clone();
+        let core = cx.id.0;
+        let first_unused = cx.placement.core_count();
         self.start(|ctx| async move { remove(&ctx, &directory, first_unused, Some(core)).await });
     }
 
@@ -191,11 +188,11 @@ async fn read(
     if header.partitions != expected.partitions {
         return Err("it was written with another number of cores".into());
     }
-    let (mut blocks, mut decoder) = (
-        Blocks::begin(&header, seed),
-        Decoder::of(&header, &keys).ok_or("its encryption key is missing")?,
-    );
-    let (mut from, mut has_format, mut has_end) = (SEGMENT_HEADER_BYTES, None, false);
+    let mut blocks = Blocks::begin(&header, seed);
+    let mut decoder = Decoder::of(&header, &keys).ok_or("its encryption key is missing")?;
+    let mut from = SEGMENT_HEADER_BYTES;
+    let mut has_format = None;
+    let mut has_end = false;
     loop {
         for slice in chunk.get(from..).unwrap_or_default().chunks(SLICE_BYTES) {
             blocks.feed(slice, &mut |header, stored| {
@@ -232,10 +229,8 @@ async fn write(
     queue: Queue,
 ) -> Ended {
     let open = ctx.create(path, 0).await?;
-    let (mut encoder, mut buffer) = (
-        Encoder::of(&header, &keys).expect("the keyring has its newest key"),
-        Aligned::with_capacity(SLICE_BYTES),
-    );
+    let mut encoder = Encoder::of(&header, &keys).expect("the keyring has its newest key");
+    let mut buffer = Aligned::with_capacity(SLICE_BYTES);
     buffer.extend_from_slice(&header.to_bytes());
     let mut at = 0;
     for number in 0.. {
@@ -254,10 +249,8 @@ async fn write(
         buffer.extend_from_slice(&frame_header(&spec, stored, header.seed()));
         buffer.extend_from_slice(stored);
         buffer.pad_to(header.align_bytes as usize);
-        let (full, is_last) = (
-            std::mem::replace(&mut buffer, Aligned::with_capacity(SLICE_BYTES)),
-            block == END,
-        );
+        let full = std::mem::replace(&mut buffer, Aligned::with_capacity(SLICE_BYTES));
+        let is_last = block == END;
         let end = at + full.len() as u64;
         ctx.ask(FileRequest::Write {
             file: open.file,

@@ -24,7 +24,8 @@ impl ScanLock {
     pub fn enter(&mut self, who: Scanner) -> bool {
         let is_free = self.holder.is_none() && self.waiting.is_none_or(|waiting| waiting == who);
         if is_free {
-            (self.holder, self.waiting) = (Some(who), None);
+            self.holder = Some(who);
+            self.waiting = None;
         } else if self.holder != Some(who) {
             self.waiting.get_or_insert(who);
         }

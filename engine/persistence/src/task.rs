@@ -539,7 +539,8 @@ mod tests {
                     buffer,
                 })
             };
-            let (first, second) = (read(0), read(512));
+            let first = read(0);
+            let second = read(512);
             // The completions may arrive in any order.
             let mut bytes = Vec::new();
             for answer in [second, first] {

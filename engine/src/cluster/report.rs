@@ -44,7 +44,8 @@ pub(crate) fn status(node: &impl Node, status: &ClusterView) -> Value {
 
 /// Replaces the metadata with typed fields.
 fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
-    let (mut report, metadata) = (json!(member), &member.info.metadata);
+    let mut report = json!(member);
+    let metadata = &member.info.metadata;
     let ports = metadata
         .iter()
         .filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
@@ -202,10 +203,8 @@ pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
         } else {
             "online"
         };
-        let (offset, lag) = (
-            follower.synced_index.min(status.commit_index),
-            follower.silent_ms / 1000,
-        );
+        let offset = follower.synced_index.min(status.commit_index);
+        let lag = follower.silent_ms / 1000;
         let _ = write!(
             text,
             "slave{index}:ip={host},port={port},state={state},offset={offset},lag={lag}\r\n"
@@ -281,7 +280,9 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
         },
     ) in status.members.iter().enumerate()
     {
-        let (peer, role, health) = (&info.peer_address, name(role), name(health));
+        let peer = &info.peer_address;
+        let role = name(role);
+        let health = name(health);
         let problem = problem_name(status, *id);
         let fields = format!(
             "id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},\
@@ -345,7 +346,8 @@ fn name(variant: impl serde::Serialize) -> String {
 }
 
 pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
-    let ((alive, voters), counters) = (topology::voters(status), status.counters);
+    let (alive, voters) = topology::voters(status);
+    let counters = status.counters;
     let values = [
         (
             catalog::RAFT_IS_LEADER,
@@ -401,7 +403,8 @@ pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
     each(catalog::RAFT_MEMBER_SILENT_SECONDS, |member| {
         Sample::Float(member.silent_ms as f64 / 1000.0)
     });
-    let (mut problems, mut offsets) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut offsets = Vec::new();
     for member in &status.members {
         let labels = vec![member.id.to_string(), member.info.peer_address.clone()];
         let offset_ms = status.diagnosis.clock_offsets_ms.get(&member.id);

@@ -63,7 +63,8 @@ pub(super) fn getuser<K: Kernel>(
     let Some(user) = ctx.users().get(request.args().get(2)) else {
         return reply.null();
     };
-    let (rules, roles) = (user.rights.root_rules(), user.rights.roles());
+    let rules = user.rights.root_rules();
+    let roles = user.rights.roles();
     let more = usize::from(roles.len() > 0) + usize::from(!user.tokens.is_empty());
     reply.map(3 + rules_len(&rules) + more);
     reply.bulk(b"flags");
@@ -248,7 +249,8 @@ impl<K: Kernel> CommandContext<'_, K> {
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
         respond: fn(T, &mut Reply<'_>),
     ) {
-        let (level, is_stored) = (self.shared().feature_level(), self.settings().dir.is_some());
+        let level = self.shared().feature_level();
+        let is_stored = self.settings().dir.is_some();
         let checked = |users: &mut Users, settings: &Settings| {
             let before = users.clone();
             let result = change(users)?;

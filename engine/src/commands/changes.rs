@@ -31,7 +31,8 @@ fn run<K: Kernel>(
     request: &Request,
     out: &mut Vec<u8>,
 ) -> Outcome {
-    let (args, db): (Vec<&[u8]>, _) = (request.args().iter_from(2).collect(), request.db);
+    let args: Vec<&[u8]> = request.args().iter_from(2).collect();
+    let db = request.db;
     match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
         "region|status" => report(ctx, request, &args, out),
         "region|link" | "region|probe" | "region|counter"
@@ -258,15 +259,13 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
     if ctx.shared().is_suspended(request.db, sink.id.min(issuer)) {
         return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
     }
-    let (query, now) = (
-        Request::of(
-            request.command,
-            request.db,
-            request.proto,
-            [&cursor.encode()[..]].into_iter(),
-        ),
-        ctx.now_ms(),
+    let query = Request::of(
+        request.command,
+        request.db,
+        request.proto,
+        [&cursor.encode()[..]].into_iter(),
     );
+    let now = ctx.now_ms();
     let page = |response| {
         if let ShardResponse::Reply { bytes, .. } = response {
             SinkPage::decode(&bytes)

@@ -76,7 +76,8 @@ pub(super) fn setinfo<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let (option, value) = (args.get(2), args.get(3));
+    let option = args.get(2);
+    let value = args.get(3);
     let is_name = option.eq_ignore_ascii_case(b"lib-name");
     if !is_name && !option.eq_ignore_ascii_case(b"lib-ver") {
         return reply.error_bytes(&[b"ERR Unrecognized option '", option, b"'"].concat());

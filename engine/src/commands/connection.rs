@@ -101,7 +101,8 @@ pub(super) fn hello<K: Kernel>(
             None => return reply.error("ERR Protocol version is not an integer or out of range"),
         };
     }
-    let (mut login, mut name) = (None, None);
+    let mut login = None;
+    let mut name = None;
     let mut index = 2;
     while index < args.len() {
         let left = args.len() - 1 - index;
@@ -154,7 +155,8 @@ pub(super) fn hello<K: Kernel>(
     } else {
         "standalone"
     };
-    let (client_id, proto) = (conn.client_id, conn.proto);
+    let client_id = conn.client_id;
+    let proto = conn.proto;
     let mut reply = Reply::new(out, proto);
     reply.map(7);
     reply.bulk(b"server");
@@ -180,7 +182,8 @@ pub(super) fn select<K: Kernel>(
     out: &mut Vec<u8>,
 ) {
     let mut reply = Reply::new(out, request.proto);
-    let (word, settings) = (request.args().get(1), ctx.settings().clone());
+    let word = request.args().get(1);
+    let settings = ctx.settings().clone();
     let db = match number::parse_i64(word) {
         Some(index) if i32::try_from(index).is_err() => {
             return reply

@@ -76,7 +76,8 @@ pub(super) fn list<K: Kernel>(
 }
 
 fn list_options<'a>(args: Args<'a>, reply: &mut Reply<'_>) -> Option<(Option<&'a [u8]>, bool)> {
-    let (mut pattern, mut with_code) = (None, false);
+    let mut pattern = None;
+    let mut with_code = false;
     let mut index = 2;
     while index < args.len() {
         let word = args.get(index);

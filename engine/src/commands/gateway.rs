@@ -57,11 +57,13 @@ pub(super) fn act_as<K: Kernel>(
     request: &Request,
     out: &mut Vec<u8>,
 ) {
-    let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else {
         return reply.error(NOT_THE_GATEWAY);
     };
-    (conn.db, conn.share) = (Db(0), None);
+    conn.db = Db(0);
+    conn.share = None;
     conn.names.get_or_insert_default().origin = String::from_utf8_lossy(args.get(3)).into_owned();
     ctx.forget_caller();
     set_trace(ctx, String::new());

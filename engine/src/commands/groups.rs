@@ -27,7 +27,8 @@ pub(super) fn administer<K: Kernel>(
     request: &Request,
     reply: &mut Reply<'_>,
 ) {
-    let (subcommand, job) = (request.args().get(1).to_ascii_lowercase(), ctx.entropy());
+    let subcommand = request.args().get(1).to_ascii_lowercase();
+    let job = ctx.entropy();
     let plan = match plan_request(request, subcommand == b"drain") {
         Ok(plan) if subcommand == b"finalize-upgrade" && plan.bytes_per_second.is_some() => {
             return reply.error(errors::SYNTAX);
@@ -93,7 +94,8 @@ pub(super) fn json_reply(report: &serde_json::Value) -> Vec<u8> {
 }
 
 fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String> {
-    let (mut plan, mut args) = (PlanRequest::default(), request.args().iter_from(2));
+    let mut plan = PlanRequest::default();
+    let mut args = request.args().iter_from(2);
     if is_drain {
         let name = plan
             .drain
@@ -128,11 +130,9 @@ impl<K: Kernel> CommandContext<'_, K> {
                 .is_some_and(|conn| conn.is_gateway() && conn.authenticated);
         let is_definition = changes_definitions(request) && !is_refused;
         if is_definition && self.spans_groups() {
-            let (client, settings, request) = (
-                self.client(request),
-                self.settings().clone(),
-                request.clone(),
-            );
+            let client = self.client(request);
+            let settings = self.settings().clone();
+            let request = request.clone();
             self.reply_from_task(move |network, shared| async move {
                 client.change(&network, &shared, &settings, &request).await
             });
@@ -174,7 +174,8 @@ impl<K: Kernel> CommandContext<'_, K> {
 
     /// Runs a command that lists stores, such as job queues, in all groups.
     pub(super) fn list_stores_of_groups(&mut self, request: Request) {
-        let (client, proto) = (self.client(&request), request.proto);
+        let client = self.client(&request);
+        let proto = request.proto;
         self.reply_from_task(move |network, shared| async move {
             let args: Vec<&[u8]> = request.args().iter_from(0).collect();
             let lists = client
@@ -197,10 +198,8 @@ impl<K: Kernel> CommandContext<'_, K> {
             .kernel()
             .peer_addr(self.conn_id())
             .map_or_else(|| "unix".to_owned(), |address| address.to_string());
-        let (is_cluster_client, calls) = (
-            self.sees_cluster(),
-            self.shared().shares.group_calls.clone(),
-        );
+        let is_cluster_client = self.sees_cluster();
+        let calls = self.shared().shares.group_calls.clone();
         let conn = self.connection().expect("the command spans groups");
         Client {
             user: conn.user_name().to_vec(),
@@ -221,7 +220,8 @@ impl<K: Kernel> CommandContext<'_, K> {
             NEVER,
             b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec(),
         );
-        let (shared, core) = (self.shared().clone(), self.core_id());
+        let shared = self.shared().clone();
+        let core = self.core_id();
         let Some((shard, handle)) = self.shared().replica_set.handle().zip(self.gather_of()) else {
             return;
         };

@@ -287,22 +287,16 @@ impl View {
             ..
         } = self.usage;
         let settings = ctx.settings();
-        let (script_vm, function_vm) = (
-            self.sum(|core| core.script_vm_bytes),
-            self.sum(|core| core.function_vm_bytes),
-        );
-        let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (
-            ctx.shared().scripts.texts(),
-            ctx.shared().scripts.libraries(),
-        );
+        let script_vm = self.sum(|core| core.script_vm_bytes);
+        let function_vm = self.sum(|core| core.function_vm_bytes);
+        let (scripts, scripts_bytes) = ctx.shared().scripts.texts();
+        let (libraries, libraries_bytes) = ctx.shared().scripts.libraries();
         let used = self.usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
         let percent =
             |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
-        let (excess, pressure) = (
-            resident as i64 - used as i64,
-            ctx.shared().memory_pressure.stats(),
-        );
+        let excess = resident as i64 - used as i64;
+        let pressure = ctx.shared().memory_pressure.stats();
         fields!(text,
             "used_memory": used,
             "used_memory_human": human(used),
@@ -397,14 +391,12 @@ impl View {
                 .begun_ms
                 .map(|begun| ctx.now().wall.0.saturating_sub(begun)),
         );
-        let (last, status) = (
-            seconds(progress.took_ms),
-            if progress.failure.is_some() {
-                "err"
-            } else {
-                "ok"
-            },
-        );
+        let last = seconds(progress.took_ms);
+        let status = if progress.failure.is_some() {
+            "err"
+        } else {
+            "ok"
+        };
         let in_progress = u8::from(progress.begun_ms.is_some());
         fields!(text,
             "loading": u8::from(ctx.is_loading() || ctx.shared().following.is_half()),
@@ -911,11 +903,9 @@ fn write_primary_link<K: Kernel>(
     origin: &Origin,
     text: &mut Vec<u8>,
 ) -> Report {
-    let (report, settings, now) = (
-        ctx.shared().following.report(),
-        ctx.settings(),
-        ctx.now().wall.0,
-    );
+    let report = ctx.shared().following.report();
+    let settings = ctx.settings();
+    let now = ctx.now().wall.0;
     let seconds_since = |ms: u64| {
         if ms == 0 {
             -1

@@ -35,7 +35,8 @@ struct Listing {
 impl Listing {
     fn step(&self, cursor: u64) -> Request {
         let (scan, _) = find(b"scan").expect("SCAN is a known command");
-        let (cursor, count) = (cursor.to_string(), KEYS_SLICE.to_string());
+        let cursor = cursor.to_string();
+        let count = KEYS_SLICE.to_string();
         let words = [
             b"scan",
             cursor.as_bytes(),

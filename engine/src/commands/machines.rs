@@ -20,10 +20,8 @@ pub(super) fn coordinate<K: Kernel>(
     let Some(submit) = COORDINATOR.get() else {
         return out.extend(b"-ERR this server has no coordinator; name a STORE\r\n");
     };
-    let (Client { user, address, .. }, stores) = (
-        ctx.client(request),
-        ctx.shared().catalog.store_counts().get(request.db),
-    );
+    let Client { user, address, .. } = ctx.client(request);
+    let stores = ctx.shared().catalog.store_counts().get(request.db);
     ctx.wait_for_timeout(
         NEVER,
         b"-TRYAGAIN the connection is closing; the request may have been executed\r\n".to_vec(),

@@ -178,10 +178,8 @@ pub(super) fn doctor<K: Kernel>(
         let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
-        let (policy, can_spill) = (
-            config::settings::extended::policy_name(settings),
-            ctx.shared().spill.has_relief(),
-        );
+        let policy = config::settings::extended::policy_name(settings);
+        let can_spill = ctx.shared().spill.has_relief();
         reply.verbatim(
             advice(
                 &Usage::of(&cores, &ctx.shared().memory_accounts),
@@ -205,7 +203,8 @@ fn advice(
     can_spill: bool,
 ) -> String {
     const MIB: u64 = 1024 * 1024;
-    let (used, limited) = (usage.used_bytes(), usage.limited_bytes());
+    let used = usage.used_bytes();
+    let limited = usage.limited_bytes();
     let mut found = Vec::new();
     if limited > max / 100 * 90 && !can_spill {
         found.push(if policy == "noeviction" {

@@ -34,7 +34,9 @@ pub(super) fn migrate<K: Kernel>(
 }
 
 fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
-    let (mut copies, mut replaces, mut login) = (false, false, Vec::new());
+    let mut copies = false;
+    let mut replaces = false;
+    let mut login = Vec::new();
     let mut index = 6;
     while index < args.len() {
         let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());

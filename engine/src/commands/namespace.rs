@@ -330,7 +330,8 @@ fn erase_stores<K: Kernel>(
         if erasure.matched == 0 || erasure.passes == PASSES_MAX {
             ctx.shared().cursors.close(|db, _| db == erasure.db);
             // A sink's table may have rows of evicted keys.
-            let (catalog, prefix) = (ctx.shared().catalog.get(), &erasure.prefix);
+            let catalog = ctx.shared().catalog.get();
+            let prefix = &erasure.prefix;
             let sinks = catalog
                 .changes()
                 .get(&erasure.db)

@@ -93,7 +93,8 @@ pub(super) fn publish<K: Kernel>(
 ) {
     let args = request.args();
     let is_shard = properties_of(request.command).action == Action::Publish { is_sharded: true };
-    let (channel, message) = (args.get(1), args.get(2));
+    let channel = args.get(1);
+    let message = args.get(2);
     let publication = Publication::new(is_shard, channel, message);
     if ctx.connection().is_some_and(|conn| conn.awaits_effects()) {
         // Earlier writes can still be uncommitted only after a transaction. Subscribers must not

@@ -111,7 +111,8 @@ fn submit<K: Kernel>(
         NEVER,
         b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec(),
     );
-    let (shared, core) = (ctx.shared().clone(), ctx.core_id());
+    let shared = ctx.shared().clone();
+    let core = ctx.core_id();
     let Some((shard, handle)) = ctx.shared().replica_set.handle().zip(ctx.gather_of()) else {
         return;
     };

@@ -86,8 +86,8 @@ fn record_handshake<K: Kernel>(
                         .split(|byte| *byte == b' ')
                         .any(|word| word.eq_ignore_ascii_case(part))
                 };
-                (handshake.no_keys, handshake.no_libraries) =
-                    (!wants(b"data"), !wants(b"functions"));
+                handshake.no_keys = !wants(b"data");
+                handshake.no_libraries = !wants(b"functions");
             }
             _ => {
                 return Err(format!(
@@ -286,7 +286,8 @@ impl FailoverArgs {
             has_timeout: false,
             is_forced: false,
         };
-        let (mut aborts, mut index) = (false, 1);
+        let mut aborts = false;
+        let mut index = 1;
         while index < args.len() {
             let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
             let more = args.len() - 1 - index;
@@ -402,10 +403,8 @@ pub(super) fn role<K: Kernel>(
         return replica_set::role(ctx, &status, &mut Reply::new(out, request.proto));
     }
     if let Some(origin) = &ctx.settings().origin {
-        let (report, mut reply) = (
-            ctx.shared().following.report(),
-            Reply::new(out, request.proto),
-        );
+        let report = ctx.shared().following.report();
+        let mut reply = Reply::new(out, request.proto);
         reply.array(5);
         reply.bulk(b"slave");
         reply.bulk(origin.host.as_bytes());

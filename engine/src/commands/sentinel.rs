@@ -90,12 +90,11 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// Fetches the replication status, then calls `respond` with the fields of the primary and its
     /// replicas.
     fn with_replication_status(&mut self, respond: fn(Fields, Vec<Fields>, &mut Reply<'_>)) {
-        let (address, own) = (self.primary_address(), self.own_address());
+        let address = self.primary_address();
+        let own = self.own_address();
         let is_replica = self.settings().origin.is_some();
-        let (name, run_id) = (
-            self.settings().sentinel_master_name.clone(),
-            self.shared().run_id.clone(),
-        );
+        let name = self.settings().sentinel_master_name.clone();
+        let run_id = self.shared().run_id.clone();
         self.scatter_to(
             &[CoreId(0)],
             ShardQuery::Standing,

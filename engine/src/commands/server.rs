@@ -76,7 +76,8 @@ pub(super) fn waitaof<K: Kernel>(
              INFO persistence",
         );
     }
-    let (until, proto) = (timeout_of(ctx, timeout), request.proto);
+    let until = timeout_of(ctx, timeout);
+    let proto = request.proto;
     if ctx.shared().replica_set.is_member() {
         return ctx.wait_for_members(
             WaitTarget {
@@ -144,7 +145,11 @@ pub(super) fn shutdown<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let (mut save, mut nosave, mut abort, mut now, mut force) = (false, false, false, false, false);
+    let mut save = false;
+    let mut nosave = false;
+    let mut abort = false;
+    let mut now = false;
+    let mut force = false;
     for word in args.iter_from(1) {
         match word.to_ascii_lowercase().as_slice() {
             b"save" => save = true,

@@ -33,13 +33,16 @@ pub(super) fn serve<K: Kernel>(
     request: &Request,
     out: &mut Vec<u8>,
 ) {
-    let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else {
         return reply.error(NOT_THE_GATEWAY);
     };
     match (args.get(2), args.len()) {
         (b"ATTACH", 4) => {
-            (conn.authenticated, conn.user, conn.token) = (true, None, None);
+            conn.authenticated = true;
+            conn.user = None;
+            conn.token = None;
             conn.modes.set(Modes::CHECKED, false);
             conn.modes.set(Modes::GUEST, false);
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
@@ -150,7 +153,8 @@ pub(super) fn serve<K: Kernel>(
             ctx.shared()
                 .custom_metrics
                 .record(words[1..].chunks_exact(3).filter_map(|sample| {
-                    let (library, name) = (format!("sql:{}", words[0]), sample[1].to_string());
+                    let library = format!("sql:{}", words[0]);
+                    let name = sample[1].to_string();
                     Some(telemetry::custom::CustomSample {
                         library,
                         is_counter: sample[0] == "1",
@@ -166,7 +170,8 @@ pub(super) fn serve<K: Kernel>(
 
 /// Whether `secret`, with which `user` once logged in, is a token that is no longer valid.
 fn is_token_revoked<K: Kernel>(ctx: &CommandContext<'_, K>, user: &[u8], secret: &[u8]) -> bool {
-    let (users, now_s) = (ctx.users(), ctx.now_ms() / 1000);
+    let users = ctx.users();
+    let now_s = ctx.now_ms() / 1000;
     if !(read_token(secret).is_some() || is_jwt(secret)) || users.log_in(user, secret).is_some() {
         return false;
     }

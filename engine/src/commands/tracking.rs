@@ -60,7 +60,8 @@ const NO_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
 
 /// Parses the tracking options and the redirect target. On invalid input, writes the error reply.
 fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Option<i64>)> {
-    let (mut options, mut redirect) = (TrackingOptions::default(), None);
+    let mut options = TrackingOptions::default();
+    let mut redirect = None;
     let mut index = 3;
     while index < args.len() {
         let has_more = index + 1 < args.len();

@@ -244,10 +244,8 @@ fn logged_keys(
     shared: &SharedState,
     request: &Request,
 ) -> Option<(u16, Vec<String>)> {
-    let (command, args) = (
-        COMMANDS_BY_NUMBER[usize::from(request.command)],
-        request.args(),
-    );
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let args = request.args();
     let keys = keys_of(command, args).map(|index| args.get(index));
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
     let mut ranges = ServiceCommand::of(command)

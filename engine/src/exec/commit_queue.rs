@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn each_leaves_when_what_it_tells_of_is_durable_and_not_before() {
-        let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
+        let mut parking = CommitQueue::default();
+        let mut log = WalBuffer::default();
         for (index, until) in [(0, 7), (1, 3), (2, 7), (3, 9)] {
             parking.park(&mut log, Lsn(until), conn(index));
         }
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn answers_that_wait_have_a_bound() {
-        let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
+        let mut parking = CommitQueue::default();
+        let mut log = WalBuffer::default();
         let handle = ReplyHandle {
             conn: ConnId {
                 index: 0,

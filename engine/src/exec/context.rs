@@ -30,16 +30,14 @@ impl<K: Kernel> WorkerContext<'_, K> {
         slot: Slot,
         reply: &mut Vec<u8>,
     ) -> Lsn {
-        let (
-            &Request {
-                command,
-                db,
-                proto,
-                no_touch,
-                ..
-            },
-            args,
-        ) = (request, request.args());
+        let &Request {
+            command,
+            db,
+            proto,
+            no_touch,
+            ..
+        } = request;
+        let args = request.args();
         let job = Job {
             command,
             args,

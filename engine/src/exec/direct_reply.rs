@@ -70,7 +70,8 @@ impl DirectReply {
         executor: &mut Executor,
     ) -> Option<ReplyHandle> {
         let offer = self.0.take()?;
-        let (handle, is_answered) = (offer.handle, offer.is_answered());
+        let handle = offer.handle;
+        let is_answered = offer.is_answered();
         let conn = clients.get_mut(handle.conn)?;
         if !is_answered && conn.is_next_reply(handle.sequence) {
             self.0 = Some(offer);

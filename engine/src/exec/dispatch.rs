@@ -37,10 +37,8 @@ impl<K: Kernel> Core<K> {
         output: &mut Vec<u8>,
     ) -> Option<Stalls> {
         self.timers.end_quiet();
-        let (conn, command) = (
-            self.connection(id)?,
-            Some(request.command).filter(|_| route != Route::Unresolved),
-        );
+        let conn = self.connection(id)?;
+        let command = Some(request.command).filter(|_| route != Route::Unresolved);
         // A reply would corrupt a replica's stream.
         if conn.modes.has(Modes::REPLICA)
             && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig)
@@ -80,8 +78,9 @@ impl<K: Kernel> Core<K> {
             return;
         };
         conn.totals.commands += 1;
-        let ((hash, slot), command, in_multi) =
-            (key, request.command, conn.modes.has(Modes::MULTI));
+        let (hash, slot) = key;
+        let command = request.command;
+        let in_multi = conn.modes.has(Modes::MULTI);
         if let Some(caching) = conn
             .caching
             .as_deref_mut()
@@ -264,7 +263,9 @@ impl<K: Kernel> Core<K> {
         slot: Slot,
         reply: &mut Vec<u8>,
     ) -> Lsn {
-        let (locks, command, args) = (&self.executor.holds, request.command, request.args());
+        let locks = &self.executor.holds;
+        let command = request.command;
+        let args = request.args();
         if !self.runs_directly(id)
             || (!locks.is_empty() && locks.blocks(command, args))
             || self.executor.awaits_disk(command, args, request.db)

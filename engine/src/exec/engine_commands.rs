@@ -37,13 +37,12 @@ pub(crate) type OnGathered<K> =
 
 impl<K: Kernel> EngineCommands<K> {
     pub(crate) fn new() -> EngineCommands<K> {
-        let (gathers, delegated) = Default::default();
         EngineCommands {
             handlers: crate::commands::table(),
-            gathers,
+            gathers: Default::default(),
             timeout_next: NEVER,
             script_reply: None,
-            delegated,
+            delegated: Default::default(),
         }
     }
 

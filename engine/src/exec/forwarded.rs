@@ -59,18 +59,16 @@ struct Cursor<'a, 'c> {
 impl<'a> Cursor<'a, '_> {
     #[inline(always)]
     fn job(&self) -> Job<'a> {
-        let (
-            &ForwardedRequest {
-                command,
-                proto,
-                db,
-                no_touch,
-                hash,
-                slot,
-                ..
-            },
-            args,
-        ) = (self.request, self.batch.args(self.request));
+        let &ForwardedRequest {
+            command,
+            proto,
+            db,
+            no_touch,
+            hash,
+            slot,
+            ..
+        } = self.request;
+        let args = self.batch.args(self.request);
         Job {
             command,
             args,
@@ -101,7 +99,8 @@ impl<'a> Cursor<'a, '_> {
                 reply: from as u32..out.len() as u32,
             });
         }
-        let (until, reply) = (executor.take_depends(), out[from..].to_vec());
+        let until = executor.take_depends();
+        let reply = out[from..].to_vec();
         out.truncate(from);
         let waiter = match self.remote {
             Some(core) => CommitWaiter::Answer(core, handle, reply),
@@ -120,7 +119,9 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
         if next.command != self.request.command || next.no_touch {
             return None;
         }
-        (self.previous, self.request, self.following) = (self.request.ticket, next, following);
+        self.previous = self.request.ticket;
+        self.request = next;
+        self.following = following;
         Some(self.job())
     }
 
@@ -148,7 +149,8 @@ impl<K: Kernel> Core<K> {
     /// Handles the messages of a response batch, and returns their emptied list.
     #[inline(never)]
     fn receive_responses(&mut self, from: CoreId, batch: &mut MessageBatch) -> Vec<MeshMessage> {
-        let (mut items, mut at) = (batch.take_items(), 0);
+        let mut items = batch.take_items();
+        let mut at = 0;
         while let Some(item) = items.get_mut(at) {
             at += 1;
             let MeshMessage::Answer {
@@ -169,7 +171,8 @@ impl<K: Kernel> Core<K> {
                 self.complete_shared_reply(handle, batch.bytes(reply), bytes);
                 continue;
             }
-            let (mut reply, committed) = (batch.bytes(reply), self.executor.journal.committed());
+            let mut reply = batch.bytes(reply);
+            let committed = self.executor.journal.committed();
             let is_plain =
                 self.audit.is_empty() && self.traces.is_empty() && !batch.has_attachments();
             let Some(conn) = self
@@ -187,7 +190,9 @@ impl<K: Kernel> Core<K> {
             }) = items.get(at)
                 && next.conn == handle.conn
             {
-                (handle, reply, at) = (*next, batch.bytes(range), at + 1);
+                handle = *next;
+                reply = batch.bytes(range);
+                at += 1;
                 conn.settle_reply(handle.sequence, reply, committed);
             }
             self.after_replies(handle, reply);
@@ -284,7 +289,8 @@ impl<K: Kernel> Core<K> {
                     std::mem::replace(&mut items[at], MeshMessage::Notice),
                     Some(&batch),
                 );
-                (at, stamp_ns) = (at + 1, None);
+                at += 1;
+                stamp_ns = None;
                 continue;
             };
             let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
@@ -303,7 +309,8 @@ impl<K: Kernel> Core<K> {
                     following,
                     started_ns,
                 );
-                (at, stamp_ns) = (items.len() - left, ended_ns);
+                at = items.len() - left;
+                stamp_ns = ended_ns;
                 continue;
             }
             self.timers.end_quiet();
@@ -399,7 +406,8 @@ impl<K: Kernel> Core<K> {
             core.forwarding.local_answers = answers;
         };
         if end.is_deferred {
-            let (request, left) = (cursor.request, cursor.following.len());
+            let request = cursor.request;
+            let left = cursor.following.len();
             if remote.is_none() {
                 deliver_local_answers(self);
             }
@@ -415,12 +423,11 @@ impl<K: Kernel> Core<K> {
                 ),
             );
         }
-        let (handle, left, until) = (
-            cursor.request.ticket,
-            cursor.following.len(),
-            executor.depends,
-        );
-        let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
+        let handle = cursor.request.ticket;
+        let left = cursor.following.len();
+        let until = executor.depends;
+        let sample = executor.noticed.take();
+        let has_hooks = executor.shard.has_touched();
         forwarding.burst_total.limit(
             request.command,
             out,
@@ -561,8 +568,10 @@ impl<K: Kernel> Core<K> {
             iteration_start_ns,
             ..
         } = self;
-        (executor.noticed, executor.notices_next) = (None, is_traced);
-        let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
+        executor.noticed = None;
+        executor.notices_next = is_traced;
+        let mut ended_ns = 0;
+        let may_wait_for_commit = executor.journal.is_on();
         let mut reply_bytes = 0;
         let mut run = |out: &mut Vec<u8>| {
             let start = out.len();
@@ -581,11 +590,9 @@ impl<K: Kernel> Core<K> {
             Some(reply) => run(reply),
             None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
         }
-        let (until, sample, has_hooks) = (
-            executor.take_depends(),
-            executor.noticed.take(),
-            executor.shard.has_touched(),
-        );
+        let until = executor.take_depends();
+        let sample = executor.noticed.take();
+        let has_hooks = executor.shard.has_touched();
         self.count_reply(from, handle.conn, reply_bytes);
         self.end_tracked(from, handle, || {
             named_keys(command, args).map(Box::from).collect()

@@ -107,11 +107,9 @@ impl<K: Kernel> Core<K> {
             // Changes not made by a command: expiry and eviction.
             self.executor.name_events();
         }
-        let (events, touched, now) = (
-            self.executor.notices.take(),
-            self.executor.shard.take_touched(),
-            self.now_ms(),
-        );
+        let events = self.executor.notices.take();
+        let touched = self.executor.shard.take_touched();
+        let now = self.now_ms();
         for touch in touched.iter() {
             self.watches.note(&self.executor.shard, touch, now);
             self.blocked.note(touch);

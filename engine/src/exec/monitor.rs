@@ -93,7 +93,8 @@ impl Monitors {
             self.lines_dropped += 1;
             return;
         }
-        let (ms, us_part) = (now.wall.0, now.wall_us_part);
+        let ms = now.wall.0;
+        let us_part = now.wall_us_part;
         let us = ms % 1000 * 1000 + u64::from(us_part);
         let _ = write!(
             self.feed,

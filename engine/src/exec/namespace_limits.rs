@@ -34,8 +34,8 @@ impl Executor {
         handler: fn(&mut Shard, &mut Call<'_, '_>),
         out: &mut Vec<u8>,
     ) {
-        let (ruled, changes_before) =
-            (self.keys_with_ttl_rules(job, command), self.shard.changes());
+        let ruled = self.keys_with_ttl_rules(job, command);
+        let changes_before = self.shard.changes();
         let other =
             other_db(command, job.args).filter(|db| *db != job.db && db.0 < self.shard.db_count());
         let large_bytes = [Some(job.db), other]
@@ -113,17 +113,13 @@ impl Executor {
         mine: impl Fn(&[u8]) -> bool,
         now: u64,
     ) -> Option<&'static [u8]> {
-        let (command, args) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
         if !adds(command) {
             return None;
         }
-        let (db, settings) = (
-            other_db(command, args).unwrap_or(request.db),
-            self.settings.clone(),
-        );
+        let db = other_db(command, args).unwrap_or(request.db);
+        let settings = self.settings.clone();
         let namespace = settings
             .namespaces
             .get(db)
@@ -194,10 +190,8 @@ impl Executor {
         // does.
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
         for request in requests {
-            let (command, args) = (
-                COMMANDS_BY_NUMBER[usize::from(request.command)],
-                request.args(),
-            );
+            let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+            let args = request.args();
             if command.properties().transfer == Transfer::Rename {
                 renamed
                     .entry((request.db, args.get(1)))
@@ -409,7 +403,8 @@ impl Executor {
         let Handler::Shard(handler) = command.handler else {
             unreachable!("a single-key command has a shard handler")
         };
-        let (mut bytes, mut spans) = (Vec::new(), Vec::with_capacity(words.len()));
+        let mut bytes = Vec::new();
+        let mut spans = Vec::with_capacity(words.len());
         for word in words {
             spans.push(Span {
                 start: bytes.len() as u32,

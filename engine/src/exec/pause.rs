@@ -73,10 +73,8 @@ impl<K: Kernel> Core<K> {
 
 /// Whether a command is exempt from `CLIENT PAUSE ALL`.
 fn is_pause_exempt(request: &Request) -> bool {
-    let (flags, properties) = (
-        COMMANDS_BY_NUMBER[usize::from(request.command)].flags,
-        properties_of(request.command),
-    );
+    let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+    let properties = properties_of(request.command);
     properties.action != Action::Pause
         && (flags.has(Flags::ADMIN)
             || flags.has(Flags::NO_AUTH)

@@ -32,7 +32,8 @@ impl<K: Kernel> Sessions<'_, K> {
         has_failed: bool,
     ) {
         let count = &mut self.cx.executor.metrics.commands[usize::from(request.command)];
-        (count.ns, count.ns_max) = (count.ns + ns, count.ns_max.max(ns));
+        count.ns += ns;
+        count.ns_max = count.ns_max.max(ns);
         count.failed += u64::from(has_failed);
         if self.cx.executor.is_slow(ns) {
             self.note_slow(id, request, ns);
@@ -64,15 +65,14 @@ impl<K: Kernel> Sessions<'_, K> {
             return;
         };
         if let Some(slow) = self.cx.executor.slowlog.newest() {
-            (slow.client_addr, slow.client_name) = (addr, name);
+            slow.client_addr = addr;
+            slow.client_name = name;
         }
-        let (times, ended_ns) = (
-            Times {
-                apply_ns: ns,
-                ..Times::default()
-            },
-            self.cx.kernel.stamp_ns(),
-        );
+        let times = Times {
+            apply_ns: ns,
+            ..Times::default()
+        };
+        let ended_ns = self.cx.kernel.stamp_ns();
         let sample = TraceSample {
             slow: Some(kept),
             command: request.command,

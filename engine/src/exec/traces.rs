@@ -140,13 +140,11 @@ impl ActiveTraces {
                 } else {
                     ended_ns.saturating_sub(began_ns)
                 };
-                let (error, times) = (
-                    error_prefix(reply),
-                    Times {
-                        apply_ns,
-                        ..Times::default()
-                    },
-                );
+                let error = error_prefix(reply);
+                let times = Times {
+                    apply_ns,
+                    ..Times::default()
+                };
                 Box::new(TraceSample {
                     command,
                     db: conn.db,
@@ -236,7 +234,8 @@ impl ActiveTraces {
             now_ns
         };
         // The executing core's measurements are more exact than those made here.
-        (trace.stage, trace.since_ns) = (Stage::Remote, sample.ended_ns);
+        trace.stage = Stage::Remote;
+        trace.since_ns = sample.ended_ns;
         trace.sample = TraceSample {
             is_traced: sample.is_traced || trace.sample.is_traced,
             ..sample
@@ -264,7 +263,8 @@ impl ActiveTraces {
         for trace in &mut self.active {
             if matches!(trace.stage, Stage::Syncing(until) if until <= safe) {
                 trace.sample.times.sync_ns = now_ns.saturating_sub(trace.since_ns);
-                (trace.stage, trace.since_ns) = (Stage::Sending, now_ns);
+                trace.stage = Stage::Sending;
+                trace.since_ns = now_ns;
             }
         }
     }
@@ -321,12 +321,11 @@ impl ActiveTraces {
         if ended.is_empty() {
             return Vec::new();
         }
-        let (client_addr, client_name) = (
-            conn.peer_text(cx.kernel, &cx.executor.settings),
-            conn.names
-                .as_ref()
-                .map_or_else(String::new, |names| names.name.clone()),
-        );
+        let client_addr = conn.peer_text(cx.kernel, &cx.executor.settings);
+        let client_name = conn
+            .names
+            .as_ref()
+            .map_or_else(String::new, |names| names.name.clone());
         let now_unix_ns = (cx.now.wall.0 * 1000 + u64::from(cx.now.wall_us_part)) * 1000
             + now_ns.saturating_sub(iteration_ns);
         let mut completions = Vec::new();
@@ -395,7 +394,8 @@ impl ActiveTrace {
             } else {
                 &mut times.hop_ns
             }) += now_ns.saturating_sub(self.since_ns);
-            (self.stage, self.since_ns) = (Stage::Sending, now_ns);
+            self.stage = Stage::Sending;
+            self.since_ns = now_ns;
         }
     }
 }
@@ -451,7 +451,8 @@ mod tests {
 
     #[test]
     fn times_waits_for_the_wal_and_earlier_replies() {
-        let (mut conn, mut traces) = (connection(), ActiveTraces::default());
+        let mut conn = connection();
+        let mut traces = ActiveTraces::default();
         traces.follow(&conn, Lsn(0), "", ran().arrived(ARRIVAL));
         let first = conn.reserve_reply();
         conn.queue_reply(Lsn(7), b"x", Lsn(0));
@@ -481,7 +482,8 @@ mod tests {
             sent_ns: 950,
         };
         for is_syncing in [false, true] {
-            let (mut conn, mut traces) = (connection(), ActiveTraces::default());
+            let mut conn = connection();
+            let mut traces = ActiveTraces::default();
             let sequence = conn.reserve_reply();
             let handle = ReplyHandle {
                 conn: conn.id,
@@ -510,7 +512,8 @@ mod tests {
 
     #[test]
     fn active_traces_are_bounded_and_dropped_with_their_connection() {
-        let (conn, mut traces) = (connection(), ActiveTraces::default());
+        let conn = connection();
+        let mut traces = ActiveTraces::default();
         (0..2 * ACTIVE_MAX).for_each(|_| traces.follow(&conn, Lsn(1), "", ran()));
         assert_eq!(traces.active.len(), ACTIVE_MAX);
         traces.forget(conn.id);

@@ -48,7 +48,8 @@ pub(crate) async fn groups(network: &Network, node: &dyn Node) -> Result<Value, 
         Value::Null
     };
     for (index, usage) in usages(network, &map).await.into_values().enumerate() {
-        let (row, usage) = (&mut report["groups"][index], usage.as_ref().ok());
+        let row = &mut report["groups"][index];
+        let usage = usage.as_ref().ok();
         row["keys"] =
             json!(usage.map(|usage| usage.partitions.iter().map(|(keys, _)| keys).sum::<u64>()));
         row["memory_bytes"] = json!(usage.map(|usage| usage.used_bytes));
@@ -88,7 +89,8 @@ pub(crate) async fn plan(
     node: &dyn Node,
     request: &PlanRequest,
 ) -> Result<Value, CallError> {
-    let (mut map, pins) = (read_map(network).await?, pins::read(network, node).await?);
+    let mut map = read_map(network).await?;
+    let pins = pins::read(network, node).await?;
     let (usages, profiles) = join(usages(network, &map), profiles(network, &map)).await;
     let weights = weights(&usages, &profiles);
     let replan = |map: &mut ClusterMap| {
@@ -136,11 +138,9 @@ fn evicts(profiles: &Profiles, group: GroupId) -> bool {
 /// The measures that say something about the partitions. In a full cache, their sizes only reflect
 /// how many share a group.
 fn weights(usages: &Usages, profiles: &Profiles) -> Weights {
-    let (mut weights, mut sizes, mut loads) = (
-        Weights::default(),
-        [0.0; PARTITION_COUNT as usize],
-        [0.0; PARTITION_COUNT as usize],
-    );
+    let mut weights = Weights::default();
+    let mut sizes = [0.0; PARTITION_COUNT as usize];
+    let mut loads = [0.0; PARTITION_COUNT as usize];
     let mut is_full_cache = false;
     for (group, usage) in usages
         .iter()
@@ -187,10 +187,8 @@ fn warnings(
             .iter()
             .any(|step| sources[usize::from(step.partition)] == **group)
     }) {
-        let (name, count) = (
-            map.name(*group),
-            cores.iter().map(|core| core.plain_clients).sum::<u64>(),
-        );
+        let name = map.name(*group);
+        let count = cores.iter().map(|core| core.plain_clients).sum::<u64>();
         let addresses: Vec<&str> = cores
             .iter()
             .flat_map(|core| &core.addresses)
@@ -238,7 +236,8 @@ impl Excess {
 }
 
 fn excesses(map: &ClusterMap, usages: &Usages) -> BTreeMap<GroupId, Excess> {
-    let (usage, mut targets) = (|group| usages.get(&group)?.as_ref().ok(), BTreeMap::new());
+    let usage = |group| usages.get(&group)?.as_ref().ok();
+    let mut targets = BTreeMap::new();
     for &Planned { partition, to } in &map.pending {
         if let Some((source, target)) = usage(map.owners[usize::from(partition)]).zip(usage(to)) {
             let excess = targets.entry(to).or_insert(Excess {
@@ -300,7 +299,8 @@ impl PlanRequest {
             plan::rebalance(&owners, &targets)
         };
         map.pending = weights.adjust(&owners, &targets, even, self.drain.is_some());
-        (map.planned, map.error) = ((map.pending.len() + map.active.len()) as u32, None);
+        map.planned = (map.pending.len() + map.active.len()) as u32;
+        map.error = None;
         Ok(owners)
     }
 }
@@ -338,10 +338,8 @@ fn describe_moves(
         .into_iter()
         .find(|(group, _)| !evicts(profiles, *group))
     {
-        let (name, [bytes, used, limit]) = (
-            map.name(group),
-            [excess.incoming, excess.used, excess.limit].map(human_bytes),
-        );
+        let name = map.name(group);
+        let [bytes, used, limit] = [excess.incoming, excess.used, excess.limit].map(human_bytes);
         return Err(format!(
             "{bytes} would not fit in the memory of group '{name}', which uses {used} of its \
              maxmemory of {limit}"
@@ -354,7 +352,8 @@ fn describe_moves(
 pub(crate) async fn cancel(network: &Network) -> Result<Value, CallError> {
     let cancel = |map: &mut ClusterMap| {
         if map.is_moving() {
-            (map.planned, map.error) = (0, Some("the plan was cancelled".to_owned()));
+            map.planned = 0;
+            map.error = Some("the plan was cancelled".to_owned());
         }
         Ok(json!({
             "cancelled": std::mem::take(&mut map.pending).len(),

@@ -107,7 +107,8 @@ impl Backups {
             step,
             result: OnceLock::new(),
         });
-        let (running, writer) = (job.clone(), self.manifest_writer.get().cloned());
+        let running = job.clone();
+        let writer = self.manifest_writer.get().cloned();
         let run = move || {
             let _ = running.result.set(match (running.step.clone(), writer) {
                 (Step::Group(name), _) => runner(BackupStep::Group(name)),

@@ -51,11 +51,9 @@ impl Client {
         proto: Proto,
         args: &[&[u8]],
     ) -> Outcome {
-        let (mut commands, db, origin) = (
-            Vec::new(),
-            self.db.0.to_string(),
-            format!("{FORWARDED}{}", self.address),
-        );
+        let mut commands = Vec::new();
+        let db = self.db.0.to_string();
+        let origin = format!("{FORWARDED}{}", self.address);
         put_request(
             &mut commands,
             &[

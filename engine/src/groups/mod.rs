@@ -91,10 +91,8 @@ impl Groups {
         core: CoreId,
         conn: ConnId,
     ) -> impl Future<Output = flume::Sender<()>> + use<> {
-        let (mut tasks, (running, ended)) = (
-            self.tasks.lock().unwrap_or_else(PoisonError::into_inner),
-            flume::bounded(0),
-        );
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let (running, ended) = flume::bounded(0);
         tasks.retain(|(.., ended)| !ended.is_disconnected());
         let previous = tasks
             .iter()

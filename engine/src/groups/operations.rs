@@ -93,7 +93,8 @@ impl Operation {
         network: &Network,
         group: GroupId,
     ) -> Result<Vec<T>, CallError> {
-        let (mut values, mut partition) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut partition = 0;
         while partition < PARTITION_COUNT {
             let reply: CoreReply<T> = decode(
                 &network

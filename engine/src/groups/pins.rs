@@ -67,6 +67,7 @@ pub(super) fn enforce(map: &mut ClusterMap, pins: &Pins) -> Result<(), String> {
             map.pending.insert(0, Planned { partition, to });
         }
     }
-    (map.planned, map.error) = ((done + map.pending.len()) as u32, None);
+    map.planned = (done + map.pending.len()) as u32;
+    map.error = None;
     Ok(())
 }

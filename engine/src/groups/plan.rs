@@ -48,11 +48,9 @@ fn count(owners: &[GroupId], group: GroupId) -> usize {
 
 /// `quotas` must add up to the number of partitions.
 fn moves_to(owners: &[GroupId], quotas: &[(GroupId, usize)]) -> Vec<Planned> {
-    let (mut owners, mut moves, mut surplus) = (
-        owners.to_vec(),
-        Vec::new(),
-        BTreeMap::<GroupId, isize>::new(),
-    );
+    let mut owners = owners.to_vec();
+    let mut moves = Vec::new();
+    let mut surplus = BTreeMap::<GroupId, isize>::new();
     owners
         .iter()
         .for_each(|owner| *surplus.entry(*owner).or_default() += 1);

@@ -53,7 +53,8 @@ impl Replacement {
         id: MemberId,
         is_confirmed: bool,
     ) -> Result<Value, CallError> {
-        let (address, has_data) = (network.peer_address(), network.has_standalone_data());
+        let address = network.peer_address();
+        let has_data = network.has_standalone_data();
         let replacement = Replacement {
             group,
             member: id.0,
@@ -100,11 +101,9 @@ impl Replacement {
                 .checked_add(1)
                 .ok_or("the cluster has run out of group numbers")?,
         );
-        let (name, peers, founder) = (
-            self.group.clone(),
-            vec![self.address.clone()],
-            Some(self.member),
-        );
+        let name = self.group.clone();
+        let peers = vec![self.address.clone()];
+        let founder = Some(self.member);
         map.groups.retain(|group| group.id != lost);
         map.groups.push(Group {
             id,
@@ -124,17 +123,16 @@ impl Replacement {
             .filter(|group| **group == lost)
             .for_each(|group| *group = id);
         if map.is_moving() {
-            (map.pending, map.planned, map.error) = (
-                Vec::new(),
-                0,
-                Some(format!("group '{}' was replaced", self.group)),
-            );
+            map.pending = Vec::new();
+            map.planned = 0;
+            map.error = Some(format!("group '{}' was replaced", self.group));
         }
         Ok(report)
     }
 
     pub(super) fn report(&self, map: &ClusterMap, lost: GroupId) -> Value {
-        let (name, partitions) = (&self.group, map.partitions_of(lost).collect::<Vec<_>>());
+        let name = &self.group;
+        let partitions = map.partitions_of(lost).collect::<Vec<_>>();
         let scope = format!(
             "the {} of {} partitions that group '{name}' owns",
             partitions.len(),
@@ -226,7 +224,8 @@ pub(super) async fn claim_partitions(
 /// it must not depend on them. A first group that was replaced learns of it from the replication
 /// shard, before these calls can end.
 pub(super) async fn check_membership(network: Network, node: impl Node, view: Arc<View>) {
-    let (network, own) = (&network, view.own);
+    let network = &network;
+    let own = view.own;
     let query = |group| async move {
         (
             group,

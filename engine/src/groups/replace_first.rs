@@ -62,11 +62,9 @@ impl Succession {
             .iter_mut()
             .filter(|group| group.id == GroupId::FIRST)
         {
-            (first.state, first.founder, first.peers) = (
-                GroupState::Joining,
-                Some(self.member),
-                vec![self.address.clone()],
-            );
+            first.state = GroupState::Joining;
+            first.founder = Some(self.member);
+            first.peers = vec![self.address.clone()];
         }
         Ok(())
     }
@@ -119,7 +117,8 @@ async fn ask_all(
     mut newest: Survivor,
     request: impl Fn(GroupId) -> Operation,
 ) -> Result<(Survivor, u64), CallError> {
-    let (mut queried, mut cluster) = (Vec::new(), newest.map.id);
+    let mut queried = Vec::new();
+    let mut cluster = newest.map.id;
     while let Some(group) = {
         survivors(&newest.map)
             .find(|group| !queried.contains(&group.id))
@@ -155,11 +154,9 @@ pub(super) async fn request(
     let group = seed.own;
     let (newest, cluster) = ask_all(network, seed, |_| Operation::ConfirmFirstIsLost).await?;
     if replacement.is_confirmed {
-        let (cluster, member, address) = (
-            cluster.wrapping_add(1),
-            replacement.member,
-            replacement.address.clone(),
-        );
+        let cluster = cluster.wrapping_add(1);
+        let member = replacement.member;
+        let address = replacement.address.clone();
         call_at::<Survivor>(
             network,
             None,
@@ -297,5 +294,7 @@ fn reconcile(map: &mut ClusterMap, holdings: &[(GroupId, Holdings)], active: Opt
         map.owners[usize::from(step.partition)] = step.from;
         map.epoch = map.epoch.max(step.epoch);
     }
-    (map.pending, map.planned, map.epoch) = (Vec::new(), 0, map.epoch + 1);
+    map.pending = Vec::new();
+    map.planned = 0;
+    map.epoch += 1;
 }

@@ -65,10 +65,8 @@ pub(crate) fn info(node: &dyn Node, text: &mut Vec<u8>) {
         view.map.name(view.own)
     );
     for (index, Group { id, name, .. }) in view.map.groups.iter().enumerate() {
-        let (up, partitions) = (
-            u8::from(node.topology(*id).is_available),
-            view.map.partitions_of(*id).count(),
-        );
+        let up = u8::from(node.topology(*id).is_available);
+        let partitions = view.map.partitions_of(*id).count();
         let regions = voter_regions(&node.topology(*id).members)
             .map(|list| format!(",voter_regions={list}"))
             .unwrap_or_default();

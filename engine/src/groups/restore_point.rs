@@ -36,7 +36,8 @@ pub(super) async fn create(
             group.name
         )));
     }
-    let (groups, id) = (group_ids(&map), network.random());
+    let groups = group_ids(&map);
+    let id = network.random();
     let failed = |group, error| {
         CallError::Unavailable(format!(
             "cannot pause group '{}' with the others: {error}",
@@ -96,7 +97,8 @@ pub(super) async fn create_periodically(
     node: &dyn Node,
     mut settings: Arc<Settings>,
 ) {
-    let (mut waited_s, mut last_error) = (0, None);
+    let mut waited_s = 0;
+    let mut last_error = None;
     while node
         .groups()
         .view()
@@ -116,6 +118,7 @@ pub(super) async fn create_periodically(
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot create a restore point: {error}");
         }
-        (waited_s, last_error) = (0, error);
+        waited_s = 0;
+        last_error = error;
     }
 }

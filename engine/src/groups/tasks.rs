@@ -39,7 +39,9 @@ pub(crate) async fn run(
 /// Copies from the first group. One update is in flight at a time, so an older one never replaces a
 /// newer one.
 async fn copy_definitions(network: &Network, term: u64) {
-    let (mut known, mut cluster, mut last_error) = (Version::default(), None, None);
+    let mut known = Version::default();
+    let mut cluster = None;
+    let mut last_error = None;
     while network.group() != Some(GroupId::FIRST) {
         // The versions of a first group mean nothing to its replacement.
         let current = network.directory().map(|directory| directory.cluster);
@@ -47,7 +49,10 @@ async fn copy_definitions(network: &Network, term: u64) {
             known = Version::default();
         }
         match copy_next(network, term, known).await {
-            Ok(version) => (known, last_error) = (version, None),
+            Ok(version) => {
+                known = version;
+                last_error = None;
+            }
             Err(error) => {
                 if last_error.as_ref() != Some(&error) {
                     tracing::warn!("cannot copy the cluster map and definitions: {error}");
@@ -88,7 +93,8 @@ async fn maintain_map(network: &Network, node: &dyn Node, term: u64) {
         let Some(view) = node.groups().view() else {
             continue;
         };
-        let (is_first, peers) = (view.own == GroupId::FIRST, peers(&node.handle().status()));
+        let is_first = view.own == GroupId::FIRST;
+        let peers = peers(&node.handle().status());
         let has_joined =
             view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
         let is_outdated = view
@@ -108,8 +114,9 @@ async fn maintain_map(network: &Network, node: &dyn Node, term: u64) {
         if has_joined && (is_outdated || has_drained) {
             let updated = update_map(network, |map| {
                 if let Some(group) = map.groups.iter_mut().find(|group| group.id == view.own) {
-                    (group.state, group.founder, group.peers) =
-                        (GroupState::Serving, None, peers.clone());
+                    group.state = GroupState::Serving;
+                    group.founder = None;
+                    group.peers = peers.clone();
                 }
                 map.finish_drains();
                 Ok(())

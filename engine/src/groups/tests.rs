@@ -127,7 +127,8 @@ fn plans_balance_size_and_load_and_are_stable() {
             })
             .collect::<Vec<_>>()
     };
-    let (sizes, loads) = (skewed(0), skewed(1));
+    let sizes = skewed(0);
+    let loads = skewed(1);
     assert!(peak(&even, &sizes) > 1.7 && peak(&even, &loads) > 1.7);
     let weights = weights(&[&sizes, &loads]);
     for _ in 0..3 {
@@ -161,23 +162,19 @@ fn a_replacement_takes_the_name_partitions_and_move_of_the_lost_group() {
     let mut map = ClusterMap::new(1, "main", Vec::new());
     add_group(&mut map);
     execute(&mut map, None);
-    let (lost, new, partition) = (
-        GroupId(1),
-        GroupId(2),
-        map.partitions_of(GroupId::FIRST).next().unwrap(),
-    );
-    (map.active, map.pending) = (
-        vec![Move {
-            partition,
-            from: GroupId::FIRST,
-            to: lost,
-            epoch: 1,
-        }],
-        vec![Planned {
-            partition,
-            to: lost,
-        }],
-    );
+    let lost = GroupId(1);
+    let new = GroupId(2);
+    let partition = map.partitions_of(GroupId::FIRST).next().unwrap();
+    map.active = vec![Move {
+        partition,
+        from: GroupId::FIRST,
+        to: lost,
+        epoch: 1,
+    }];
+    map.pending = vec![Planned {
+        partition,
+        to: lost,
+    }];
     let request = |group: &str| Replacement {
         group: group.into(),
         member: 9,

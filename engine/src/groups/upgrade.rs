@@ -124,7 +124,8 @@ pub(crate) async fn finalize(
     let queries = groups
         .iter()
         .map(|(group, name)| query_support(network, *group, name));
-    let (supports, target) = (try_join_all(queries).await?, FeatureLevel::LATEST);
+    let supports = try_join_all(queries).await?;
+    let target = FeatureLevel::LATEST;
     let level = FeatureLevel(supports[0].level);
     let obstacles: Vec<String> = supports
         .iter()

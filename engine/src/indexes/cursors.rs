@@ -173,10 +173,8 @@ impl Cursors {
 
     /// The expiry time of a cursor that is used now. The caller must hold the lock.
     fn schedule(&self, now: MonotonicNs, paging: Paging) -> u64 {
-        let (expires_ns, next_ns) = (
-            now.0 + paging.idle_ms * 1_000_000,
-            self.next_expiry_ns.load(Relaxed),
-        );
+        let expires_ns = now.0 + paging.idle_ms * 1_000_000;
+        let next_ns = self.next_expiry_ns.load(Relaxed);
         self.next_expiry_ns.store(
             if next_ns == 0 {
                 expires_ns

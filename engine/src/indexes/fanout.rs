@@ -52,10 +52,8 @@ async fn collect(
     plan: &Plan,
     args: &[&[u8]],
 ) -> Result<Partial, FanoutError> {
-    let (mut merged, deadline_ns) = (
-        Partial::default(),
-        network.now_ns() + plan.timeout_ms * 1_000_000,
-    );
+    let mut merged = Partial::default();
+    let deadline_ns = network.now_ns() + plan.timeout_ms * 1_000_000;
     let internal = plan.internal_arguments();
     let args = &Vec::from_iter(
         args.iter()

@@ -129,7 +129,8 @@ impl Indexes {
                     if local[*at].index.save_block(cursor, &mut block) {
                         return Some(block);
                     }
-                    (*at, *cursor) = (*at + 1, GraphCursor::default());
+                    *at += 1;
+                    *cursor = GraphCursor::default();
                 }
             }),
             State::Removing => {}
@@ -166,10 +167,8 @@ impl Indexes {
         let (vectors, changes) = counts.fold((0, 0), |(vectors, changes), more| {
             (vectors + more.0, changes + more.1)
         });
-        let (snapshots, is_rested) = (
-            cx.server.snapshots().begun(),
-            cx.now.monotonic.since(*saved_at) >= INTERVAL_NS,
-        );
+        let snapshots = cx.server.snapshots().begun();
+        let is_rested = cx.now.monotonic.since(*saved_at) >= INTERVAL_NS;
         let has_changed = changes * VECTORS_PER_CHANGE > vectors || *is_outdated;
         let is_due = (has_changed && (changes >= CHANGES_MIN || is_rested))
             || (snapshots > *snapshots_seen
@@ -177,7 +176,9 @@ impl Indexes {
         if !is_due {
             return;
         }
-        (*is_outdated, *snapshots_seen, *saved_at) = (false, snapshots, cx.now.monotonic);
+        *is_outdated = false;
+        *snapshots_seen = snapshots;
+        *saved_at = cx.now.monotonic;
         self.local
             .iter_mut()
             .for_each(|local| local.index.begin_save());

@@ -138,13 +138,11 @@ impl Indexes {
         excess_bytes: impl Fn(Db) -> usize,
     ) {
         let exceeded_limit = |db| {
-            let (max, quota) = (
-                settings.memory_bytes_max,
-                settings
-                    .namespaces
-                    .get(db)
-                    .map_or(0, |namespace| namespace.bytes_max),
-            );
+            let max = settings.memory_bytes_max;
+            let quota = settings
+                .namespaces
+                .get(db)
+                .map_or(0, |namespace| namespace.bytes_max);
             if max > 0 && used_bytes().saturating_sub(max) > max / BACKFILL_MARGIN_DIVISOR {
                 return Some("maxmemory");
             }
@@ -166,7 +164,8 @@ impl Indexes {
         shard: &mut Shard,
         seed: u64,
     ) -> Vec<Execution<Pending>> {
-        let (mut previous, mut prefixes) = (std::mem::take(&mut self.local), Vec::new());
+        let mut previous = std::mem::take(&mut self.local);
+        let mut prefixes = Vec::new();
         for (db, schema) in catalog.iter().filter(|(db, _)| db.0 < shard.db_count()) {
             let kept = previous
                 .extract_if(.., |local| local.db == db && local.index.schema() == schema)

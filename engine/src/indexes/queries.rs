@@ -71,10 +71,8 @@ impl Slice {
         delete: impl FnOnce(Db, bool, &mut Vec<Vec<u8>>) -> Result<(), Error>,
     ) -> Slice {
         if self.execution.plan().verb == Verb::Drop {
-            let (found, is_json) = (
-                self.execution.take_keys(),
-                self.execution.plan().schema.json_paths().is_some(),
-            );
+            let found = self.execution.take_keys();
+            let is_json = self.execution.plan().schema.json_paths().is_some();
             let keys = &mut self.execution.context.to_delete;
             keys.extend(found);
             self.progress = delete(self.db, is_json, keys)
@@ -103,7 +101,8 @@ impl<K: Kernel> Context<'_, K> {
     /// Linking a vector takes far longer than an ordinary iteration, so it gets at most half the
     /// time while clients are active.
     fn link_vectors(&mut self, at: usize, commands: u64) {
-        let (indexes, started_ns) = (&mut *self.indexes, self.kernel.stamp_ns());
+        let indexes = &mut *self.indexes;
+        let started_ns = self.kernel.stamp_ns();
         let LocalIndex {
             db, index, running, ..
         } = &mut indexes.local[at];
@@ -211,7 +210,8 @@ impl<K: Kernel> Context<'_, K> {
         mut execution: Execution<Pending>,
         position: usize,
     ) -> Slice {
-        let (started_ns, db) = (self.kernel.stamp_ns(), self.indexes.local[at].db);
+        let started_ns = self.kernel.stamp_ns();
+        let db = self.indexes.local[at].db;
         if execution.plan().verb == Verb::Drop {
             let owned = self.searchable_partitions();
             execution.restrict(owned);
@@ -255,7 +255,8 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Fails the queries that have timed out or cannot finish.
     pub(crate) fn expire_queries(&mut self, is_draining: bool) {
-        let (now, mut expired) = (self.now.monotonic, Vec::new());
+        let now = self.now.monotonic;
+        let mut expired = Vec::new();
         for LocalIndex {
             index,
             running,
@@ -304,7 +305,8 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Fails a query whose index this core does not have.
     pub(crate) fn fail_without_index(&mut self, pending: &Pending) {
-        let (db, name) = (pending.query.request.db, pending.query.plan.schema.name());
+        let db = pending.query.request.db;
+        let name = pending.query.plan.schema.name();
         let error = if self.is_loading {
             Error::new("LOADING", "Corewheel is loading the dataset in memory")
         } else if self
@@ -325,14 +327,17 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Responds once the writes and expirations that the result may reveal are committed.
     fn finish(&mut self, pending: &Pending, result: Result<Partial, Error>) {
-        let (request, now) = (&pending.query.request, self.now.wall.0);
+        let request = &pending.query.request;
+        let now = self.now.wall.0;
         let Context { shard, wal, .. } = self;
         let until = if result.is_err() || !wal.is_on() {
             Lsn(0)
         } else if pending.query.plan.verb == Verb::Drop {
             wal.park_until(wal.ladder().level(request.db), wal.last())
         } else {
-            let (command, db, proto) = (request.command, request.db, request.proto);
+            let command = request.command;
+            let db = request.db;
+            let proto = request.proto;
             let job = Job {
                 command,
                 args: request.args(),

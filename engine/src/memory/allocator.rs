@@ -79,7 +79,9 @@ unsafe impl GlobalAlloc for Allocator {
 pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     let shared = Arc::downgrade(shared);
     let run = move || {
-        let (mut samples, available, mut is_scarce) = ([0; SAMPLE_COUNT], available_bytes(), false);
+        let mut samples = [0; SAMPLE_COUNT];
+        let available = available_bytes();
+        let mut is_scarce = false;
         while let Some(shared) = shared.upgrade() {
             // A forced purge also takes pages that were about to be reused, so it only follows
             // defragmentation or a new shortage.

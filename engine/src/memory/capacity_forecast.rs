@@ -61,8 +61,9 @@ pub(crate) fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::R
     std::thread::Builder::new()
         .name("outlook".to_owned())
         .spawn(move || {
-            let (mut memory, mut disk, began) =
-                (Trend::default(), Trend::default(), Instant::now());
+            let mut memory = Trend::default();
+            let mut disk = Trend::default();
+            let began = Instant::now();
             while shared.is_running() {
                 let at_s = began.elapsed().as_secs_f64();
                 memory.record(at_s, (shared.used_bytes() + shared.cold_bytes()) as f64);
@@ -106,7 +107,8 @@ impl Trend {
         }
         let count = self.0.len() as f64;
         let mean = |of: fn(&(f64, f64)) -> f64| self.0.iter().map(of).sum::<f64>() / count;
-        let (mean_s, mean_value) = (mean(|sample| sample.0), mean(|sample| sample.1));
+        let mean_s = mean(|sample| sample.0);
+        let mean_value = mean(|sample| sample.1);
         let spread: f64 = self.0.iter().map(|(at_s, _)| (at_s - mean_s).powi(2)).sum();
         self.0
             .iter()

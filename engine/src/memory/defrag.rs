@@ -100,18 +100,16 @@ impl Defragmenter {
         used_bytes: u64,
         now: MonotonicNs,
     ) {
-        let (waste_bytes, requests) = (
-            signals.waste_bytes.load(Relaxed),
-            signals.requests.load(Relaxed),
-        );
+        let waste_bytes = signals.waste_bytes.load(Relaxed);
+        let requests = signals.requests.load(Relaxed);
         if let Some((_, before)) = self
             .settling
             .take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
             && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
         {
             // Deletions during the cycle may have replaced the waste that it removed.
-            (self.baseline_bytes, self.baseline_used_bytes) =
-                (waste_bytes, used_bytes.max(self.used_bytes_before));
+            self.baseline_bytes = waste_bytes;
+            self.baseline_used_bytes = used_bytes.max(self.used_bytes_before);
             // mimalloc skips a purge while another thread is purging.
             signals.needs_purge.store(true, Relaxed);
         }
@@ -148,7 +146,8 @@ impl Defragmenter {
             }
             (None, Some(cpu_percent)) if is_requested || self.settling.is_none() => {
                 shard.defrag_begin();
-                (self.requests_seen, self.used_bytes_before) = (requests, used_bytes);
+                self.requests_seen = requests;
+                self.used_bytes_before = used_bytes;
                 self.cycle = Some(Cycle {
                     started: now,
                     step_next: now,
@@ -259,11 +258,9 @@ mod tests {
                 chance_seed: 1,
                 db_count: 1,
             });
-            let (mut defrag, signals, settings) = (
-                Defragmenter::default(),
-                DefragSignals::default(),
-                DefragSettings::default(),
-            );
+            let mut defrag = Defragmenter::default();
+            let signals = DefragSignals::default();
+            let settings = DefragSettings::default();
             signals.publish_sample(200 << 20, false);
             defrag.plan(&mut shard, &settings, &signals, 400 << 20, MonotonicNs(0));
             assert!(defrag.due().is_some());
@@ -294,11 +291,9 @@ mod tests {
                 chance_seed: 1,
                 db_count: 1,
             });
-            let (mut defrag, signals, now) = (
-                Defragmenter::default(),
-                DefragSignals::default(),
-                MonotonicNs(0),
-            );
+            let mut defrag = Defragmenter::default();
+            let signals = DefragSignals::default();
+            let now = MonotonicNs(0);
             signals.publish_sample(20 << 20, is_urgent);
             defrag.plan(
                 &mut shard,

@@ -163,7 +163,8 @@ impl State {
         }
         // A core may spend its part of one plan in two ticks, because the next plan may not have
         // seen the first.
-        let (parts, history_percent) = (2 * self.cores.len(), HISTORY_PERCENT_MAX.get(settings));
+        let parts = 2 * self.cores.len();
+        let history_percent = HISTORY_PERCENT_MAX.get(settings);
         let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| {
             self.totals[&None].allowance(limit, history_percent)
         });
@@ -315,8 +316,9 @@ fn measure(shard: &Shard, overhead_bytes: usize, settings: &Settings) -> BTreeMa
     }
     charged_bytes = charged_bytes.saturating_sub(shard.stores().uncharged_transient_bytes());
     let server = usage.entry(None).or_default();
-    (server.charged_bytes, server.can_evict, server.can_spill) =
-        (charged_bytes, shard.can_evict(None), shard.has_relief());
+    server.charged_bytes = charged_bytes;
+    server.can_evict = shard.can_evict(None);
+    server.can_spill = shard.has_relief();
     usage
 }
 

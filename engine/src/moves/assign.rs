@@ -19,7 +19,8 @@ impl<K: Kernel> Context<'_, K> {
         let own =
             own.ok_or_else(|| CallError::Unavailable("the leader is starting or stopping".into()))?;
         for partition in self.placement.partitions_of(self.id).map(PartitionId) {
-            let (owner, shard) = (owners[usize::from(partition.0)], &*self.shard);
+            let owner = owners[usize::from(partition.0)];
+            let shard = &*self.shard;
             let is_blank = shard.partitions().ownership(partition).is_none()
                 && shard.partition_usage(partition) == Usage::default();
             // Without a record, a partition belongs to the first group.

@@ -307,7 +307,8 @@ impl Moves {
             .unzip();
         let requests = || queued.unwrap_or_default().iter().chain([request]);
         requests().try_for_each(|request| gate.check_reach(request.command, request.args()))?;
-        let (mut first, mut is_mixed) = (None, false);
+        let mut first = None;
+        let mut is_mixed = false;
         for slot in requests()
             .flat_map(|request| self.slots_of(request))
             .chain(watched.into_iter().flatten())

@@ -145,14 +145,13 @@ impl Default for SharedMoves {
         let statuses = (0..PARTITION_COUNT)
             .map(|_| AtomicU64::new(Status::Initial.to_bits()))
             .collect();
-        let (version, steps, sent_bytes, frozen_ns_total, frozen_ns_max) = Default::default();
         SharedMoves {
             statuses,
-            version,
-            steps,
-            sent_bytes,
-            frozen_ns_total,
-            frozen_ns_max,
+            version: AtomicU64::new(0),
+            steps: Default::default(),
+            sent_bytes: AtomicU64::new(0),
+            frozen_ns_total: AtomicU64::new(0),
+            frozen_ns_max: AtomicU64::new(0),
         }
     }
 }

@@ -88,7 +88,9 @@ async fn copy(
     token: u64,
     is_in_doubt: &mut bool,
 ) -> Result<(), CallError> {
-    let (network, target_token, mut is_frozen) = (source.network, target.call(begin).await?, false);
+    let network = source.network;
+    let target_token = target.call(begin).await?;
+    let mut is_frozen = false;
     loop {
         let started_ns = network.now_ns();
         let reply = source.exchange(&Call::Read { token }, &[]).await?;

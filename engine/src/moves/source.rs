@@ -149,10 +149,8 @@ impl<K: Kernel> Context<'_, K> {
             .filter(|outgoing| (outgoing.partition, outgoing.epoch) == (partition, epoch));
         let outgoing =
             outgoing.ok_or_else(|| CallError::Unavailable("another move is in progress".into()))?;
-        (outgoing.bytes_per_second, outgoing.caller) = (
-            bytes_per_second,
-            Some((responder.clone(), self.now.monotonic)),
-        );
+        outgoing.bytes_per_second = bytes_per_second;
+        outgoing.caller = Some((responder.clone(), self.now.monotonic));
         Ok(Response::Deferred)
     }
 
@@ -160,7 +158,8 @@ impl<K: Kernel> Context<'_, K> {
         let Some(view) = self.groups.view() else {
             return;
         };
-        let (token, shard) = (Arc::new(self.kernel.entropy()), &*self.shard);
+        let token = Arc::new(self.kernel.entropy());
+        let shard = &*self.shard;
         let begin = Call::Begin {
             epoch,
             bytes: shard.partition_usage(partition).bytes,
@@ -191,7 +190,8 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     pub(super) fn read_chunk(&mut self, token: u64) -> Result<Response, CallError> {
-        let (outgoing, clock_ms) = (attempt(&mut self.state.outgoing, token)?, self.now.wall.0);
+        let outgoing = attempt(&mut self.state.outgoing, token)?;
+        let clock_ms = self.now.wall.0;
         let log = self.wal.replicated_mut();
         if outgoing.export.is_none()
             && matches!(outgoing.phase, Phase::Copying)
@@ -305,22 +305,18 @@ impl<K: Kernel> Context<'_, K> {
                 missing_fences: 0,
                 responder,
             } => {
-                let (
-                    responder,
-                    Outgoing {
-                        partition,
-                        to,
-                        epoch,
-                        ..
-                    },
-                ) = (responder.clone(), &**outgoing);
-                let (partition, frozen) = (
-                    *partition,
-                    Ownership {
-                        epoch: *epoch,
-                        state: State::Frozen(to.0),
-                    },
-                );
+                let responder = responder.clone();
+                let Outgoing {
+                    partition,
+                    to,
+                    epoch,
+                    ..
+                } = &**outgoing;
+                let partition = *partition;
+                let frozen = Ownership {
+                    epoch: *epoch,
+                    state: State::Frozen(to.0),
+                };
                 outgoing.phase = Phase::Frozen {
                     stores_digest: Some(self.shard.stores_digest(partition)),
                 };
@@ -411,10 +407,9 @@ impl<K: Kernel> Context<'_, K> {
         };
         self.log_step(partition, Change::Set(Ownership { epoch, state }));
         self.publish_ownership();
-        let (stats, held_ns) = (
-            self.shared,
-            held_since.map_or(0, |since| self.kernel.precise_now().monotonic.since(since)),
-        );
+        let stats = self.shared;
+        let held_ns =
+            held_since.map_or(0, |since| self.kernel.precise_now().monotonic.since(since));
         stats.record(step);
         stats.frozen_ns_total.fetch_add(held_ns, Relaxed);
         stats.frozen_ns_max.fetch_max(held_ns, Relaxed);

@@ -75,7 +75,8 @@ impl<K: Kernel> Context<'_, K> {
         bytes: u64,
         databases: u16,
     ) -> Result<Import<'static>, CallError> {
-        let (ownership, own_databases) = (self.ownership(partition), self.shard.db_count());
+        let ownership = self.ownership(partition);
+        let own_databases = self.shard.db_count();
         let is_late = ownership.epoch >= epoch
             || self
                 .state
@@ -181,8 +182,8 @@ impl<K: Kernel> Context<'_, K> {
             self.state.adopting = Some((incoming.partition, self.journal.last()));
             self.shared.record(Step::Adopt);
         }
-        (incoming.progress_at, incoming.uncommitted_bytes) =
-            (self.now.monotonic, incoming.uncommitted_bytes + chunk.len());
+        incoming.progress_at = self.now.monotonic;
+        incoming.uncommitted_bytes += chunk.len();
         let awaits_commit = is_last || incoming.uncommitted_bytes >= UNCOMMITTED_BYTES_MAX;
         incoming.uncommitted_bytes %= UNCOMMITTED_BYTES_MAX;
         self.state.incoming = (!is_last).then_some(incoming);

@@ -126,11 +126,9 @@ impl<K: Kernel> Context<'_, K> {
     /// Forgets the moves of an earlier term.
     pub(crate) fn reset(&mut self, is_promoted: bool) {
         self.take_outgoing();
-        (
-            self.state.incoming,
-            self.state.adopting,
-            self.state.needs_recovery,
-        ) = (None, None, is_promoted);
+        self.state.incoming = None;
+        self.state.adopting = None;
+        self.state.needs_recovery = is_promoted;
         self.publish_ownership();
     }
 

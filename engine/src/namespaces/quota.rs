@@ -306,7 +306,8 @@ impl Quotas {
     /// Counts a connection that selects a namespace. Returns `false` if that has reached
     /// `max-clients`.
     pub fn enter(&mut self, db: Db) -> bool {
-        let (core, core_count) = (usize::from(self.core.0), self.core_count);
+        let core = usize::from(self.core.0);
+        let core_count = self.core_count;
         let Some(max) = self
             .get_mut(db)
             .map(|quota| quota.limits.clients_max)
@@ -327,7 +328,8 @@ impl Quotas {
 
     /// Uncounts a connection that closed or selected another namespace.
     pub fn leave(&mut self, db: Db) {
-        let (core, core_count) = (usize::from(self.core.0), self.core_count);
+        let core = usize::from(self.core.0);
+        let core_count = self.core_count;
         if self
             .get_mut(db)
             .is_some_and(|quota| quota.limits.clients_max > 0)
@@ -352,7 +354,8 @@ impl Quotas {
                 std::mem::take(&mut quota.was_throttled) || !quota.waiting.is_empty();
             let rate = self.uses.with(quota.limits.db, self.core_count, |uses| {
                 let own = &mut uses[usize::from(self.core.0)];
-                (own.ops, own.is_throttled) = (ops, is_throttled);
+                own.ops = ops;
+                own.is_throttled = is_throttled;
                 rate_of(quota.limits.ops_max, uses, usize::from(self.core.0))
             });
             quota.meter.set_rate(rate);
@@ -489,7 +492,8 @@ impl Quotas {
             let db = quota.limits.db;
             self.uses.with(db, self.core_count, |uses| {
                 let own = &mut uses[usize::from(self.core.0)];
-                (own.keys, own.bytes) = (shard.len(db) as u64, shard.bytes_of_db(db) as u64);
+                own.keys = shard.len(db) as u64;
+                own.bytes = shard.bytes_of_db(db) as u64;
             });
             quota.has_moved = true;
         }
@@ -539,10 +543,12 @@ impl Quota {
         now_ms: u64,
     ) {
         let db = self.limits.db;
-        let (keys, bytes) = (shard.len(db) as u64, shard.bytes_of_db(db) as u64);
+        let keys = shard.len(db) as u64;
+        let bytes = shard.bytes_of_db(db) as u64;
         let (all_keys, all_bytes) = uses.with(db, core_count, |uses| {
             let own = &mut uses[usize::from(core.0)];
-            (own.keys, own.bytes) = (keys, bytes);
+            own.keys = keys;
+            own.bytes = bytes;
             (
                 uses.iter().map(|one| one.keys).sum::<u64>(),
                 uses.iter().map(|one| one.bytes).sum::<u64>(),
@@ -553,7 +559,9 @@ impl Quota {
         };
         self.keys_max = part(self.limits.keys_max, keys, all_keys);
         self.bytes_max = part(self.limits.bytes_max, bytes, all_bytes);
-        (self.shared_ms, self.shared_bytes, self.has_moved) = (now_ms, bytes, false);
+        self.shared_ms = now_ms;
+        self.shared_bytes = bytes;
+        self.has_moved = false;
     }
 }
 
@@ -678,7 +686,8 @@ mod tests {
             (7, 1_000_000),
         ] {
             let mut meter = Meter::of(rate);
-            let (mut ran, mut now) = (0, 1_000_000_000);
+            let mut ran = 0;
+            let mut now = 1_000_000_000;
             for _ in 0..(10_000_000_000 / step_ns) {
                 now += step_ns;
                 let count = meter.left(MonotonicNs(now));
@@ -706,7 +715,9 @@ mod tests {
                 .configure(&["1 max-ops=20000".parse().unwrap()], |_| 0)
                 .is_empty()
         );
-        let (mut now, mut woken, mut ran) = (MonotonicNs(1_000_000_000), Vec::new(), 0);
+        let mut now = MonotonicNs(1_000_000_000);
+        let mut woken = Vec::new();
+        let mut ran = 0;
         (0..50).for_each(|index| {
             quotas.wait(
                 Db(1),

@@ -119,7 +119,8 @@ impl RetentionScan {
         let Some(namespace) = rules(self.db).or_else(|| rules(Db(0))) else {
             return Vec::new();
         };
-        let (db, mut found) = (namespace.db, Vec::new());
+        let db = namespace.db;
+        let mut found = Vec::new();
         let from = if db == self.db {
             self.next
         } else {

@@ -40,7 +40,8 @@ impl<K: Kernel> Sessions<'_, K> {
         }
         // Per-core ports accept TLS, and also plaintext if the main port does.
         let settings = &self.cx.executor.settings;
-        let (is_own_port, detect_tls) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
+        let is_own_port = modes.has(Modes::CLUSTER_PORT);
+        let detect_tls = modes.has(Modes::TLS);
         let may_be_plain = is_own_port && settings.has_plain_port();
         let tls = if detect_tls || is_own_port {
             Session::accept(&settings.tls, may_be_plain)

@@ -96,7 +96,8 @@ impl<K: Kernel> Sessions<'_, K> {
     /// The connection's tenant. `None` if it is authenticated as the server's only user, who needs
     /// no fair-share limit.
     pub(crate) fn tenant_of(&self, id: ConnId) -> Option<Tenant> {
-        let (conn, users) = (self.clients.get(id)?, self.auth.users());
+        let conn = self.clients.get(id)?;
+        let users = self.auth.users();
         if conn.authenticated && users.iter().len() == 1 {
             return None;
         }

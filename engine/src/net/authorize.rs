@@ -44,11 +44,9 @@ impl<K: Kernel> Sessions<'_, K> {
         name: Option<&[u8]>,
         word: &[u8],
     ) -> Option<Result<(), String>> {
-        let (limits, now_ms, origin) = (
-            self.cx.executor.settings.login_limits,
-            self.cx.now.wall.0,
-            self.place_of(id),
-        );
+        let limits = self.cx.executor.settings.login_limits;
+        let now_ms = self.cx.now.wall.0;
+        let origin = self.place_of(id);
         let tried = name.unwrap_or_default();
         let found = match self.auth.take_verified() {
             Some(found) => found,
@@ -331,7 +329,9 @@ impl<K: Kernel> Sessions<'_, K> {
             .unwrap_or_default()
             .trim_end()
             .to_owned();
-        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.cx.now.wall.0);
+        let object = object.to_vec();
+        let user = user.to_vec();
+        let last_ms = self.cx.now.wall.0;
         let refusal = AclDenial {
             reason,
             context,

@@ -293,11 +293,9 @@ impl Clients {
     /// Settles the active connections, and returns those to close: stuck, idle, over the soft
     /// output limit, or with an expired token.
     pub(crate) fn sweep<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> Vec<ConnId> {
-        let (settings, metrics, now) = (
-            &cx.executor.settings,
-            &mut cx.executor.metrics,
-            cx.now.monotonic,
-        );
+        let settings = &cx.executor.settings;
+        let metrics = &mut cx.executor.metrics;
+        let now = cx.now.monotonic;
         let [idle_ns, stuck_ns] = [settings.idle_timeout_s, settings.stuck_timeout_s]
             .map(|seconds| u64::from(seconds) * 1_000_000_000);
         if self.census.by_last_input.is_some() != (idle_ns > 0) {
@@ -350,14 +348,13 @@ impl Clients {
             .iter()
             .take_while(|(until_s, _)| *until_s <= cx.now.wall.0 / 1000);
         closing.extend(expired.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
-        let (idle, others) = (
-            self.census
-                .by_last_input
-                .iter()
-                .flatten()
-                .take_while(|(at, _)| now.since(*at) > idle_ns),
-            closing.len(),
-        );
+        let idle = self
+            .census
+            .by_last_input
+            .iter()
+            .flatten()
+            .take_while(|(at, _)| now.since(*at) > idle_ns);
+        let others = closing.len();
         closing.extend(idle.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
         metrics.closed_idle += (closing.len() - others) as u64;
         closing
@@ -372,7 +369,8 @@ impl Clients {
         let limit = Limit::per_tenant(
             (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN),
         );
-        let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
+        let mut ahead = BTreeMap::<Vec<u8>, usize>::new();
+        let mut waiting = Vec::new();
         for id in &self.active {
             let Some(conn) = self.slots[id.index as usize]
                 .as_deref_mut()
@@ -401,12 +399,11 @@ impl Clients {
             if !limit.admits(*held, used, 1) {
                 continue;
             }
-            (*held, used) = (*held + 1, used + 1);
+            *held += 1;
+            used += 1;
             conn.modes.set(Modes::AHEAD, true);
-            let (has_room, resumes_input) = (
-                conn.output_bytes() < AHEAD_BYTES_MAX,
-                conn.paused && conn.input.len() <= conn.input_bytes_piled_max(),
-            );
+            let has_room = conn.output_bytes() < AHEAD_BYTES_MAX;
+            let resumes_input = conn.paused && conn.input.len() <= conn.input_bytes_piled_max();
             conn.paused &= !resumes_input;
             if resumes_input {
                 cx.kernel.resume_receive(id);

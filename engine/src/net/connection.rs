@@ -146,7 +146,8 @@ macro_rules! modes {
         impl Modes { $($(#[$doc])* pub const $name: Modes = Modes(1 << $bit);)* }
 
         const _: () = {
-            let (mut taken, bits) = (0u32, [$($bit),*]);
+            let mut taken = 0u32;
+            let bits = [$($bit),*];
             let mut next = 0;
             while next < bits.len() {
                 assert!(taken & (1 << bits[next]) == 0, "two modes share a bit");
@@ -492,7 +493,8 @@ impl Connection {
     /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller
     /// must schedule a flush.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
-        let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.can_push_directly());
+        let is_answering = self.modes.has(Modes::ANSWERING);
+        let is_free = self.can_push_directly();
         let subscriber = self.ear.get_or_insert_default();
         if is_answering {
             subscriber.hear(message);

@@ -113,11 +113,9 @@ impl<K> Sessions<'_, K> {
         name: Option<&[u8]>,
         word: &[u8],
     ) -> Result<Option<VerifiedIdentity>, Verdict> {
-        let (users, verifier, now_s) = (
-            &self.auth.users,
-            &self.cx.shared.access.verifier,
-            self.cx.now.wall.0 / 1000,
-        );
+        let users = &self.auth.users;
+        let verifier = &self.cx.shared.access.verifier;
+        let now_s = self.cx.now.wall.0 / 1000;
         if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
             return Ok(Some(VerifiedIdentity {
                 user: user.name.clone(),
@@ -163,7 +161,8 @@ impl Connection {
     /// Logs the connection out.
     pub(crate) fn log_out(&mut self, default: Arc<User>) {
         self.assign_user(default);
-        (self.authenticated, self.token) = (false, None);
+        self.authenticated = false;
+        self.token = None;
     }
 
     /// Sets when the login expires, in Unix seconds; `None` for never.

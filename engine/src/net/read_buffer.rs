@@ -122,7 +122,9 @@ impl ReadBuffer {
         // A request with many large arguments must not be moved for each of them.
         let mut bytes = Vec::with_capacity(capacity.max(needed).max(self.len() + self.len() / 8));
         bytes.extend_from_slice(self.as_slice());
-        (self.bytes, self.from, self.is_reserved) = (bytes, 0, true);
+        self.bytes = bytes;
+        self.from = 0;
+        self.is_reserved = true;
     }
 
     /// Appends what `receive` adds to the spare capacity, up to `bytes_max` or the end of a request
@@ -170,7 +172,10 @@ impl ReadBuffer {
         assert!(count <= self.len());
         match u32::try_from(self.from as usize + count) {
             _ if count == self.len() => *self = ReadBuffer::default(),
-            Ok(from) => (self.from, self.is_reserved) = (from, self.is_reserved && count == 0),
+            Ok(from) => {
+                self.from = from;
+                self.is_reserved &= count == 0;
+            }
             Err(_) => {
                 *self = ReadBuffer {
                     came_ns: self.came_ns,
@@ -188,7 +193,8 @@ mod tests {
     #[test]
     fn consuming_preserves_the_remaining_bytes() {
         let mut input = ReadBuffer::default();
-        let (mut given, mut taken) = (0_u32, 0_u32);
+        let mut given = 0_u32;
+        let mut taken = 0_u32;
         for round in 0..1000_u32 {
             for _ in 0..round % 7 {
                 input.extend(&given.to_le_bytes());

@@ -61,7 +61,8 @@ impl Session {
             let Ok(state) = self.tls.process_new_packets() else {
                 return Opened::Broken;
             };
-            let (from, more) = (plain.len(), state.plaintext_bytes_to_read());
+            let from = plain.len();
+            let more = state.plaintext_bytes_to_read();
             plain.resize(from + more, 0);
             if self.tls.reader().read_exact(&mut plain[from..]).is_err() {
                 return Opened::Broken;

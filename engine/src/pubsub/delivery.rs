@@ -65,8 +65,11 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         } else {
             self.deliver_locally(&publication)
         };
-        let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
-        let (mut publication, mut shared_publication, mut cores) = (Some(publication), None, 0);
+        let bytes = publication.bytes.len();
+        let patterned = !publication.is_shard;
+        let mut publication = Some(publication);
+        let mut shared_publication = None;
+        let mut cores = 0;
         for core in self
             .interest
             .cores(self.id, bucket, patterned)
@@ -148,13 +151,16 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         if table.is_empty() {
             return 0;
         }
-        let (channel, message) = (publication.channel(), publication.message());
+        let channel = publication.channel();
+        let message = publication.message();
         let bytes_max = self.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         // The subscribers on this core's port do not get the scoped events of other cores.
         let skips_core_port = publication
             .scoped_slot(self.settings)
             .is_some_and(|slot| self.placement.core_of(slot) != self.id);
-        let (mut receivers, mut over, db) = (0, Vec::new(), notified_database(channel));
+        let mut receivers = 0;
+        let mut over = Vec::new();
+        let db = notified_database(channel);
         let mut enqueue = |subscribers: &BTreeSet<ConnId>, words: &[&[u8]]| {
             let mut encoded = EncodedMessage {
                 words,

@@ -144,7 +144,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 
     /// Forgets the groups that have been sent, and sends those that have waited too long.
     pub(crate) fn expire_held_pushes(&mut self) {
-        let (now, mut overdue) = (self.now.monotonic, Vec::new());
+        let now = self.now.monotonic;
+        let mut overdue = Vec::new();
         self.state.held.retain(|_, (group, since)| {
             overdue.extend((now.since(*since) >= HOLD_NS_MAX).then(|| group.clone()));
             !group.is_empty()

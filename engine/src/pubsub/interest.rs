@@ -97,7 +97,8 @@ impl Interest {
         shard: &Shard,
         publication: &Publication,
     ) -> usize {
-        let (channel, matches_patterns) = (publication.channel(), !publication.is_shard);
+        let channel = publication.channel();
+        let matches_patterns = !publication.is_shard;
         let count_on = |core| {
             let table = self.subscriptions(core).read();
             let by_pattern = if matches_patterns {
@@ -174,7 +175,8 @@ impl Interest {
 }
 
 fn set(words: &[AtomicU64], core: CoreId, on: bool) {
-    let (word, bit) = (&words[usize::from(core.0) / 64], 1 << (core.0 % 64));
+    let word = &words[usize::from(core.0) / 64];
+    let bit = 1 << (core.0 % 64);
     // The subscription is confirmed after this, so every later publish sees the bit.
     if on {
         word.fetch_or(bit, Ordering::AcqRel)

@@ -134,16 +134,14 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         event: KeyspaceEvent,
         pushes: &mut Vec<KeyPush>,
     ) -> Option<Lsn> {
-        let (
-            KeyspaceEvent {
-                name,
-                db,
-                key,
-                rank,
-            },
-            classes,
-            from,
-        ) = (event, self.event_classes, pushes.len());
+        let KeyspaceEvent {
+            name,
+            db,
+            key,
+            rank,
+        } = event;
+        let classes = self.event_classes;
+        let from = pushes.len();
         let mut add = |channel: &[u8], message: &[u8]| {
             if self.has_subscribers(channel) && !self.is_demoting {
                 pushes.push(KeyPush {

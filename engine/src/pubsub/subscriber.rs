@@ -216,7 +216,9 @@ mod tests {
         }
         assert_eq!(subscriber.told_bytes(), expected.len());
         assert!(total.load(Ordering::Relaxed) >= expected.len());
-        let (mut buffer, mut sent, mut sends) = (Vec::new(), Vec::new(), 0);
+        let mut buffer = Vec::new();
+        let mut sent = Vec::new();
+        let mut sends = 0;
         while let Some(burst) = subscriber.next_burst(&mut buffer) {
             sent.extend_from_slice(burst.bytes());
             sends += 1;

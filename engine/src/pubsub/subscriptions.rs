@@ -189,7 +189,9 @@ mod tests {
 
     #[test]
     fn interest_tracks_subscriptions_and_unsubscribing_leaves_nothing() {
-        let (interest, me, other) = (Interest::new(2), CoreId(1), CoreId(0));
+        let interest = Interest::new(2);
+        let me = CoreId(1);
+        let other = CoreId(0);
         let seed = KeySeed::new(7);
         let conn = |index| ConnId {
             index,

@@ -22,10 +22,8 @@ pub(crate) enum Access {
 
 impl Access {
     pub(super) fn of(request: &Request) -> Access {
-        let (command, args) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
         let writes = match command.properties().action {
             Action::SetConfig | Action::GatewayConfig => sets_replicated_setting(request),
             Action::Debug => {
@@ -38,7 +36,8 @@ impl Access {
 
     /// The most that a command needs with any arguments.
     pub(crate) fn at_most(command: &Command) -> Access {
-        let (flags, properties) = (command.flags, command.properties());
+        let flags = command.flags;
+        let properties = command.properties();
         let uses_data = matches!(command.handler, Handler::Shard(_))
             || matches!(properties.action, Action::RunScript(_));
         if flags.has(Flags::WRITE)

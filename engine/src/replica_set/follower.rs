@@ -137,13 +137,12 @@ impl Context<'_> {
         if self.member.transition.is_some() || self.member.events.is_empty() {
             return None;
         }
-        let (mut offered, mut bytes) = (self.member.batches_applied, 0);
+        let mut offered = self.member.batches_applied;
+        let mut bytes = 0;
         let mut events = self.member.events.iter();
-        let (shard, partitions, mut is_ready) = (
-            &*self.state.shard,
-            self.placement.partitions_of(self.id),
-            true,
-        );
+        let shard = &*self.state.shard;
+        let partitions = self.placement.partitions_of(self.id);
+        let mut is_ready = true;
         while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
             bytes += batch
                 .payloads
@@ -192,10 +191,8 @@ impl Context<'_> {
         else {
             return None;
         };
-        let (partitions, positions) = (
-            self.placement.partitions_of(self.id),
-            &mut self.wal.replicated_mut().positions.borrow_mut().applied,
-        );
+        let partitions = self.placement.partitions_of(self.id);
+        let positions = &mut self.wal.replicated_mut().positions.borrow_mut().applied;
         let applied = as_leader(&mut self.state, |state| {
             apply(
                 batch,
@@ -223,7 +220,8 @@ impl Context<'_> {
         };
         self.member.events.pop_front();
         self.member.batches_applied += 1;
-        let (log, slots) = (self.wal.replicated_mut(), self.placement.slots_of(self.id));
+        let log = self.wal.replicated_mut();
+        let slots = self.placement.slots_of(self.id);
         log.index = batch.index;
         for payload in batch
             .payloads
@@ -246,7 +244,8 @@ impl Context<'_> {
         if self.member.role == Role::Unloaded {
             self.set_role(Role::CatchingUp);
         }
-        (self.member.progress_at, self.member.has_expiry_work) = (self.now.monotonic, true);
+        self.member.progress_at = self.now.monotonic;
+        self.member.has_expiry_work = true;
         let index = self.wal.replicated_mut().index;
         self.send(Request::Applied(index));
     }

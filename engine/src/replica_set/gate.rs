@@ -133,10 +133,8 @@ impl Member {
         match (self.gate, client.access(request)) {
             (_, Access::Local) | (Gate::HoldWrites, Access::Read) => false,
             (Gate::Confirm, _) => {
-                let (next, placeholders) = (
-                    self.confirmations.sent + 1,
-                    &mut self.confirmations.placeholders,
-                );
+                let next = self.confirmations.sent + 1;
+                let placeholders = &mut self.confirmations.placeholders;
                 if properties_of(request.command).action != Action::Sync
                     && placeholders.back().is_none_or(|(awaited, handle)| {
                         (*awaited, handle.conn) != (next, client.id)
@@ -180,8 +178,8 @@ impl Member {
 
     /// Notes the arrival of confirmation `id`.
     pub(crate) fn confirm(&mut self, id: u64, now: MonotonicNs) {
-        (self.confirmations.received, self.confirmations.received_at) =
-            (self.confirmations.received.max(id), Some(now));
+        self.confirmations.received = self.confirmations.received.max(id);
+        self.confirmations.received_at = Some(now);
     }
 
     /// Takes the next empty reply that confirmation `id` completes.
@@ -199,8 +197,8 @@ impl Member {
     /// Gives up on the outstanding confirmation, and stops relying on the last one. Returns the
     /// connections that waited.
     pub(crate) fn take_unconfirmed(&mut self) -> impl Iterator<Item = ConnId> + use<> {
-        (self.confirmations.received, self.confirmations.received_at) =
-            (self.confirmations.sent, None);
+        self.confirmations.received = self.confirmations.sent;
+        self.confirmations.received_at = None;
         std::mem::take(&mut self.confirmations.placeholders)
             .into_iter()
             .map(|(_, handle)| handle.conn)

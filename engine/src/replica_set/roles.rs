@@ -150,7 +150,8 @@ impl Context<'_> {
     fn steps(&self, transition: &Transition) -> &'static [Step] {
         use Step::*;
         use Transition::{Demote, Digest, Drain, Promote, Unload};
-        let (events, round) = (&self.member.events, self.member.round);
+        let events = &self.member.events;
+        let round = self.member.round;
         let may_start = round == 0 || self.set.all_reached(self.rendezvous());
         match (transition, round) {
             (Drain, _) if matches!(events.front(), Some(Event::Demote)) => &[End],
@@ -230,7 +231,8 @@ impl Context<'_> {
 
     /// Requests a commit of everything logged. Returns whether the drain may proceed.
     pub(crate) fn commit_all(&mut self) -> bool {
-        let (is_cancelled, log) = (self.is_drain_cancelled(), &mut *self.state.wal_buffer);
+        let is_cancelled = self.is_drain_cancelled();
+        let log = &mut *self.state.wal_buffer;
         log.request_commit(log.last());
         is_cancelled || log.committed() >= log.last()
     }

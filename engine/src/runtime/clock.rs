@@ -38,8 +38,9 @@ impl<K: Kernel> Core<K> {
                 wall_us_part,
             });
         } else {
-            (self.now.monotonic, self.now.wall, self.now.wall_us_part) =
-                (monotonic, wall, wall_us_part);
+            self.now.monotonic = monotonic;
+            self.now.wall = wall;
+            self.now.wall_us_part = wall_us_part;
         }
     }
 

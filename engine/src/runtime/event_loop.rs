@@ -192,12 +192,11 @@ impl<K: Kernel> Core<K> {
         }
         if worked {
             self.timers.worked_at = self.now.monotonic;
-            let (ns, metrics) = (
-                self.kernel
-                    .stamp_ns()
-                    .saturating_sub(self.iteration_start_ns),
-                &mut self.executor.metrics,
-            );
+            let ns = self
+                .kernel
+                .stamp_ns()
+                .saturating_sub(self.iteration_start_ns);
+            let metrics = &mut self.executor.metrics;
             metrics.turns += 1;
             metrics.busy_ns += ns;
             metrics.turn_ns_max = metrics.turn_ns_max.max(ns);

@@ -289,7 +289,8 @@ impl<K: Kernel> Core<K> {
         } else if !self.member.is_steady() {
             return;
         }
-        let (counts, metrics) = (self.executor.shard.counts(), &self.executor.metrics);
+        let counts = self.executor.shard.counts();
+        let metrics = &self.executor.metrics;
         snapshotter.note_requests(
             metrics.commands_total + counts.hits + counts.misses + self.executor.shard.changes(),
             self.now.monotonic,

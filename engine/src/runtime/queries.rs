@@ -160,7 +160,8 @@ impl<K: Kernel> Core<K> {
                 );
             }
             ShardQuery::Watch(keys) => {
-                let (placement, id) = (self.placement, self.id);
+                let placement = self.placement;
+                let id = self.id;
                 let mine = keys
                     .iter()
                     .filter(|(_, key)| placement.core_of(Slot::of(key)) == id)
@@ -327,7 +328,8 @@ impl<K: Kernel> Core<K> {
 
     /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
-        let (mut bytes, now) = (Vec::new(), self.merge_clock(now));
+        let mut bytes = Vec::new();
+        let now = self.merge_clock(now);
         let ns = self
             .runner()
             .run_timed_part(request, false, now, &mut bytes);

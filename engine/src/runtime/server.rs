@@ -224,7 +224,9 @@ impl Server {
             let (sender, commands) = mpsc::channel();
             command_senders.push(sender);
             let events = events.clone();
-            let (settings, shared, open) = (settings.clone(), shared.clone(), open.clone());
+            let settings = settings.clone();
+            let shared = shared.clone();
+            let open = open.clone();
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
                 .spawn(move || {

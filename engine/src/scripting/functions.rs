@@ -220,7 +220,8 @@ impl Change<'_> {
         };
         match properties_of(request.command).action {
             Action::Library(LibraryAction::Load) => {
-                let (options, last) = (2..args.len() - 1, args.len() - 1);
+                let options = 2..args.len() - 1;
+                let last = args.len() - 1;
                 if let Some(unknown) = options
                     .clone()
                     .find(|index| !args.get(*index).eq_ignore_ascii_case(b"replace"))

@@ -26,10 +26,8 @@ pub(crate) struct ScriptReads {
 impl ScriptReads {
     /// Records the keys of a read-only command.
     pub(crate) fn record_read(&mut self, request: &Request) {
-        let (command, args) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
         if !command.flags.has(Flags::READONLY) {
             return;
         }

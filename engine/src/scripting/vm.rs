@@ -49,11 +49,10 @@ impl Vm {
         cache: &ScriptCache,
         request: &Request,
     ) -> Result<(Named, usize), String> {
-        let (command, args) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-        );
-        let (name, key_count) = (args.get(1), validate::script_key_count(command, args));
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
+        let name = args.get(1);
+        let key_count = validate::script_key_count(command, args);
         if is_function(request) {
             self.refresh_libraries(cache);
             let function = self
@@ -159,10 +158,8 @@ pub(crate) fn declared_flags(
     cache: &ScriptCache,
     request: &Request,
 ) -> scripts::Flags {
-    let (command, name) = (
-        COMMANDS_BY_NUMBER[usize::from(request.command)],
-        request.args().get(1),
-    );
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let name = request.args().get(1);
     let flags = if is_function(request) {
         let vm = vm.expect("the caller provides a VM for a function");
         vm.refresh_libraries(cache);

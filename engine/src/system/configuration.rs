@@ -117,11 +117,9 @@ impl SystemRecords {
 fn first_lost_change(running: &Settings, users: &Users, next: &Settings) -> Option<Vec<u8>> {
     let configured = next.users.as_deref()?;
     // The running users have numbers in place of namespace names.
-    let (current, lines, mut declared) = (
-        users.definitions(),
-        configured.declared_definitions(),
-        configured.definitions(),
-    );
+    let current = users.definitions();
+    let lines = configured.declared_definitions();
+    let mut declared = configured.definitions();
     declared.retain(|name, _| lines.contains_key(name));
     let is_kept = |name: &[u8]| match (current.get(name), declared.get(name)) {
         (Some(current), Some(declared)) => configured.is_same_definition(name, current, declared),

@@ -65,7 +65,8 @@ impl Context<'_> {
             return true;
         }
         self.choose_first_level();
-        let (current, now) = (self.shared.current(self.state.settings), self.now_ms);
+        let current = self.shared.current(self.state.settings);
+        let now = self.now_ms;
         let mut state = self.shared.records.lock();
         let is_unchanged = state
             .seen
@@ -113,7 +114,8 @@ impl Context<'_> {
                 state.committed_users = Some(current.users.clone());
             }
         }
-        (state.seen, state.is_logged) = (Some(current), true);
+        state.seen = Some(current);
+        state.is_logged = true;
         !state.is_after_gap
     }
 

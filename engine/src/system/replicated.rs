@@ -115,7 +115,8 @@ impl SharedDefinitions<'_> {
         let (namespaces, acl) = definitions
             .into_iter()
             .partition(|(name, _)| name.starts_with(NAMESPACE));
-        let (current, unedited) = (self.access.users(configured), Baseline::default());
+        let current = self.access.users(configured);
+        let unedited = Baseline::default();
         let users = merge::users(acl, &unedited, &unedited, &current, configured)?;
         let namespaces = merge::namespaces(namespaces, &unedited, &unedited, configured)?;
         self.settings.change(configured, |now| {

@@ -81,7 +81,8 @@ fn unknown_versions_and_types_are_refused() {
 
 #[test]
 fn a_truncated_handover_is_refused() {
-    let ((old, settings), (new, _)) = (server(), server());
+    let (old, settings) = server();
+    let (new, _) = server();
     old.system
         .start_in_memory(&settings, &Users::new(&settings));
     old.definitions().restore(&fixture(), &settings).unwrap();
@@ -125,7 +126,8 @@ proptest! {
 
     #[test]
     fn corrupt_records_never_panic(which: prop::sample::Index, at: prop::sample::Index, byte: u8) {
-        let ((shared, settings), mut records) = (server(), fixture());
+        let (shared, settings) = server();
+        let mut records = fixture();
         let name = records
             .keys()
             .nth(which.index(records.len()))

@@ -156,10 +156,8 @@ pub(super) fn keys_by_core(mut keys: Vec<DbKey>, slots: SlotMap) -> BTreeMap<Cor
 /// The single-key command with which `request` changed `key`, if it moved one element. The scratch
 /// shard then has only an excerpt.
 fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> {
-    let (command, args) = (
-        COMMANDS_BY_NUMBER[usize::from(request.command)],
-        request.args(),
-    );
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let args = request.args();
     let is_source = key == args.get(1);
     if command.properties().transfer == Transfer::Member {
         return Some(replaced_by(
@@ -192,11 +190,9 @@ impl<K: Kernel> Runner<'_, K> {
         rank: u64,
         now: u64,
     ) -> Decision {
-        let (command, args, slots) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-            self.placement,
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
+        let slots = self.placement;
         let owner = |key: &[u8]| slots.core_of(Slot::of(key));
         let existing = || {
             excerpts
@@ -273,7 +269,8 @@ impl<K: Kernel> Runner<'_, K> {
     /// Executes the work of `core` on the executor's shard. Returns its output and the LSN that the
     /// reply must wait for.
     pub(super) fn apply_work(&mut self, core: CoreId, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
-        let (mut output, mut until) = (Vec::new(), Lsn(0));
+        let mut output = Vec::new();
+        let mut until = Lsn(0);
         match work {
             Work::Nothing => {}
             Work::Store(records) => framed(&mut output, |_| {
@@ -405,15 +402,13 @@ impl Executor {
             .iter()
             .filter(|record| self.logs(record.db))
             .collect();
-        let (
-            Executor {
-                shard,
-                journal,
-                quotas,
-                ..
-            },
-            mut until,
-        ) = (&mut *self, Lsn(0));
+        let Executor {
+            shard,
+            journal,
+            quotas,
+            ..
+        } = &mut *self;
+        let mut until = Lsn(0);
         for (
             nth,
             Replacement {

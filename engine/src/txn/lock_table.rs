@@ -181,7 +181,8 @@ impl KeyLocks {
 
     /// Appends a waiter and reserves its footprint.
     pub(crate) fn enqueue(&mut self, waiter: Waiter) {
-        let (footprint, reserved) = (waiter.footprint(), &mut self.reserved);
+        let footprint = waiter.footprint();
+        let reserved = &mut self.reserved;
         reserved.part |= footprint.logs_part;
         reserved.barrier |= footprint.reach == Reach::Barrier;
         reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
@@ -213,7 +214,8 @@ impl KeyLocks {
     /// Removes all waiters and their reservations. The caller must schedule them again, in order,
     /// before any other work.
     pub(crate) fn take_waiters(&mut self) -> VecDeque<Waiter> {
-        (self.reserved, self.needs_retry) = (Reservations::default(), false);
+        self.reserved = Reservations::default();
+        self.needs_retry = false;
         std::mem::take(&mut self.queue)
     }
 
@@ -255,7 +257,8 @@ mod tests {
     }
 
     fn waiter(extent: LockScope, write: bool) -> Waiter {
-        let (txn_id, look) = (txn(9), ReadKind::Nothing);
+        let txn_id = txn(9);
+        let look = ReadKind::Nothing;
         Waiter::Hold(Box::new(LockRequest {
             joint: txn_id,
             extent,

@@ -195,10 +195,8 @@ impl OneHopTxn {
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
-        let (keys, client) = (
-            self.plan.keys_on(core).collect(),
-            Some((self.conn_core, self.handle.conn)),
-        );
+        let keys = self.plan.keys_on(core).collect();
+        let client = Some((self.conn_core, self.handle.conn));
         Footprint {
             keys,
             client,
@@ -304,13 +302,11 @@ impl<K: Kernel> Core<K> {
         else {
             return false;
         };
-        let (handle, slot) = (
-            ReplyHandle {
-                conn: id,
-                sequence: conn.sequence_next(),
-            },
-            self.txn.one_hop.allocate(),
-        );
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: conn.sequence_next(),
+        };
+        let slot = self.txn.one_hop.allocate();
         let mut shared = self.txn.one_hop.slots[slot]
             .txn
             .take()
@@ -349,8 +345,10 @@ impl<K: Kernel> Core<K> {
         } else {
             None
         };
-        (txn.handle, txn.is_multi, txn.now, txn.barrier) =
-            (handle, is_multi, self.now_ms(), OnceLock::new());
+        txn.handle = handle;
+        txn.is_multi = is_multi;
+        txn.now = self.now_ms();
+        txn.barrier = OnceLock::new();
         txn.ordered_ms = OnceLock::new();
 
         let is_grouped = txn.plan.cores().len() > 1
@@ -528,7 +526,8 @@ impl<K: Kernel> Core<K> {
         }
         *pending -= 1;
         if *pending == 0 {
-            let (mut reply, mut slow) = (self.txn.take_buffer(), Deferred::new());
+            let mut reply = self.txn.take_buffer();
+            let mut slow = Deferred::new();
             let handle = self
                 .txn
                 .one_hop

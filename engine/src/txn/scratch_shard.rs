@@ -73,7 +73,8 @@ impl<K: Kernel> Runner<'_, K> {
         scratch.note_news(classes.has(Classes::NEW), classes.has(Classes::MISSED));
 
         // The owners have admitted the command, and they log and propagate the result.
-        let (mut reply, granted) = (Vec::new(), std::mem::replace(&mut executor.granted, true));
+        let mut reply = Vec::new();
+        let granted = std::mem::replace(&mut executor.granted, true);
         std::mem::swap(scratch, &mut executor.shard);
         executor.journal.mute(true);
         executor.effects.mute(true);

@@ -100,7 +100,8 @@ mod tests {
             name: name.into(),
             value: 2.0,
         };
-        let (metrics, mut scrape) = (CustomMetrics::default(), Scrape::default());
+        let metrics = CustomMetrics::default();
+        let mut scrape = Scrape::default();
         metrics.record(
             [true, true, false, false].map(|is_counter| sample("modest", is_counter, "hits")),
         );

@@ -197,7 +197,8 @@ impl Interval {
     fn to_json(&self, time_ms: u64) -> Value {
         let quantile = |share| Some(self.latency.quantile(share)).filter(|ns| *ns > 0);
         let round = |value: f64| (value * 1e4).round() / 1e4;
-        let (reads, count) = (self.hits + self.misses, self.merged + 1);
+        let reads = self.hits + self.misses;
+        let count = self.merged + 1;
         json!({
             "time_ms": time_ms,
             "interval_ms": count * INTERVAL_MS,
@@ -234,7 +235,9 @@ mod tests {
 
     #[test]
     fn a_sample_sums_the_differences_of_all_cores() {
-        let (history, mut before, mut now) = (MetricsHistory::default(), reading(1), reading(2));
+        let history = MetricsHistory::default();
+        let mut before = reading(1);
+        let mut now = reading(2);
         before.latency.record_many(1_000_000, 500);
         now.latency.merge(&before.latency);
         now.latency.record_many(1000, 50);

@@ -135,14 +135,12 @@ impl KeyStats {
     /// Samples one request in `sample`, or one in `traced` if that is more frequent. Zero disables
     /// either.
     pub fn configure(&mut self, sample: u32, traced: u32) {
-        let (every, records_keys) = (
-            [sample, traced]
-                .into_iter()
-                .filter(|every| *every > 0)
-                .min()
-                .unwrap_or(0),
-            sample > 0,
-        );
+        let every = [sample, traced]
+            .into_iter()
+            .filter(|every| *every > 0)
+            .min()
+            .unwrap_or(0);
+        let records_keys = sample > 0;
         if (every, records_keys) != (self.every, self.records_keys) {
             *self = KeyStats {
                 every,
@@ -186,7 +184,8 @@ impl KeyStats {
             return;
         }
         // For a request with many keys, sample a consecutive run from a random start.
-        let (from, taken) = (self.rng as usize % count, count.min(KEYS_PER_SAMPLE));
+        let from = self.rng as usize % count;
+        let taken = count.min(KEYS_PER_SAMPLE);
         let requests = (self.every as f32 / weight_of(args.size_bytes()) as f32).max(1.0)
             * count as f32
             / taken as f32;
@@ -271,9 +270,10 @@ impl KeyStats {
     pub fn hottest(&self, count_max: usize) -> Vec<HotKey> {
         let rate = |count: f32| count * (1.0 - DECAY);
         let mut hottest = self.hot.clone();
-        hottest
-            .iter_mut()
-            .for_each(|hot| (hot.reads, hot.writes) = (rate(hot.reads), rate(hot.writes)));
+        hottest.iter_mut().for_each(|hot| {
+            hot.reads = rate(hot.reads);
+            hot.writes = rate(hot.writes);
+        });
         hottest.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
         hottest.truncate(count_max);
         hottest
@@ -466,7 +466,8 @@ mod tests {
         }
 
         fn run(&mut self, line: &str) {
-            let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut spans = Vec::new();
             for word in line.split(' ') {
                 spans.push(Span {
                     start: bytes.len() as u32,

@@ -132,11 +132,9 @@ impl Slowlog {
             .iter_mut()
             .find(|slow| slow.id == completion.slow)
         {
-            (slow.times, slow.client_addr, slow.client_name) = (
-                completion.times,
-                completion.client_addr,
-                completion.client_name,
-            );
+            slow.times = completion.times;
+            slow.client_addr = completion.client_addr;
+            slow.client_name = completion.client_name;
         }
     }
 

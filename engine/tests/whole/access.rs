@@ -68,7 +68,8 @@ fn user_is_limited_by_its_rules() {
 #[test]
 fn pipelined_requests_are_authorized_individually() {
     let mut world = World::new(Recipe::new(3, 3));
-    let (mut a, mut b) = (world.client(), world.client());
+    let mut a = world.client();
+    let mut b = world.client();
     world.ask(&mut a, "ACL SETUSER me on nopass ~a* +set +get");
     for line in [
         "AUTH me x",

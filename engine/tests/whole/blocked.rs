@@ -234,7 +234,8 @@ fn disconnected_blocked_client_is_not_listed() {
         (5, 3, "k"),
     ] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut client, mut other) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut other = world.client();
         world.ask(&mut other, "PING");
         client.send(&format!("BLPOP {keys} 0"));
         until_blocked(&mut world, 1);
@@ -260,7 +261,8 @@ fn client_unblock_ends_a_wait() {
         (4, 2, "a l b c"),
     ] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut client, mut other) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut other = world.client();
         let id = world.ask(&mut client, "CLIENT ID").integer();
         assert_eq!(
             world
@@ -308,8 +310,9 @@ fn nothing_is_popped_for_disconnected_clients() {
     ] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut other = world.client();
-        let (mut disconnected, mut killed, mut remaining) =
-            (world.client(), world.client(), world.client());
+        let mut disconnected = world.client();
+        let mut killed = world.client();
+        let mut remaining = world.client();
         let id = world.ask(&mut killed, "CLIENT ID").integer();
         for (index, client) in [&mut disconnected, &mut killed, &mut remaining]
             .into_iter()
@@ -390,12 +393,10 @@ fn blmove_wakes_a_chain_of_blocked_clients() {
 fn only_the_matching_type_unblocks() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 2)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut list, mut set, mut mover, mut other) = (
-            world.client(),
-            world.client(),
-            world.client(),
-            world.client(),
-        );
+        let mut list = world.client();
+        let mut set = world.client();
+        let mut mover = world.client();
+        let mut other = world.client();
         list.send("BLPOP k 0");
         set.send("BZPOPMAX k 0");
         until_blocked(&mut world, 2);
@@ -426,7 +427,8 @@ fn only_the_matching_type_unblocks() {
 fn swapdb_unblocks_clients() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut waiter, mut other) = (world.client(), world.client());
+        let mut waiter = world.client();
+        let mut other = world.client();
         waiter.send("BLPOP k 0");
         until_blocked(&mut world, 1);
         for line in [
@@ -446,7 +448,8 @@ fn swapdb_unblocks_clients() {
 fn requests_behind_a_blocked_command_wait() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut client, mut other) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut other = world.client();
         for line in [
             "SET a 1",
             "BLPOP k l 0",
@@ -487,7 +490,8 @@ fn elements_are_neither_lost_nor_duplicated() {
         }
         let mut other = world.client();
         let mut idle: BTreeSet<usize> = (0..consumers.len()).collect();
-        let (mut pushed, mut taken): (u64, BTreeMap<String, usize>) = (0, BTreeMap::new());
+        let mut pushed: u64 = 0;
+        let mut taken: BTreeMap<String, usize> = BTreeMap::new();
         let mut record = |reply: Value| {
             // A pop returns the key and the element. A move returns only the element, which is
             // counted later.
@@ -588,7 +592,8 @@ fn elements_are_neither_lost_nor_duplicated() {
 fn stream_readers_block_for_new_entries() {
     for cores in [1, 2, 3, 5] {
         let mut world = World::new(Recipe::new(77, cores));
-        let (mut reader, mut writer) = (world.client(), world.client());
+        let mut reader = world.client();
+        let mut writer = world.client();
         world.ask(&mut writer, "XADD a 1-1 old 1");
         reader.send("XREAD BLOCK 0 STREAMS a b c $ $ $");
         world.pass(Duration::from_millis(20));

@@ -44,7 +44,8 @@ fn input_usage(world: &mut World, admin: &mut Client) -> Vec<InputUsage> {
     list.lines()
         .filter(|line| !line.starts_with(&format!("id={own} ")))
         .map(|line| {
-            let (input_bytes, free) = (number(line, "qbuf="), number(line, "qbuf-free="));
+            let input_bytes = number(line, "qbuf=");
+            let free = number(line, "qbuf-free=");
             InputUsage {
                 input_bytes,
                 input_capacity_bytes: input_bytes + free,
@@ -57,7 +58,9 @@ fn input_usage(world: &mut World, admin: &mut Client) -> Vec<InputUsage> {
 fn monitor_does_not_show_earlier_commands() {
     for cores in [1, 2] {
         let mut world = World::new(Recipe::new(1, cores));
-        let (mut first, mut second, mut other) = (world.client(), world.client(), world.client());
+        let mut first = world.client();
+        let mut second = world.client();
+        let mut other = world.client();
         assert_eq!(world.ask(&mut first, "MONITOR").to_string(), "+OK");
         second.send_bytes(b"SET k v\r\nSET k w\r\nMONITOR\r\n");
         for _ in 0..3 {
@@ -169,7 +172,8 @@ fn long_pipeline_can_be_sent_before_reading() {
 fn unread_output_is_bounded() {
     const BOUND: usize = 12 << 20;
     let mut world = World::new(Recipe::new(54, 1));
-    let (mut admin, mut slow) = (world.client(), world.client());
+    let mut admin = world.client();
+    let mut slow = world.client();
     world.ask(&mut admin, &format!("SET large {}", "x".repeat(500_000)));
     slow.queue_bytes(&b"GET large\r\n".repeat(100));
     assert_eq!(slow.push(), 0);
@@ -211,7 +215,9 @@ struct Monitored {
 impl Monitored {
     fn new(recipe: Recipe) -> Monitored {
         let mut world = World::new(recipe);
-        let (mut fast, mut slow, worker) = (world.client(), world.client(), world.client());
+        let mut fast = world.client();
+        let mut slow = world.client();
+        let worker = world.client();
         for monitor in [&mut fast, &mut slow] {
             assert_eq!(world.ask(monitor, "MONITOR").to_string(), "+OK");
         }
@@ -318,7 +324,8 @@ fn monitor_is_closed_after_its_soft_limit_period() {
 fn excess_monitor_lines_are_dropped_and_counted() {
     const PINGS: usize = 50;
     let mut world = World::new(Recipe::new(56, 1));
-    let (mut monitor, mut worker) = (world.client(), world.client());
+    let mut monitor = world.client();
+    let mut worker = world.client();
     assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
     // The first command's line exceeds the budget of one iteration. It is shown in full, and the
     // rest of that iteration's lines are dropped.
@@ -429,7 +436,9 @@ fn oversized_reply_closes_the_client_before_sending() {
         let mut world = World::new(
             Recipe::new(seed, cores).set("client-output-buffer-limit", "normal 100000 0 0"),
         );
-        let (mut admin, mut greedy, mut modest) = (world.client(), world.client(), world.client());
+        let mut admin = world.client();
+        let mut greedy = world.client();
+        let mut modest = world.client();
         world.ask(&mut admin, &format!("SET large {}", "x".repeat(60_000)));
         assert_eq!(world.ask(&mut modest, "GET large").text().len(), 60_000);
         // A transaction has a single reply: it executes completely, but none of the reply is sent.
@@ -474,7 +483,8 @@ fn oversized_reply_closes_the_client_before_sending() {
 fn normal_client_has_a_soft_limit_grace_period() {
     let mut world =
         World::new(Recipe::new(63, 1).set("client-output-buffer-limit", "normal 0 100000 5"));
-    let (mut admin, mut slow) = (world.client(), world.client());
+    let mut admin = world.client();
+    let mut slow = world.client();
     world.ask(&mut admin, &format!("SET large {}", "x".repeat(1_000_000)));
     slow.queue_bytes(&b"GET large\r\n".repeat(10));
     slow.push();

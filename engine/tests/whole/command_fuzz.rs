@@ -270,7 +270,8 @@ impl Server {
 
         let is_data = is_keyspace_command(command);
         let is_resp = !matches!(command.name, "sync" | "psync");
-        let (mut replies, timeout) = (Vec::new(), world.net.now().monotonic.0 + TIMEOUT_NS);
+        let mut replies = Vec::new();
+        let timeout = world.net.now().monotonic.0 + TIMEOUT_NS;
         world.run_until("replies", |net| {
             client.pump();
             replies.extend(std::iter::from_fn(|| {
@@ -336,10 +337,8 @@ fn fuzz(data_commands: bool, default_cases: u64) {
     let setting = |name, default| {
         std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
     };
-    let (seed, cases) = (
-        setting("FUZZ_SEED", 1),
-        setting("FUZZ_CASES", default_cases),
-    );
+    let seed = setting("FUZZ_SEED", 1);
+    let cases = setting("FUZZ_CASES", default_cases);
     let mut rng = Rng::new(seed);
     let mut servers = Server::all(seed, data_commands);
     let mut failures = Vec::new();

@@ -742,7 +742,8 @@ fn polling_is_fair_and_has_a_budget() {
                 .put_heavy(MeshMessage::Emptied, BATCH_BYTES_TARGET);
             meshes[sender].publish(&mut kernel, None);
         }
-        let (receiver, mut senders) = (&mut meshes[0], Vec::new());
+        let receiver = &mut meshes[0];
+        let mut senders = Vec::new();
         while receiver.has_work() {
             let before = senders.len();
             while let Some((from, _)) = if channel == Channel::Ask {

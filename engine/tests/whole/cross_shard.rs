@@ -89,11 +89,9 @@ impl Server {
         let all = |element: fn(usize) -> String| {
             (1..=ELEMENTS).map(element).collect::<Vec<_>>().join(" ")
         };
-        let (members, scored, text) = (
-            all(|n| format!("m{n}")),
-            all(|n| format!("{n} m{n}")),
-            "x".repeat(20_000),
-        );
+        let members = all(|n| format!("m{n}"));
+        let scored = all(|n| format!("{n} m{n}"));
+        let text = "x".repeat(20_000);
         for tag in ["{a}", "{b}"] {
             let mut setup = format!(
                 "SADD {tag}few m7; RPUSH {tag}list {members}; ZADD {tag}zset {scored}; GEOADD \

@@ -19,7 +19,8 @@ const KEYS: [&str; 2] = ["b", "a"];
 impl Stepped {
     fn new(seed: u64) -> Stepped {
         let mut recipe = Recipe::new(seed, 2);
-        (recipe.network.short_one_in, recipe.network.delay_ns) = (0, 1000..=2000);
+        recipe.network.short_one_in = 0;
+        recipe.network.delay_ns = 1000..=2000;
         let mut world = World::new(recipe);
         let mut client = world.client();
         world.ask(&mut client, "MSET a of-a b of-b");
@@ -32,7 +33,8 @@ impl Stepped {
         stepped.client.send("PING");
         stepped.run(0);
         if stepped.replies().is_empty() {
-            (stepped.home, stepped.owner) = (1, 0);
+            stepped.home = 1;
+            stepped.owner = 0;
             stepped.run(1);
             assert_eq!(stepped.replies(), ["+PONG"]);
         }
@@ -126,7 +128,8 @@ fn partly_sent_replies_are_completed_and_counted() {
             .unwrap()
     };
     let mut world = World::new(Recipe::new(1, 2));
-    let (mut client, value) = (world.client(), "v".repeat(900));
+    let mut client = world.client();
+    let value = "v".repeat(900);
     world.ask(&mut client, &format!("MSET a {value} b {value}"));
     let before = world.ask(&mut client, "INFO everything").text();
     for index in 0..200 {

@@ -802,7 +802,8 @@ fn wal_without_its_base_snapshot_prevents_startup() {
 fn wal_can_be_enabled_for_one_namespace() {
     for (seed, cores) in [(14, 1), (19, 2), (20, 3)] {
         let mut world = world(seed, cores, "batch 3=none");
-        let (mut logged, mut client) = (world.client(), world.client());
+        let mut logged = world.client();
+        let mut client = world.client();
         world.ask(&mut client, "SELECT 3");
         world.ask(&mut client, "MSET a 1 b 2 c 3 d 4 n 10");
         // If the power fails before the base snapshot exists, this namespace loses everything, as
@@ -842,7 +843,8 @@ fn wal_can_be_enabled_for_one_namespace() {
         );
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + cores % 3);
-        let (mut logged, mut client) = (world.client(), world.client());
+        let mut logged = world.client();
+        let mut client = world.client();
         assert_eq!(
             world.ask(&mut logged, "MGET a b x y z").to_string(),
             "[\"1\" \"2\" \"1\" \"2\" nil]",
@@ -869,7 +871,8 @@ fn wal_can_be_enabled_for_one_namespace() {
         world.ask(&mut client, "INCR n");
         world.ask(&mut client, "MOVE c 0");
         lose_power(&mut world, 1 + cores % 3);
-        let (mut logged, mut client) = (world.client(), world.client());
+        let mut logged = world.client();
+        let mut client = world.client();
         world.ask(&mut client, "SELECT 3");
         assert_eq!(
             world.ask(&mut client, "MGET n a b c").to_string(),

@@ -122,7 +122,8 @@ fn replica_hides_expired_keys_without_deleting_them() {
 fn replicaof_unblocks_blocked_clients() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut waiting, mut client) = (world.client(), world.client());
+        let mut waiting = world.client();
+        let mut client = world.client();
         waiting.send("BLPOP a b c 0");
         world.pass(Duration::from_millis(10));
         assert_eq!(

@@ -67,7 +67,8 @@ fn key(number: u64) -> String {
 
 /// Returns a pipeline and its number of requests. Commands come in runs, as streaks need.
 fn pipeline(rng: &mut Rng) -> (Vec<u8>, usize) {
-    let (mut bytes, mut count) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut count = 0;
     for _ in 0..=rng.below(12) {
         let template = TEMPLATES[rng.below(TEMPLATES.len() as u64) as usize];
         for _ in 0..[1, 1, 2, 5, 40][rng.below(5) as usize] {
@@ -174,7 +175,9 @@ fn observe(seed: u64, cores: u16, feature: Feature, may_fuse: bool) -> (Vec<Stri
     }
     let mut world = World::new(recipe);
     world.recover();
-    let (mut admin, mut client, mut observer) = (world.client(), world.client(), world.client());
+    let mut admin = world.client();
+    let mut client = world.client();
+    let mut observer = world.client();
     let mut setup = |client: &mut Client, line: &str| {
         assert!(
             !world.ask(client, line).to_string().starts_with('-'),
@@ -197,7 +200,8 @@ fn observe(seed: u64, cores: u16, feature: Feature, may_fuse: bool) -> (Vec<Stri
             setup(&mut observer, "PSUBSCRIBE *");
         }
     }
-    let (mut rng, mut seen) = (Rng::new(seed), Vec::new());
+    let mut rng = Rng::new(seed);
+    let mut seen = Vec::new();
     for _ in 0..20 {
         wait_for_next_step(&mut world);
         if feature == Feature::Watch {
@@ -252,10 +256,8 @@ fn both_paths_give_the_same_replies_effects_and_counters() {
             .into_iter()
             .flat_map(|feature| [1, 1, 2, 3].map(|cores| (feature, cores))),
     ) {
-        let ((general, unfused), (seen, fused)) = (
-            observe(seed, cores, feature, false),
-            observe(seed, cores, feature, true),
-        );
+        let (general, unfused) = observe(seed, cores, feature, false);
+        let (seen, fused) = observe(seed, cores, feature, true);
         let case = format!("{feature:?}, {cores} cores, seed {seed}");
         for (index, (general, seen)) in general.iter().zip(&seen).enumerate() {
             assert!(

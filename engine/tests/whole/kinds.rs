@@ -69,8 +69,10 @@ type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
 /// A random command on a few keys that alternate between strings, small hashes and large hashes.
 fn command(rng: &mut Rng, round: u64) -> String {
     let key = |rng: &mut Rng| format!("k:{}", rng.below(12));
-    let (a, b) = (key(rng), key(rng));
-    let (field, ttl_ms) = (rng.below(30), 1 + rng.below(60));
+    let a = key(rng);
+    let b = key(rng);
+    let field = rng.below(30);
+    let ttl_ms = 1 + rng.below(60);
     // A field too long for a listpack, which forces the large hash encoding.
     let long = "l".repeat(if rng.one_in(4) { 100 } else { 1 });
     match rng.below(16) {
@@ -97,7 +99,8 @@ fn command(rng: &mut Rng, round: u64) -> String {
 
 /// Reads all strings and hashes of database 0, key by key.
 fn contents(world: &mut World, client: &mut Client) -> (Strings, Hashes) {
-    let (mut strings, mut hashes) = (Strings::new(), Hashes::new());
+    let mut strings = Strings::new();
+    let mut hashes = Hashes::new();
     for key in world.ask(client, "KEYS *").parts().to_vec() {
         let key = key.text();
         if world.ask(client, &format!("TYPE {key}")).to_string() == "+string" {

@@ -40,7 +40,9 @@ fn values_of_every_size_survive_pipelines_and_a_power_loss() {
         let mut client = world.client();
         let key = |index: usize| "k".repeat(1 + index * 50).into_bytes();
         for (index, size) in sizes.into_iter().enumerate() {
-            let (key, other, value) = (key(index), value(99, size), value(index, size));
+            let key = key(index);
+            let other = value(99, size);
+            let value = value(index, size);
             client.send_words(&[b"SET", &key, &other]);
             client.send_words(&[b"SET", &key, &value, b"EX", b"1000", b"GET"]);
             client.send_words(&[b"SET", &key, &other, b"NX"]);
@@ -83,7 +85,8 @@ fn a_slow_reader_gets_the_value_as_it_was() {
     ];
     for (seed, cores) in [(1, 1), (2, 2), (3, 2), (4, 2)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut writer, mut reader) = (world.client(), world.client());
+        let mut writer = world.client();
+        let mut reader = world.client();
         let empty = used_memory(&mut world, &mut writer);
         for (round, change) in changes.into_iter().enumerate() {
             writer.send_words(&[b"SET", b"big", &value(round, SIZE)]);
@@ -120,7 +123,8 @@ fn a_slow_reader_gets_the_value_as_it_was() {
 #[test]
 fn an_announced_length_reserves_no_memory() {
     let mut world = World::new(Recipe::new(1, 1));
-    let (mut admin, mut client) = (world.client(), world.client());
+    let mut admin = world.client();
+    let mut client = world.client();
     let empty = used_memory(&mut world, &mut admin);
     client.send_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000000\r\n");
     for megabytes in 1..=3 {

@@ -120,7 +120,8 @@ fn unavailable_port_changes_nothing() {
 #[test]
 fn main_port_cannot_be_a_per_core_port() {
     let mut world = World::new(Recipe::new(3, 3).with_cluster_ports());
-    let (mut operator, mut own) = (world.client(), world.client_of_core(1));
+    let mut operator = world.client();
+    let mut own = world.client_of_core(1);
     let slots = world.ask(&mut own, "CLUSTER SLOTS");
     let port = slots.parts()[1].parts()[2].parts()[1].integer();
     assert!(

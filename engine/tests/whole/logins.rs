@@ -28,10 +28,8 @@ fn token_authenticates_until_revoked() {
             .to_string(),
         "+OK"
     );
-    let (first, second) = (
-        token(&mut world, &mut admin, "ci"),
-        token(&mut world, &mut admin, "cron"),
-    );
+    let first = token(&mut world, &mut admin, "ci");
+    let second = token(&mut world, &mut admin, "cron");
     for login in [
         format!("AUTH {first}"),
         format!("AUTH app {first}"),
@@ -111,7 +109,9 @@ fn token_expiry_closes_its_connections() {
         "+OK"
     );
     let token = token(&mut world, &mut admin, "ci EX 100");
-    let (mut short, mut long, mut other) = (world.client(), world.client(), world.client());
+    let mut short = world.client();
+    let mut long = world.client();
+    let mut other = world.client();
     assert_eq!(
         world.ask(&mut short, &format!("AUTH {token}")).to_string(),
         "+OK"

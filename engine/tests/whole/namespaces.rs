@@ -226,10 +226,8 @@ fn a_script_exceeds_max_keys_only_by_the_reserve() {
                 &format!("EVAL \"for i = 1, 1500 do redis.call({body}) end\" 0"),
             )
             .to_string();
-        let (key_count, context) = (
-            world.ask(&mut client, "DBSIZE").integer(),
-            format!("{body}; {cores} cores, {eviction}: {reply}"),
-        );
+        let key_count = world.ask(&mut client, "DBSIZE").integer();
+        let context = format!("{body}; {cores} cores, {eviction}: {reply}");
         assert_eq!(
             reply.contains("max-keys"),
             eviction == "noeviction",
@@ -332,7 +330,8 @@ fn max_clients_limits_select() {
 
 /// Measures the `PING` replies per second that flooding clients receive over `duration`.
 fn answered_per_second(world: &mut World, clients: &mut [Client], duration: Duration) -> u64 {
-    let (began, mut bytes) = (world.net.now().monotonic, 0);
+    let began = world.net.now().monotonic;
+    let mut bytes = 0;
     while world.net.now().monotonic.since(began) < duration.as_nanos() as u64 {
         // Time jumps to the next event, which may be more than a millisecond away.
         world.pass(Duration::from_millis(1));
@@ -348,7 +347,8 @@ fn answered_per_second(world: &mut World, clients: &mut [Client], duration: Dura
 #[test]
 fn max_ops_throttles_without_dropping_requests() {
     let mut world = World::new(Recipe::new(4, 1).set("namespaces", "1 max-ops=1000"));
-    let (mut flood, mut other) = ([world.client()], world.client());
+    let mut flood = [world.client()];
+    let mut other = world.client();
     assert_eq!(world.ask(&mut flood[0], "SELECT 1").to_string(), "+OK");
     flood[0].queue_bytes(&b"*1\r\n$4\r\nPING\r\n".repeat(20_000));
     answered_per_second(&mut world, &mut flood, Duration::from_millis(100));

@@ -35,7 +35,8 @@ fn notifications_are_off_by_default() {
 fn each_key_is_notified_once() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores).set("notify-keyspace-events", "EA"));
-        let (mut subscriber, mut writer) = (world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut writer = world.client();
         world.ask(&mut subscriber, "PSUBSCRIBE __keyevent@*");
         for (lines, expected) in [
             (
@@ -90,7 +91,8 @@ fn each_key_is_notified_once() {
 fn key_expiry_is_notified_on_time() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores).set("notify-keyspace-events", "Ex"));
-        let (mut subscriber, mut writer) = (world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut writer = world.client();
         world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:expired");
         for number in 0..20 {
             world.ask(
@@ -119,7 +121,8 @@ fn key_expiry_is_notified_on_time() {
 fn field_expiry_is_notified_on_time() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores).set("notify-keyspace-events", "EA"));
-        let (mut subscriber, mut writer) = (world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut writer = world.client();
         for line in [
             "HSET h a 1 b 2 c 3",
             "HPEXPIRE h 1000 FIELDS 1 a",
@@ -191,8 +194,9 @@ fn writer_gets_its_notification_after_the_reply() {
 fn reads_of_missing_keys_notify_keymiss() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores).set("notify-keyspace-events", "Em"));
-        let (mut subscriber, mut reader, mut writer) =
-            (world.client(), world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut reader = world.client();
+        let mut writer = world.client();
         world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:keymiss");
         for (line, expected) in [
             ("GET a", "a"),
@@ -244,7 +248,8 @@ fn only_durable_writes_are_notified() {
     let mut notified = 0;
     for seed in 1..=12 {
         let mut world = crate::durable::world(seed, 1 + seed as u16 % 3, "batch");
-        let (mut subscriber, mut writer) = (world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut writer = world.client();
         world.ask(&mut writer, "CONFIG SET notify-keyspace-events EA");
         world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
         (0..200).for_each(|number| writer.send(&format!("SET k:{number} v")));

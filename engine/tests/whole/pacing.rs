@@ -96,7 +96,8 @@ fn keys_lets_other_clients_run_and_lists_each_key_once() {
 fn keys_is_atomic_in_transactions_and_scripts() {
     for cores in [1, 3] {
         let mut world = instant(cores);
-        let (mut client, mut renamer) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut renamer = world.client();
         fill(&mut world, &mut client, "MSET", 30_000, |number| {
             format!("key:{number} v")
         });
@@ -342,7 +343,8 @@ fn range_deletes_match_a_model_through_snapshots_and_power_losses() {
                 .set("durability", "batch"),
         );
         world.recover();
-        let (mut client, mut rng) = (world.client(), Rng::new(seed));
+        let mut client = world.client();
+        let mut rng = Rng::new(seed);
         fill(&mut world, &mut client, "ZADD z", 20_000, |number| {
             format!("{number} {number}")
         });
@@ -350,9 +352,11 @@ fn range_deletes_match_a_model_through_snapshots_and_power_losses() {
         for _ in 0..3 {
             // One pipeline, so that later commands meet the members that earlier ones have yet to
             // free.
-            let (mut pipeline, mut expected) = (String::new(), Vec::new());
+            let mut pipeline = String::new();
+            let mut expected = Vec::new();
             for _ in 0..2 {
-                let (low, len) = (rng.below(18_000), 1024 + rng.below(2000));
+                let low = rng.below(18_000);
+                let len = 1024 + rng.below(2000);
                 pipeline += &format!("ZREMRANGEBYSCORE z {low} ({}\r\n", low + len);
                 expected.push(model.extract_if(low..low + len, |_| true).count());
                 for member in [(); 20].map(|()| low + rng.below(len)) {

@@ -167,8 +167,9 @@ fn every_subscriber_receives_every_publisher_in_order() {
 fn confirmed_subscriber_receives_all_later_messages() {
     for seed in 1..=12 {
         let mut world = World::new(Recipe::new(seed, [2, 3, 5][(seed % 3) as usize]));
-        let (mut subscriber, mut first, mut second) =
-            (world.client(), world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut first = world.client();
+        let mut second = world.client();
         for round in 0..30 {
             let (subscribe, publish) = [
                 ("SUBSCRIBE", "PUBLISH"),
@@ -225,7 +226,8 @@ fn confirmed_subscriber_receives_all_later_messages() {
 fn earlier_writes_are_visible_when_a_message_arrives() {
     for (seed, cores) in [(5, 2), (6, 3), (7, 4)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut publisher, mut reader) = (world.client(), world.client());
+        let mut publisher = world.client();
+        let mut reader = world.client();
         world.ask(&mut reader, "HELLO 3");
         world.ask(&mut reader, "SUBSCRIBE news");
         for number in 0..60 {
@@ -255,8 +257,9 @@ fn slow_subscriber_is_closed_without_blocking_others() {
         let mut world = World::new(
             Recipe::new(8, cores).set("client-output-buffer-limit", "pubsub 1000000 0 0"),
         );
-        let (mut stalled, mut healthy, mut publisher) =
-            (world.client(), world.client(), world.client());
+        let mut stalled = world.client();
+        let mut healthy = world.client();
+        let mut publisher = world.client();
         for client in [&mut stalled, &mut healthy] {
             world.ask(client, "SUBSCRIBE news");
         }
@@ -325,11 +328,9 @@ fn subscribers_appear_in_info_and_client_list() {
 fn per_core_port_redirects_shard_channels() {
     let mut world = World::new(Recipe::new(10, 2).with_cluster_ports());
     // `foo` is in slot 12182, which belongs to the second of two cores.
-    let (mut first, mut second, mut main_client) = (
-        world.client_of_core(0),
-        world.client_of_core(1),
-        world.client(),
-    );
+    let mut first = world.client_of_core(0);
+    let mut second = world.client_of_core(1);
+    let mut main_client = world.client();
     for line in ["SSUBSCRIBE foo", "SPUBLISH foo x", "SUNSUBSCRIBE foo"] {
         assert_eq!(
             world.ask(&mut first, line).to_string(),
@@ -424,7 +425,8 @@ fn pushes_never_split_a_reply() {
     ];
     for (seed, cores) in (1..=12).map(|seed| (seed, [1, 2, 3][seed as usize % 3])) {
         let mut world = World::new(Recipe::new(seed, cores).set("notify-keyspace-events", "E$"));
-        let (mut client, mut other) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut other = world.client();
         for line in [
             "HELLO 3",
             "CLIENT TRACKING ON",
@@ -496,7 +498,8 @@ fn blocked_client_gets_earlier_pushes_first() {
                     .set("notify-keyspace-events", "E$"),
             );
             // The last core owns the slot of `foo`.
-            let (mut client, mut other) = (world.client(), world.client_of_core(cores - 1));
+            let mut client = world.client();
+            let mut other = world.client_of_core(cores - 1);
             world.ask(&mut client, "HELLO 3");
             if first.contains("invalidate") {
                 world.ask(&mut client, "CLIENT TRACKING ON");

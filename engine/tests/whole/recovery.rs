@@ -372,7 +372,8 @@ fn empty_directory_is_initialized() {
 
 #[test]
 fn two_core_wal_replays_on_any_core_count() {
-    let (a, b) = (key_of(0, 2), key_of(1, 2));
+    let a = key_of(0, 2);
+    let b = key_of(1, 2);
     for cores in [1, 2, 3, 5] {
         let mut disk = Disk::new(Recipe::new(u64::from(cores), cores));
         disk.write_manifests(1);
@@ -399,7 +400,8 @@ fn two_core_wal_replays_on_any_core_count() {
 
 #[test]
 fn generations_replay_in_order_with_per_core_flushes() {
-    let (a, b) = (key_of(0, 2), key_of(1, 2));
+    let a = key_of(0, 2);
+    let b = key_of(1, 2);
     let mut disk = Disk::new(Recipe::new(3, 2));
     disk.write_manifests(2);
     disk.put(Log::new(1, 0, 1).frame(&[&format!("SET {a} old"), &format!("SET {b} old")]));
@@ -705,7 +707,8 @@ fn truncated_or_missing_last_segment_prevents_startup() {
 
 #[test]
 fn incomplete_locked_command_is_skipped_alone() {
-    let (a, b) = (key_of(0, 2), key_of(1, 2));
+    let a = key_of(0, 2);
+    let b = key_of(1, 2);
     let mut disk = Disk::new(Recipe::new(9, 2));
     disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);
@@ -723,7 +726,8 @@ fn incomplete_locked_command_is_skipped_alone() {
 
 #[test]
 fn incomplete_unlocked_command_truncates_its_wal() {
-    let (a, b) = (key_of(0, 2), key_of(1, 2));
+    let a = key_of(0, 2);
+    let b = key_of(1, 2);
     let mut disk = Disk::new(Recipe::new(10, 3));
     disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);

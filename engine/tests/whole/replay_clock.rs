@@ -85,7 +85,9 @@ fn replay_skewed(corrects: bool, setup: &str, last: &str) -> (Option<Resolution>
         chance_seed: 1,
         db_count: 1,
     });
-    let (mut replay, mut cores, key) = (StreamReplay::new(corrects), Vec::new(), shard.key(b"k"));
+    let mut replay = StreamReplay::new(corrects);
+    let mut cores = Vec::new();
+    let key = shard.key(b"k");
     let part = Part {
         origin: 1,
         number: 0,
@@ -97,7 +99,8 @@ fn replay_skewed(corrects: bool, setup: &str, last: &str) -> (Option<Resolution>
             start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32,
             len: word.len() as u32,
         };
-        let (spans, mut words): (Vec<Span>, _) = (line.split(' ').map(span).collect(), Vec::new());
+        let spans: Vec<Span> = line.split(' ').map(span).collect();
+        let mut words = Vec::new();
         let body = Body::Command(Words::write(Args::new(line.as_bytes(), &spans), &mut words));
         let entry = Entry {
             partition: key.partition().0,

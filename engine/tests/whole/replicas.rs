@@ -101,7 +101,8 @@ impl Replica {
         let (second, _) = rest.split_once("\r\n")?;
         let args: Vec<&str> = first.split(' ').collect();
         assert_eq!((args[0], args[1].len()), ("+FULLRESYNC", 40), "{first}");
-        (self.id, self.offset) = (args[1].to_owned(), args[2].parse().expect("an offset"));
+        self.id = args[1].to_owned();
+        self.offset = args[2].parse().expect("an offset");
         let mark = second
             .strip_prefix("$EOF:")
             .expect("an EOF-delimited transfer")
@@ -336,7 +337,8 @@ impl Replica {
             b"flushall" => self.keys.clear(),
             b"flushdb" => self.keys.retain(|(of, _), _| *of != db),
             b"swapdb" => {
-                let (a, b) = (number(&args[1]) as u16, number(&args[2]) as u16);
+                let a = number(&args[1]) as u16;
+                let b = number(&args[2]) as u16;
                 let swapped = |of: u16| {
                     if of == a {
                         b
@@ -416,7 +418,8 @@ pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
             })
             .collect::<Vec<_>>()
     };
-    let (a, b) = (keys(&on_primary), keys(&replica.keys));
+    let a = keys(&on_primary);
+    let b = keys(&replica.keys);
     let only_primary: Vec<_> = a.iter().filter(|line| !b.contains(line)).collect();
     let only_replica: Vec<_> = b.iter().filter(|line| !a.contains(line)).collect();
     assert!(
@@ -429,7 +432,8 @@ pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
 /// A random command.
 fn command(rng: &mut Rng, round: u64, with_swaps: bool) -> String {
     let key = |rng: &mut Rng| format!("k:{}", rng.below(60));
-    let (a, b) = (key(rng), key(rng));
+    let a = key(rng);
+    let b = key(rng);
     match rng.below(if with_swaps { 28 } else { 27 }) {
         0 => format!("SET {a} {round}"),
         1 => format!("SET {a} {round} PX {}", 20 + rng.below(400)),
@@ -532,7 +536,8 @@ fn full_sync_survives_concurrent_function_changes() {
         let mut rng = Rng::new(seed);
         let mut world = World::new(Recipe::new(seed, 1 + seed as u16 % 3));
         world.pass(Duration::from_millis(20));
-        let (mut writer, mut client) = (world.client(), world.client());
+        let mut writer = world.client();
+        let mut client = world.client();
         let mut number = 0;
         let mut change = |_: &mut World| {
             number += 1;
@@ -575,7 +580,8 @@ fn full_sync_survives_concurrent_function_changes() {
 fn partial_resync_works_within_the_backlog() {
     for (seed, cores, size) in [(1, 1, "16384"), (2, 3, "16384"), (3, 2, "1")] {
         let mut world = World::new(Recipe::new(seed, cores).set("repl-backlog-size", size));
-        let (mut writer, mut client) = (world.client(), world.client());
+        let mut writer = world.client();
+        let mut client = world.client();
         world.ask(&mut writer, "SET a 1");
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
@@ -688,7 +694,8 @@ fn invalid_replication_requests_are_rejected() {
 fn replicas_are_listed_killable_and_closed_on_misuse() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut other, mut client) = (world.client(), world.client());
+        let mut other = world.client();
+        let mut client = world.client();
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         world.ask(&mut other, "SET a 1");
         replica.catch_up(&mut world, &mut client);
@@ -742,7 +749,8 @@ fn replicas_are_listed_killable_and_closed_on_misuse() {
 fn min_replicas_to_write_rejects_writes() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut other, mut client) = (world.client(), world.client());
+        let mut other = world.client();
+        let mut client = world.client();
         assert_eq!(world.ask(&mut other, "SET a 1").to_string(), "+OK");
         assert_eq!(
             world
@@ -773,7 +781,8 @@ fn min_replicas_to_write_rejects_writes() {
 fn replica_without_eof_gets_length_prefixed_rdb() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(6, cores));
-        let (mut writer, mut client) = (world.client(), world.client());
+        let mut writer = world.client();
+        let mut client = world.client();
         fill(&mut world, &mut writer);
         client.send("PSYNC ? -1");
         let mut replica = Replica::default();
@@ -905,7 +914,8 @@ fn large_collections_are_contiguous_in_the_rdb() {
         .position(|window| window == b"REDIS")
         .expect("a file");
     let mut reader = Reader::begin(&bytes[begin..bytes.len() - 40]).expect("an RDB header");
-    let (mut strings, mut streams) = (0, 0);
+    let mut strings = 0;
+    let mut streams = 0;
     loop {
         match reader
             .next()
@@ -982,8 +992,9 @@ fn slow_replica_is_closed_without_affecting_others() {
         let mut world = World::new(
             Recipe::new(7, cores).set("client-output-buffer-limit", "replica 300000 0 0"),
         );
-        let (mut writer, mut stalled, mut healthy) =
-            (world.client(), world.client(), world.client());
+        let mut writer = world.client();
+        let mut stalled = world.client();
+        let mut healthy = world.client();
         let mut replica = Replica::full_sync(&mut world, &mut healthy, |_| {});
         let _ = Replica::full_sync(&mut world, &mut stalled, |_| {});
         let value = "v".repeat(1000);
@@ -1078,7 +1089,9 @@ fn clean_shutdown_replicates_all_acknowledged_writes() {
                 writer.queue_bytes(format!("SET {index}:{number} v\r\n").as_bytes());
             }
         }
-        let (mut iterations, mut shutdown_sent, mut stopper) = (0, false, world.client());
+        let mut iterations = 0;
+        let mut shutdown_sent = false;
+        let mut stopper = world.client();
         while !world.cores.iter().all(|core| core.is_stopped()) {
             iterations += 1;
             assert!(
@@ -1141,7 +1154,8 @@ fn single_core_flush_forces_a_full_sync() {
 fn expiry_in_a_rerun_script_is_replicated() {
     for cores in [1, 2, 5] {
         let mut world = World::new(Recipe::new(9, cores));
-        let (mut other, mut client) = (world.client(), world.client());
+        let mut other = world.client();
+        let mut client = world.client();
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         assert_eq!(
             world
@@ -1154,7 +1168,8 @@ fn expiry_in_a_rerun_script_is_replicated() {
         }
         world.pass(Duration::from_millis(50));
         for key in 0..20 {
-            let (key, next) = (key.to_string(), (key + 1).to_string());
+            let next = (key + 1).to_string();
+            let key = key.to_string();
             let script = format!(
                 "redis.call('GET', KEYS[1]) return redis.call('SET', ARGV[1] .. ':{key}', 1)"
             );
@@ -1176,7 +1191,8 @@ fn expiry_in_a_rerun_script_is_replicated() {
 fn flushall_in_a_long_script_keeps_replicas() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(9, cores));
-        let (mut other, mut client) = (world.client(), world.client());
+        let mut other = world.client();
+        let mut client = world.client();
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         world.ask(&mut other, "MSET a 1 b 2 c 3");
         let script = b"for _ = 1, 12000000 do end redis.call('FLUSHALL') return redis.call('SET', \
@@ -1193,7 +1209,8 @@ fn only_durable_writes_are_replicated() {
     use crate::durable::{DISK, SLOW, disk, world};
     for (seed, write) in (1..).zip(["SET a shown", "MSET a shown b shown c shown"]) {
         let world = &mut world(seed, 3, "batch");
-        let (mut link, mut writer) = (world.client(), world.client());
+        let mut link = world.client();
+        let mut writer = world.client();
         let mut replica = Replica::full_sync(world, &mut link, |_| {});
         disk(world).set_options(SLOW);
         writer.send(write);

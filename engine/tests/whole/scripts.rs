@@ -359,7 +359,8 @@ fn forbidden_script_commands_are_rejected() {
 #[test]
 fn script_after_a_writing_script_is_killable() {
     let mut world = World::new(Recipe::new(5, 1));
-    let (mut client, mut other) = (world.client(), world.client());
+    let mut client = world.client();
+    let mut other = world.client();
     client.send("MULTI");
     client.send_words(&[b"EVAL", b"return redis.call('SET', KEYS[1], 1)", b"1", b"a"]);
     client.send_words(&[b"EVAL", b"while true do end", b"0"]);
@@ -569,7 +570,8 @@ fn shut_down(world: &mut World, stopper: &mut Client) {
 fn shutdown_interrupts_an_endless_writing_script() {
     for cores in [1, 3] {
         let mut world = durable::world(7, cores, "batch");
-        let (mut client, mut stopper) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut stopper = world.client();
         client.send_words(&[
             b"EVAL",
             b"redis.call('PUBLISH', 'c', 'm') redis.call('INCR', KEYS[1]) while true do end",
@@ -595,7 +597,8 @@ fn shutdown_interrupts_an_endless_writing_script() {
 fn script_interrupted_by_shutdown_has_no_effect() {
     for cores in [1, 2, 3] {
         let mut world = durable::world(7, cores, "batch");
-        let (mut client, mut stopper) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut stopper = world.client();
         let mut waiters: Vec<Client> = (0..4).map(|_| world.client()).collect();
         client.send("MULTI");
         client.send_words(&[
@@ -661,12 +664,10 @@ fn commands_needing_a_busy_shard_get_busy() {
     const BUSY: &str =
         "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
     let mut world = World::new(Recipe::new(5, 3));
-    let (mut client, mut other, mut waiter, mut early) = (
-        world.client(),
-        world.client(),
-        world.client(),
-        world.client(),
-    );
+    let mut client = world.client();
+    let mut other = world.client();
+    let mut waiter = world.client();
+    let mut early = world.client();
     assert_eq!(
         world
             .ask(&mut other, "CONFIG SET busy-reply-threshold 100")
@@ -712,7 +713,9 @@ fn commands_needing_a_busy_shard_get_busy() {
 fn client_that_disconnects_during_a_script_pops_nothing() {
     for line in ["BLPOP a b 0", "BLMPOP 0 2 a b LEFT"] {
         let mut world = World::new(Recipe::new(5, 3));
-        let (mut waiter, mut client, mut other) = (world.client(), world.client(), world.client());
+        let mut waiter = world.client();
+        let mut client = world.client();
+        let mut other = world.client();
         let run_briefly = |world: &mut World| {
             for _ in 0..4 {
                 world.turn_all();
@@ -770,7 +773,9 @@ fn client_reply_skip_applies_to_scripts() {
 fn pause_delays_writing_scripts_and_transactions() {
     for (cores, mode) in [(1, "WRITE"), (3, "WRITE"), (3, "ALL")] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut writer, mut script, mut other) = (world.client(), world.client(), world.client());
+        let mut writer = world.client();
+        let mut script = world.client();
+        let mut other = world.client();
         assert_eq!(world.ask(&mut writer, "MULTI").to_string(), "+OK");
         assert_eq!(world.ask(&mut writer, "SET a 1").to_string(), "+QUEUED");
         assert_eq!(
@@ -935,8 +940,9 @@ fn script_flags_persist_after_yielding() {
 fn write_pause_allows_read_scripts_but_delays_publish() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut reader, mut publisher, mut other) =
-            (world.client(), world.client(), world.client());
+        let mut reader = world.client();
+        let mut publisher = world.client();
+        let mut other = world.client();
         assert_eq!(
             world.ask(&mut other, "CLIENT PAUSE 500 WRITE").to_string(),
             "+OK"
@@ -981,7 +987,9 @@ fn write_pause_allows_read_scripts_but_delays_publish() {
 #[test]
 fn busy_error_names_the_right_kill_command() {
     let mut world = World::new(Recipe::new(5, 1));
-    let (mut client, mut other, mut runner) = (world.client(), world.client(), world.client());
+    let mut client = world.client();
+    let mut other = world.client();
+    let mut runner = world.client();
     ask(
         &mut world,
         &mut client,

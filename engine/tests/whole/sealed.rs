@@ -26,7 +26,8 @@ fn keys(lines: &[(u32, &str)]) -> Keyring {
 
 fn world(seed: u64, cores: u16, compression: Compression, keys: Keyring) -> World {
     let mut recipe = Recipe::new(seed, cores).with_directory("/data");
-    (recipe.settings.log_compression, recipe.settings.keys) = (compression, keys);
+    recipe.settings.log_compression = compression;
+    recipe.settings.keys = keys;
     let mut world = World::new(recipe);
     assert_eq!(start(&mut world), None);
     world
@@ -172,11 +173,9 @@ fn encoded_wal_recovers_and_hides_plaintext() {
 
 #[test]
 fn keys_rotate_and_wrong_keys_are_reported() {
-    let (one, both, two) = (
-        keys(&[(1, KEY_1)]),
-        keys(&[(1, KEY_1), (2, KEY_2)]),
-        keys(&[(2, KEY_2)]),
-    );
+    let one = keys(&[(1, KEY_1)]);
+    let both = keys(&[(1, KEY_1), (2, KEY_2)]);
+    let two = keys(&[(2, KEY_2)]);
     let mut world = world(7, 2, Compression::Lz4, Keyring::default());
     let mut client = world.client();
     write(&mut world, &mut client, "plain", 50);
@@ -243,7 +242,8 @@ fn snapshots_are_encrypted_like_the_wal() {
         (31, Compression::Lz4),
         (32, Compression::Zstd),
     ] {
-        let (one, both) = (keys(&[(1, KEY_1)]), keys(&[(1, KEY_1), (2, KEY_2)]));
+        let one = keys(&[(1, KEY_1)]);
+        let both = keys(&[(1, KEY_1), (2, KEY_2)]);
         let mut world = world(seed, 2, compression, one.clone());
         let mut client = world.client();
         write(&mut world, &mut client, "one", 300);

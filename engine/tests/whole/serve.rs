@@ -217,7 +217,8 @@ fn client_list_and_kill_span_all_cores() {
 fn disconnected_client_is_not_listed() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut admin, mut other) = (world.client(), world.client());
+        let mut admin = world.client();
+        let mut other = world.client();
         world.ask(&mut other, "PING");
         world.ask(&mut admin, "PING");
         other.close();
@@ -235,7 +236,8 @@ fn disconnected_client_is_not_listed() {
 #[test]
 fn client_kill_closes_a_non_reading_client() {
     let mut world = World::new(Recipe::new(3, 2));
-    let (mut a, mut slow) = (world.client(), world.client());
+    let mut a = world.client();
+    let mut slow = world.client();
     let id = world.ask(&mut slow, "CLIENT ID").integer();
     world.ask(&mut a, &format!("SET big {}", "x".repeat(100_000)));
     for _ in 0..50 {
@@ -384,7 +386,8 @@ fn rejected_calls_are_counted_per_command() {
 fn no_touch_preserves_idle_time() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut quiet, mut other) = (world.client(), world.client());
+        let mut quiet = world.client();
+        let mut other = world.client();
         world.ask(&mut other, "MSET k:1 1 k:2 2 k:3 3 k:4 4 k:5 5 k:6 6");
         world.pass(Duration::from_secs(20));
         let mut age = |world: &mut World, number: u32| {
@@ -426,7 +429,8 @@ fn no_touch_preserves_idle_time() {
 fn wait_times_out_without_blocking_others() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(4, cores));
-        let (mut waiter, mut other) = (world.client(), world.client());
+        let mut waiter = world.client();
+        let mut other = world.client();
         let began = world.net.now().monotonic;
         waiter.send("WAIT 1 250");
         waiter.send("PING");
@@ -461,7 +465,8 @@ fn wait_times_out_without_blocking_others() {
 fn pause_delays_key_commands_on_every_core() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut a, mut b) = (world.client(), world.client());
+        let mut a = world.client();
+        let mut b = world.client();
         assert_eq!(
             world.ask(&mut a, "CLIENT PAUSE 1000 WRITE").to_string(),
             "+OK"
@@ -487,7 +492,8 @@ fn pause_delays_key_commands_on_every_core() {
 #[test]
 fn pause_all_delays_ping_but_not_admin_commands() {
     let mut world = World::new(Recipe::new(1, 2));
-    let (mut a, mut b) = (world.client(), world.client());
+    let mut a = world.client();
+    let mut b = world.client();
     assert_eq!(world.ask(&mut a, "CLIENT PAUSE 60000").to_string(), "+OK");
     b.send("PING");
     world.pass(Duration::from_millis(500));
@@ -584,7 +590,8 @@ fn similar_pipelined_requests_are_counted_individually() {
 fn counts_are_summed_over_cores() {
     for seed in 1..4 {
         let mut world = World::new(Recipe::new(seed, 3));
-        let (mut a, mut b) = (world.client(), world.client());
+        let mut a = world.client();
+        let mut b = world.client();
         for number in 0..50 {
             world.ask(&mut a, &format!("SET key:{number} x"));
         }
@@ -893,7 +900,9 @@ fn a_shutdown_ends_every_core() {
 fn monitor_covers_all_cores_and_redacts_secrets() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut monitor, mut a, mut b) = (world.client(), world.client(), world.client());
+        let mut monitor = world.client();
+        let mut a = world.client();
+        let mut b = world.client();
         assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
         world.ask(&mut a, "SET k \"a\\nb\"");
         world.ask(&mut b, "SELECT 3");
@@ -944,7 +953,8 @@ fn scan_returns_every_key_once() {
             "0",
             "a large COUNT finishes in one call"
         );
-        let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
+        let mut cursor = "0".to_owned();
+        let mut seen = Vec::new();
         loop {
             let step = world.ask(&mut a, &format!("SCAN {cursor} COUNT 20"));
             seen.extend(step.parts()[1].parts().iter().map(Value::text));

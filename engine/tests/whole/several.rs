@@ -125,17 +125,14 @@ fn similar_pipelined_requests_match_sequential_execution() {
                 lines.push(form.replace('#', &word));
             }
         }
-        let (mut together, mut alone) = (
-            World::new(Recipe::new(seed, cores)),
-            World::new(Recipe::new(seed, cores)),
-        );
-        let (mut pipelined, mut sequential) = (together.client(), alone.client());
+        let mut together = World::new(Recipe::new(seed, cores));
+        let mut alone = World::new(Recipe::new(seed, cores));
+        let mut pipelined = together.client();
+        let mut sequential = alone.client();
         lines.iter().for_each(|line| pipelined.send(line));
         for (position, line) in lines.iter().enumerate() {
-            let (got, wanted) = (
-                together.reply(&mut pipelined).to_string(),
-                alone.ask(&mut sequential, line).to_string(),
-            );
+            let got = together.reply(&mut pipelined).to_string();
+            let wanted = alone.ask(&mut sequential, line).to_string();
             assert_eq!(
                 got, wanted,
                 "reply {position}, to {line}; seed {seed}, {cores} cores"
@@ -149,7 +146,8 @@ fn requests_before_a_half_close_are_answered() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(8, cores));
         for round in 1..=20 {
-            let (mut in_pieces, mut pipelined) = (world.client(), world.client());
+            let mut in_pieces = world.client();
+            let mut pipelined = world.client();
             in_pieces.send_bytes(b"*2\r\n$4\r\nINCR\r\n$6\r\npie");
             world.pass(Duration::from_millis(1));
             in_pieces.send_bytes(b"ces\r\n");
@@ -324,14 +322,12 @@ fn keys_move_between_cores_intact() {
         let mut a = world.client();
         world.ask(&mut a, "SET from value PX 100000");
         for number in 0..20 {
-            let (from, to) = (
-                if number == 0 {
-                    "from".to_owned()
-                } else {
-                    format!("to:{}", number - 1)
-                },
-                format!("to:{number}"),
-            );
+            let from = if number == 0 {
+                "from".to_owned()
+            } else {
+                format!("to:{}", number - 1)
+            };
+            let to = format!("to:{number}");
             assert_eq!(
                 world
                     .ask(&mut a, &format!("RENAME {from} {to}"))

@@ -220,10 +220,8 @@ fn namespace_0_is_charged_only_for_its_own_users() {
 #[test]
 fn loaded_script_is_charged_once_until_flushed() {
     let (mut world, mut admin) = world(Recipe::new(7, 3));
-    let (mut a, mut b) = (
-        connect(&mut world, "AUTH a pw"),
-        connect(&mut world, "AUTH b pw"),
-    );
+    let mut a = connect(&mut world, "AUTH a pw");
+    let mut b = connect(&mut world, "AUTH b pw");
     run(
         &mut world,
         &mut a,

@@ -42,7 +42,9 @@ fn shutdown_saves_according_to_its_options_and_the_settings() {
 fn writes_acknowledged_during_a_shutdown_are_saved() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3)] {
         let mut world = start(snapshot_only(seed, cores));
-        let (mut writer, mut operator, mut acknowledged) = (world.client(), world.client(), 0);
+        let mut writer = world.client();
+        let mut operator = world.client();
+        let mut acknowledged = 0;
         world.ask(&mut operator, "BGSAVE");
         operator.send("SHUTDOWN");
         writer.send("MSET a0 1 b0 1");
@@ -87,7 +89,8 @@ fn failed_save_cancels_shutdown_unless_forced() {
 #[test]
 fn abort_cancels_a_shutdown_that_is_saving() {
     let mut world = start(snapshot_only(1, 2));
-    let (mut first, mut second) = (world.client(), world.client());
+    let mut first = world.client();
+    let mut second = world.client();
     first.send("SHUTDOWN FORCE");
     world.pass(std::time::Duration::from_millis(5));
     assert_eq!(world.ask(&mut second, "SHUTDOWN ABORT").to_string(), "+OK");
@@ -123,8 +126,12 @@ fn unpaused_commands_neither_cancel_shutdown_nor_lose_writes() {
 /// and both clients' reply counts.
 fn shut_down_during(cores: u16, command: impl Fn(i64) -> String) -> (World, i64, i64) {
     let mut world = start(snapshot_only(1, cores));
-    let (mut operator, mut writer, mut admin) = (world.client(), world.client(), world.client());
-    let (mut writes, mut commands, mut next_ns) = (0, 0, 0);
+    let mut operator = world.client();
+    let mut writer = world.client();
+    let mut admin = world.client();
+    let mut writes = 0;
+    let mut commands = 0;
+    let mut next_ns = 0;
     operator.send("SHUTDOWN");
     writer.send("INCR k");
     admin.send(&command(0));

@@ -186,7 +186,8 @@ fn writes_during_snapshots_apply_exactly_once() {
                 || info(&mut world, &mut client, "rdb_saves") != (round + 1).to_string()
             {
                 for writer in &mut writers {
-                    let (a, b) = (rng.below(400), rng.below(400));
+                    let a = rng.below(400);
+                    let b = rng.below(400);
                     let line = match rng.below(12) {
                         0 => format!("MSET k:{a} {round} k:{b} {round}"),
                         1 => format!("RENAME k:{a} k:{b}"),
@@ -275,7 +276,8 @@ fn large_collections_are_saved_while_changing() {
             {
                 const PIPELINE_DEPTH: usize = 12;
                 for _ in 0..PIPELINE_DEPTH {
-                    let (number, other) = (rng.below(3000), rng.below(3000));
+                    let number = rng.below(3000);
+                    let other = rng.below(3000);
                     let line = match rng.below(26) {
                         0..3 => format!("LSET list {} s{round}", number / 2),
                         3 => format!("LPOP list {}", number / 500),
@@ -520,7 +522,8 @@ fn failed_snapshot_stops_writes_until_retry_succeeds() {
                 .set("save", "3600 1")
                 .set("stop-writes-on-bgsave-error", "yes"),
         );
-        let (mut client, mut queued) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut queued = world.client();
         for line in ["SET a 1", "SAVE", "MULTI", "SET a 2"] {
             world.ask(&mut queued, line);
         }
@@ -596,7 +599,8 @@ fn shutdown_cancels_a_pending_save() {
         for number in 0..300 {
             world.ask(&mut client, &format!("SET k:{number} {}", "v".repeat(1000)));
         }
-        let (mut saver, mut stopper) = (world.client(), world.client());
+        let mut saver = world.client();
+        let mut stopper = world.client();
         saver.send("SAVE");
         stopper.send("SHUTDOWN NOSAVE");
         assert_eq!(

@@ -88,10 +88,8 @@ fn acknowledged_changes_survive_power_loss_at_every_level() {
                 "ACL SETROLE reader ~* +get; ACL SETUSER app on role=reader; NAMESPACE CREATE shop \
                  max-ops 99 => :1",
             );
-            let (valid, revoked) = (
-                add_token(world, &mut admin, "a"),
-                add_token(world, &mut admin, "b"),
-            );
+            let valid = add_token(world, &mut admin, "a");
+            let revoked = add_token(world, &mut admin, "b");
             run(world, then);
             disk(world).set_options(SLOW);
             run(
@@ -152,7 +150,8 @@ fn stored_users_protect_the_server_during_recovery() {
         disk(world).set_options(SLOW);
         world.settings_mut().door = Some(GatewaySocket::new());
         lose_power(world, cores);
-        let (mut idle, mut gateway) = (world.client(), world.gateway());
+        let mut idle = world.client();
+        let mut gateway = world.gateway();
         assert!(
             world
                 .ask(&mut gateway, "GATEWAY AS 0 127.0.0.1:1")
@@ -214,7 +213,8 @@ fn protected_mode_rejects_remote_gateway_with_any_password() {
 
 #[test]
 fn latest_user_change_wins_and_revocations_persist() {
-    let (world, file) = (&mut world(4, 2, "batch"), AclFile::new("precedence"));
+    let world = &mut world(4, 2, "batch");
+    let file = AclFile::new("precedence");
     file.restart_with(
         world,
         "role reader ~* +get\nuser app on >one\nuser old on >pw",
@@ -256,14 +256,16 @@ fn latest_user_change_wins_and_revocations_persist() {
     file.restart_with(world, &edited);
     run(world, "AUTH app one => -WRONGPASS");
 
-    (world.settings_mut().users, world.settings_mut().acl_file) = (None, None);
+    world.settings_mut().users = None;
+    world.settings_mut().acl_file = None;
     restart(world);
     run(world, &format!("{still_revoked}; AUTH app two"));
 }
 
 #[test]
 fn a_new_salt_is_not_an_edit() {
-    let (world, file) = (&mut world(5, 1, "batch"), AclFile::new("salt"));
+    let world = &mut world(5, 1, "batch");
+    let file = AclFile::new("salt");
     world.settings_mut().user_defaults.slow_passwords = true;
     file.restart_with(world, "user app on >one");
     run(world, "ACL DELUSER app => :1");
@@ -326,7 +328,8 @@ fn the_most_recent_change_to_a_namespace_wins() {
 
 #[test]
 fn acl_file_may_have_comments_and_bom() {
-    let (world, file) = (&mut world(8, 1, "batch"), AclFile::new("comments"));
+    let world = &mut world(8, 1, "batch");
+    let file = AclFile::new("comments");
     for line_end in ["\n", "\r\n", "\r"] {
         file.restart_with(
             world,

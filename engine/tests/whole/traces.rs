@@ -52,7 +52,8 @@ fn gateway_requests_are_traced_once_on_any_core() {
                 .set("hotkeys-sample", others.0)
                 .set("latency-tracking", others.1);
             let mut world = World::new(recipe.set("slowlog-log-slower-than", others.2));
-            let (mut gateway, mut client) = (world.gateway(), world.client());
+            let mut gateway = world.gateway();
+            let mut client = world.client();
             let mut expected = BTreeMap::new();
             for round in 0..20 {
                 let parent = if round % 2 == 0 { PARENT } else { OTHER };
@@ -141,7 +142,8 @@ fn other_requests_are_sampled() {
                 .set("hotkeys-sample", "1")
                 .set("trace-sample", "10"),
         );
-        let (mut gateway, mut client) = (world.gateway(), world.client());
+        let mut gateway = world.gateway();
+        let mut client = world.client();
         (0..600).for_each(|number| {
             world.ask(&mut client, &format!("GET key:{number}"));
         });

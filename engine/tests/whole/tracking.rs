@@ -71,7 +71,8 @@ fn read_after_own_write_is_tracked() {
     for (cores, options) in [(1, "ON"), (1, "ON NOLOOP"), (3, "ON"), (3, "ON NOLOOP")] {
         for by_script in [false, true] {
             let mut world = World::new(Recipe::new(4, cores));
-            let (mut tracker, mut other) = (world.client(), world.client());
+            let mut tracker = world.client();
+            let mut other = world.client();
             world.ask(&mut tracker, "HELLO 3");
             world.ask(&mut tracker, &format!("CLIENT TRACKING {options}"));
             if by_script {
@@ -204,7 +205,9 @@ fn bcast_invalidates_keys_never_read() {
 fn invalidations_can_be_redirected() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut target, mut reader, mut writer) = (world.client(), world.client(), world.client());
+        let mut target = world.client();
+        let mut reader = world.client();
+        let mut writer = world.client();
         let target_id = world.ask(&mut target, "CLIENT ID").integer();
         world.ask(&mut target, "SUBSCRIBE __redis__:invalidate");
         assert_eq!(
@@ -350,7 +353,8 @@ fn per_core_flush_invalidates_every_client() {
 #[test]
 fn bcast_sends_one_message_per_iteration() {
     let mut world = World::new(Recipe::new(3, 1));
-    let (mut client, mut other) = (world.client(), world.client());
+    let mut client = world.client();
+    let mut other = world.client();
     for line in [
         "HELLO 3",
         "CLIENT TRACKING ON",

@@ -99,8 +99,9 @@ fn server_command_replies_keep_their_position() {
 fn transaction_finishes_after_its_client_is_killed() {
     for iterations in 0..24 {
         let mut world = World::new(Recipe::new(iterations, 3));
-        let (mut subscriber, mut publisher, mut killer) =
-            (world.client(), world.client(), world.client());
+        let mut subscriber = world.client();
+        let mut publisher = world.client();
+        let mut killer = world.client();
         world.ask(&mut subscriber, "SUBSCRIBE news");
         world.ask(&mut killer, "PING");
         [
@@ -211,7 +212,8 @@ fn modified_watched_key_aborts_the_transaction() {
             ),
         ] {
             let mut world = World::new(Recipe::new(5, cores));
-            let (mut client, mut other) = (world.client(), world.client());
+            let mut client = world.client();
+            let mut other = world.client();
             for line in ["MSET a 1 x 1", "RPUSH list 1"] {
                 world.ask(&mut client, line);
             }
@@ -253,7 +255,8 @@ fn watch_prevents_lost_updates() {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
         world.ask(&mut clients[0], "MSET p 0 q 0 r 0");
-        let (mut counted, mut failed) = (0, 0);
+        let mut counted = 0;
+        let mut failed = 0;
         for _ in 0..40 {
             let mut seen = Vec::new();
             for client in &mut clients {
@@ -372,7 +375,8 @@ fn transactions_are_atomic() {
 #[test]
 fn transaction_is_atomic_across_power_loss() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
-    let (mut acknowledged, mut interrupted) = (0, 0);
+    let mut acknowledged = 0;
+    let mut interrupted = 0;
     for seed in 1..=40 {
         let cores = 1 + seed as u16 % 4;
         let durability = ["batch", "periodic:20", "every:3", "batch"][seed as usize / 4 % 4];
@@ -435,7 +439,8 @@ fn transaction_is_atomic_across_power_loss() {
 fn monitor_shows_transaction_commands() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut client, mut monitor) = (world.client(), world.client());
+        let mut client = world.client();
+        let mut monitor = world.client();
         assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
         world.pass(Duration::from_millis(200));
         for line in [

@@ -157,10 +157,8 @@ impl Epoll {
     /// Waits for events. Returns how many entries of `readiness` were filled.
     #[inline(always)]
     fn await_readiness(&mut self, wait: Wait) -> io::Result<usize> {
-        let (at, count) = (
-            self.readiness.as_mut_ptr(),
-            self.readiness.len() as libc::c_int,
-        );
+        let at = self.readiness.as_mut_ptr();
+        let count = self.readiness.len() as libc::c_int;
         let timeout = match wait {
             Wait::Poll => Some(Duration::ZERO),
             Wait::AtMost(bound) => Some(bound),
@@ -306,8 +304,8 @@ impl Epoll {
                         MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
                     // If this fails too, the listener stays ready and is retried every iteration.
                     let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
-                    (self.listeners[index].retry_at, self.has_paused_listener) =
-                        (Some(retry_at), true);
+                    self.listeners[index].retry_at = Some(retry_at);
+                    self.has_paused_listener = true;
                     return;
                 }
             }
@@ -420,7 +418,8 @@ impl Epoll {
         events: &mut Vec<Event>,
         events_max: usize,
     ) {
-        let (data, flags) = (entry.u64, entry.events);
+        let data = entry.u64;
+        let flags = entry.events;
         if data == WAKE_TOKEN {
             self.wake_fd.drain();
             return events.push(Event::Woken);

@@ -199,7 +199,8 @@ fn traits_of(file: &File, bytes: u64, direct: bool) -> io::Result<FileTraits> {
 fn direct_alignment(file: &File) -> io::Result<Option<u32>> {
     // SAFETY: an all-zero statx is a valid value of that plain struct.
     let mut found: libc::statx = unsafe { mem::zeroed() };
-    let (empty_path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
+    let empty_path = c"".as_ptr();
+    let flags = libc::AT_EMPTY_PATH;
     // SAFETY: the path is a valid empty string, `found` is valid for writing, and both outlive the
     // call.
     let done = unsafe {

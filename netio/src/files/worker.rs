@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_shared_file_is_closed_by_the_thread_while_that_runs() {
-        let (worker, (sender, closers)) =
-            (Worker::start(Arc::new(|| ())).unwrap(), mpsc::channel());
+        let worker = Worker::start(Arc::new(|| ())).unwrap();
+        let (sender, closers) = mpsc::channel();
         let [first, second] = [(); 2].map(|()| worker.share(Arc::new(Probe(sender.clone()))));
         drop(first);
         assert_eq!(closers.recv().unwrap().as_deref(), Some("files"));

@@ -359,10 +359,8 @@ impl Kernel for Sim {
     }
 
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
-        let (mut net, bytes_max) = (
-            self.net.borrow_mut(),
-            bytes_max.min(into.capacity() - into.len()),
-        );
+        let mut net = self.net.borrow_mut();
+        let bytes_max = bytes_max.min(into.capacity() - into.len());
         let Some(open) = self
             .conns
             .get(conn)

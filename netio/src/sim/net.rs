@@ -432,9 +432,11 @@ impl Net {
         state.wake_flag = Arc::new(AtomicBool::new(false));
         state.ready_conns.clear();
         state.woken = false;
-        (state.deadline, state.timed_out) = (None, false);
+        state.deadline = None;
+        state.timed_out = false;
         state.performed.clear();
-        let (process, jobs) = (state.process, std::mem::take(&mut state.jobs));
+        let process = state.process;
+        let jobs = std::mem::take(&mut state.jobs);
         if let Some(disk) = self.disks.get(&process) {
             disk.abandon(jobs.into_values());
             disk.unlock(core);

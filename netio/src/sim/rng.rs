@@ -40,7 +40,8 @@ impl Rng {
     /// # Panics
     /// If the range is empty.
     pub fn within(&mut self, range: &RangeInclusive<u64>) -> u64 {
-        let (low, high) = (*range.start(), *range.end());
+        let low = *range.start();
+        let high = *range.end();
         assert!(low <= high, "the range is empty");
         match (high - low).checked_add(1) {
             Some(count) => low + self.below(count),

@@ -202,7 +202,8 @@ impl Operation {
 
     /// The submission that transfers the remainder of the buffer, if any.
     fn transfer(&mut self, id: OperationId) -> Option<squeue::Entry> {
-        let (fd, at) = (Fd(self.file.as_raw_fd()), self.at + self.done as u64);
+        let fd = Fd(self.file.as_raw_fd());
+        let at = self.at + self.done as u64;
         let rest = &mut self.buffer[self.done..];
         if rest.is_empty() {
             return None;
@@ -369,7 +370,8 @@ mod tests {
             );
         }
         let (mut operation, _) = after(Kind::WriteAndSync, None, None);
-        (operation.transferred, operation.synced) = (Some(4 * 4096), Some(0));
+        operation.transferred = Some(4 * 4096);
+        operation.synced = Some(0);
         assert!(
             matches!(operation.next(4), Next::Submit),
             "the write was submitted without its sync"

@@ -392,7 +392,8 @@ impl Uring {
 
     fn complete(&mut self, completion: &cqueue::Entry, events: &mut Vec<Event>) {
         let user_data = completion.user_data();
-        let (result, flags) = (completion.result(), completion.flags());
+        let result = completion.result();
+        let flags = completion.flags();
         let index = user_data as u32;
         let last = !cqueue::more(flags);
         match (user_data >> 56) as u8 {
@@ -923,7 +924,8 @@ impl Kernel for Uring {
             .pending_send
             .as_ref()
             .map_or(0, |send| send.bytes.capacity());
-        let (receiving, sending) = (open.receive_armed, open.pending_send.is_some());
+        let receiving = open.receive_armed;
+        let sending = open.pending_send.is_some();
         if receiving {
             self.cancel(op::RECEIVE, conn);
         }

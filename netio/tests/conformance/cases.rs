@@ -11,7 +11,8 @@ pub(crate) fn echoes_in_order<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     let sent = pattern(300_000);
-    let (mut written, mut echoed) = (0, Vec::new());
+    let mut written = 0;
+    let mut echoed = Vec::new();
     poll_until(&mut world, &mut kernel, "echo", |world, kernel, event| {
         match event {
             Some(Event::Received { conn: from, buffer }) => {
@@ -81,7 +82,8 @@ pub(crate) fn large_pending_send_arrives_intact<W: World>(mut world: W) {
         kernel.memory_bytes() >= memory_before + reply.len(),
         "pending sends count as memory"
     );
-    let (mut seen, mut returned) = (Vec::new(), false);
+    let mut seen = Vec::new();
+    let mut returned = false;
     poll_until(
         &mut world,
         &mut kernel,
@@ -135,7 +137,9 @@ pub(crate) fn paused_connections_apply_backpressure<W: World>(mut world: W) {
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     kernel.pause_receive(conn);
     let sent = pattern(W::FLOOD_BYTES);
-    let (mut written, mut received, mut stalled) = (0, Vec::new(), 0);
+    let mut written = 0;
+    let mut received = Vec::new();
+    let mut stalled = 0;
     poll_until(
         &mut world,
         &mut kernel,
@@ -317,7 +321,8 @@ pub(crate) fn half_closed_peers_get_their_reply<W: World>(mut world: W) {
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     assert_eq!(world.write(&mut client, b"last words"), 10);
     world.shutdown_write(&mut client);
-    let (mut received, mut ends) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut ends = 0;
     poll_until(
         &mut world,
         &mut kernel,
@@ -446,7 +451,8 @@ pub(crate) fn empty_pool_stops_receiving_until_release<W: World>(mut world: W) {
     let to = kernel.listener_addr(listener).unwrap();
     let mut second = world.connect(to);
     let sent = pattern(64 * 1024);
-    let (mut written, mut second_written) = (0, 0);
+    let mut written = 0;
+    let mut second_written = 0;
     let mut held = Vec::new();
     let mut quiet = 0;
     poll_until(
@@ -516,8 +522,10 @@ pub(crate) fn one_busy_connection_does_not_grow_the_pool<W: World>(mut world: W)
         ..Options::default()
     });
     let (mut client, _, _) = one_connection(&mut world, &mut kernel);
-    let (sent, memory_before) = (pattern(256 * 1024), kernel.memory_bytes());
-    let (mut written, mut received) = (0, Vec::new());
+    let sent = pattern(256 * 1024);
+    let memory_before = kernel.memory_bytes();
+    let mut written = 0;
+    let mut received = Vec::new();
     poll_until(
         &mut world,
         &mut kernel,
@@ -611,7 +619,8 @@ pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut worl
     // The client closes with unread data while a send is pending, which resets the connection.
     flood(&mut kernel, conn, pattern(W::FLOOD_BYTES));
     world.disconnect(client);
-    let (mut returned, mut ended) = (None, false);
+    let mut returned = None;
+    let mut ended = false;
     poll_until(
         &mut world,
         &mut kernel,
@@ -720,7 +729,8 @@ pub(crate) fn events_per_iteration_are_bounded<W: World>(mut world: W) {
     for client in &mut clients {
         assert_eq!(world.write(client, b"hello"), 5);
     }
-    let (mut accepted, mut received_bytes) = (0, HashMap::new());
+    let mut accepted = 0;
+    let mut received_bytes = HashMap::new();
     let mut events = Vec::new();
     for _ in 0..crate::world::ITERATIONS_MAX {
         kernel

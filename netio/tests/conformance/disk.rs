@@ -33,7 +33,8 @@ impl Machine {
 
     /// Runs the simulation until it is idle and returns all completions.
     fn completions(&mut self) -> Vec<(u64, Result<FileDone, FileFailure>)> {
-        let (mut completions, mut events) = (Vec::new(), Vec::new());
+        let mut completions = Vec::new();
+        let mut events = Vec::new();
         loop {
             self.kernel
                 .as_mut()

@@ -487,7 +487,9 @@ pub(crate) fn close_invalidates_handle_but_finishes_requests<W: World>(mut world
     );
     kernel.file(2, FileRequest::Close { file });
     kernel.file(3, FileRequest::Sync { file });
-    let (mut wrote, mut closed, mut refused) = (false, false, false);
+    let mut wrote = false;
+    let mut closed = false;
+    let mut refused = false;
     poll_until(
         &mut world,
         &mut kernel,

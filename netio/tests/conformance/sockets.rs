@@ -88,13 +88,12 @@ fn adopted_socket_works_as_connection<K: Kernel>(mut world: Machine<K>) {
 }
 
 fn detached_connection_can_be_adopted<K: Kernel>(mut world: Machine<K>) {
-    let (mut one, mut other) = (
-        world.open(Options::default()),
-        world.open(Options::default()),
-    );
+    let mut one = world.open(Options::default());
+    let mut other = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut one);
     send_all(&mut one, conn, b"one ");
-    let (mut socket, mut received) = (None, Vec::new());
+    let mut socket = None;
+    let mut received = Vec::new();
     client.write_all(b"first").unwrap();
     for _ in 0..crate::world::ITERATIONS_MAX {
         let mut events = Vec::new();
@@ -166,10 +165,8 @@ fn inherited_listeners_are_reused<K: Kernel>(mut world: Machine<K>) {
 }
 
 fn workers_share_a_port<K: Kernel>(mut world: Machine<K>) {
-    let (mut first, mut second) = (
-        world.open(Options::default()),
-        world.open(Options::default()),
-    );
+    let mut first = world.open(Options::default());
+    let mut second = world.open(Options::default());
     let listener = first.listen(&Listen::Tcp(world.address())).unwrap();
     let at = first.listener_addr(listener).unwrap();
     second.listen(&Listen::Tcp(at)).unwrap();
@@ -211,10 +208,8 @@ fn unix_sockets_are_shared_and_cleaned_up<K: Kernel>(mut world: Machine<K>) {
     // A file that a killed predecessor left behind.
     drop(UnixListener::bind(&path).unwrap());
     assert!(path.exists());
-    let (mut first, mut second) = (
-        world.open(Options::default()),
-        world.open(Options::default()),
-    );
+    let mut first = world.open(Options::default());
+    let mut second = world.open(Options::default());
     let listener = first
         .listen(&Listen::Unix {
             path: path.clone(),
@@ -333,7 +328,8 @@ fn accepted_sockets_inherit_their_options<K: Kernel>(mut world: Machine<K>) {
     let (client, conn, listener) = one_connection(&mut world, &mut kernel);
     let fd = kernel.descriptor(conn);
     let option = |level, name| {
-        let (mut value, mut bytes) = (0, size_of::<libc::c_int>() as libc::socklen_t);
+        let mut value = 0;
+        let mut bytes = size_of::<libc::c_int>() as libc::socklen_t;
         // SAFETY: both pointers are valid for writing, and `bytes` is the size of `value`.
         let done =
             unsafe { libc::getsockopt(fd, level, name, (&raw mut value).cast(), &raw mut bytes) };

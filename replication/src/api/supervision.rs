@@ -256,10 +256,8 @@ impl Handle {
             .is_some_and(|(expires_ns, now_ns)| now_ns > expires_ns)
         {
             let stale = Arc::make_mut(&mut diagnosis);
-            (stale.problem, stale.not_ready) = (
-                Some(Problem::ThreadStalled),
-                Some(Problem::ThreadStalled.description()),
-            );
+            stale.problem = Some(Problem::ThreadStalled);
+            stale.not_ready = Some(Problem::ThreadStalled.description());
             stale
                 .problems
                 .insert(self.status().id, Problem::ThreadStalled);

@@ -236,7 +236,8 @@ async fn propose(
     id: u64,
     note: Vec<u8>,
 ) -> impl Future<Output = Result<Vec<u8>, CallError>> + use<> {
-    let (node, time_ms) = (node.clone(), node.platform.wall_ms());
+    let node = node.clone();
+    let time_ms = node.platform.wall_ms();
     let proposal = node
         .raft()
         .propose(term, Command::Marker { id, note })

@@ -86,7 +86,9 @@ fn decompress(
             .set_parameter(DParameter::WindowLogMax(WINDOW_LOG))
             .ok()?;
     }
-    let (decoder, start, mut input) = (decoder.as_mut()?, message.len(), InBuffer::around(frame));
+    let decoder = decoder.as_mut()?;
+    let start = message.len();
+    let mut input = InBuffer::around(frame);
     message.reserve(CHUNK_BYTES + 1);
     decoder
         .run(&mut input, &mut OutBuffer::around_pos(message, start))
@@ -124,7 +126,8 @@ impl RegionWriter {
         if message.is_empty() {
             return self.send(message).await.map(|()| 0);
         }
-        let (mut chunks, mut bytes) = (message.chunks(CHUNK_BYTES), 0);
+        let mut chunks = message.chunks(CHUNK_BYTES);
+        let mut bytes = 0;
         while let Some(chunk) = chunks.next() {
             let mut frame = compress(&mut self.1, chunk).ok_or("cannot compress a message")?;
             frame.push(if chunks.len() == 0 { LAST_CHUNK } else { CHUNK });
@@ -162,10 +165,8 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection) -> Result<(),
         .tunnels
         .try_acquire()
         .map_err(|_| PeerError::Overloaded)?;
-    let (serve, (reader, writer)) = (
-        node.groups.regions.serve.get().ok_or(PeerError::Closed)?,
-        split(connection),
-    );
+    let serve = node.groups.regions.serve.get().ok_or(PeerError::Closed)?;
+    let (reader, writer) = split(connection);
     serve(Network(node.clone()), reader, writer).await;
     Ok(())
 }
@@ -179,9 +180,12 @@ mod tests {
         let noise: Vec<u8> = (0..CHUNK_BYTES as u32 / 4)
             .flat_map(|number| crc32c::crc32c(&number.to_be_bytes()).to_le_bytes())
             .collect();
-        let (mut encoder, mut decoder, mut sizes) = (None, None, Vec::new());
+        let mut encoder = None;
+        let mut decoder = None;
+        let mut sizes = Vec::new();
         for chunk in [&noise[..300], &noise[..300], &noise, &noise[..1], &noise] {
-            let (frame, mut message) = (compress(&mut encoder, chunk).unwrap(), Vec::new());
+            let frame = compress(&mut encoder, chunk).unwrap();
+            let mut message = Vec::new();
             decompress(&mut decoder, &frame, &mut message).unwrap();
             assert!(message == chunk);
             sizes.push(frame.len());

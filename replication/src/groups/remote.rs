@@ -44,17 +44,16 @@ pub(super) struct Remote {
 
 impl Remote {
     fn new(cluster: u64, id: GroupId, name: String) -> Remote {
-        let (peers, hints, contact, idle, broadcasts) = Default::default();
         Remote {
             cluster,
             id,
             name,
-            peers,
-            hints,
-            contact,
-            idle,
+            peers: Default::default(),
+            hints: Default::default(),
+            contact: Default::default(),
+            idle: Default::default(),
             calls: Semaphore::new(CALLS_MAX),
-            broadcasts,
+            broadcasts: Default::default(),
         }
     }
 
@@ -65,7 +64,8 @@ impl Remote {
             entry.id,
             format!("group '{}'", entry.name),
         ));
-        let (node, remote) = (node.clone(), started.clone());
+        let node = node.clone();
+        let remote = started.clone();
         spawn(async move {
             let removed = node.groups.changed.wait_until(|| {
                 !node
@@ -407,7 +407,8 @@ impl Remote {
                 .broadcasts
                 .next_batch(node.config.limits.fragment_bytes)
                 .await;
-            let (count, contact) = (messages.len() as u64, self.contact.borrow().clone());
+            let count = messages.len() as u64;
+            let contact = self.contact.borrow().clone();
             let sent = async {
                 self.call_member(
                     node,

@@ -235,7 +235,9 @@ async fn run_commands(node: &Node, commands: &[u8], count: u8) -> Result<Vec<u8>
         .map_err(|error| CallError::Unavailable(error.to_string()))?;
     socket.write_all(commands).await.map_err(unknown)?;
     // The first reply is to the handshake.
-    let (mut input, mut extent, mut skipped) = (Vec::with_capacity(4096), Extent::default(), 0);
+    let mut input = Vec::with_capacity(4096);
+    let mut extent = Extent::default();
+    let mut skipped = 0;
     loop {
         match extent.find(&input).map_err(unknown)? {
             Some(length) if skipped == count || input[0] == b'-' => {
@@ -243,7 +245,9 @@ async fn run_commands(node: &Node, commands: &[u8], count: u8) -> Result<Vec<u8>
                 return Ok(input);
             }
             Some(length) => {
-                (input, extent, skipped) = (input.split_off(length), Extent::default(), skipped + 1)
+                input = input.split_off(length);
+                extent = Extent::default();
+                skipped += 1;
             }
             None if socket.read_buf(&mut input).await.map_err(unknown)? == 0 => {
                 return Err(unknown(PeerError::Closed));

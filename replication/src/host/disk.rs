@@ -177,7 +177,8 @@ impl File for BufferedFile {
     fn read(&self, offset: u64, length: usize) -> Pending<'_, Vec<u8>> {
         let file = self.file.clone();
         self.disk.blocking(move || {
-            let (mut bytes, mut done) = (vec![0; length], 0);
+            let mut bytes = vec![0; length];
+            let mut done = 0;
             while done < length {
                 match file.read_at(&mut bytes[done..], offset + done as u64) {
                     Ok(0) => break,

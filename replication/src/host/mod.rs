@@ -60,12 +60,10 @@ impl Shard {
     ) -> Result<JoinHandle<Result<(), Error>>, Error> {
         let listener = socket2::Socket::from(listener);
         let address = listener.local_addr().map_err(Error::runtime)?;
-        let (is_unix, exposed) = (
-            address.is_unix(),
-            address
-                .as_socket()
-                .filter(|own| !own.ip().to_canonical().is_loopback()),
-        );
+        let is_unix = address.is_unix();
+        let exposed = address
+            .as_socket()
+            .filter(|own| !own.ip().to_canonical().is_loopback());
         if let Some(address) =
             exposed.filter(|_| self.config.secret.is_none() && self.config.tls.is_none())
         {

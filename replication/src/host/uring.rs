@@ -43,19 +43,19 @@ pub(super) fn executor() -> Option<LocalExecutor> {
 /// log recovery, it never wakes. A glommio timer cannot prevent this, because the task that would
 /// set it again may be among the runnable ones.
 pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) -> io::Result<T> {
-    let ((sender, wakers), (stop, stopped)) = (flume::bounded::<Waker>(1), flume::bounded::<()>(0));
+    let (sender, wakers) = flume::bounded::<Waker>(1);
+    let (stop, stopped) = flume::bounded::<()>(0);
     // When `main` was last polled, in microseconds since `start`, and how often since the watchdog
     // looked.
-    let (start, activity) = (
-        Instant::now(),
-        Arc::new((AtomicU64::new(0), AtomicU64::new(0))),
-    );
+    let start = Instant::now();
+    let activity = Arc::new((AtomicU64::new(0), AtomicU64::new(0)));
     let watched = activity.clone();
     let watchdog = thread::Builder::new()
         .name("replication-wd".into())
         .spawn(move || {
             let Ok(waker) = wakers.recv() else { return };
-            let ((polled_us, polls), mut wait) = (&*watched, WATCHDOG_INTERVAL);
+            let (polled_us, polls) = &*watched;
+            let mut wait = WATCHDOG_INTERVAL;
             while stopped.recv_timeout(wait) == Err(flume::RecvTimeoutError::Timeout) {
                 let interval = if polls.swap(0, Relaxed) > IDLE_POLLS_MAX {
                     WATCHDOG_INTERVAL
@@ -96,11 +96,9 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
 /// glommio 0.12 registers a timer again on every poll and cancels only the last registration. The
 /// others would pile up, and each wake the thread, so this polls it once per waker.
 pub(super) fn sleep(duration: Duration) -> impl Future<Output = ()> {
-    let (deadline, mut timer, mut registered) = (
-        Instant::now() + duration,
-        Timer::new(duration),
-        None::<Waker>,
-    );
+    let deadline = Instant::now() + duration;
+    let mut timer = Timer::new(duration);
+    let mut registered = None::<Waker>;
     poll_fn(move |cx| {
         if Instant::now() >= deadline {
             return Poll::Ready(());

@@ -25,7 +25,8 @@ impl Splitter {
     }
 
     pub(crate) fn next(&mut self, mut capacity: usize, time_ms: u64) -> Fragment {
-        let (continues, mut pieces) = (self.offset > 0, Vec::new());
+        let continues = self.offset > 0;
+        let mut pieces = Vec::new();
         while let Some(payload) = self.payloads.front().filter(|_| capacity > 0) {
             let length = capacity.min(payload.bytes.len() - self.offset);
             capacity = capacity.saturating_sub(length + size_of::<Payload>());
@@ -92,9 +93,11 @@ impl Assembler {
                 payload.bytes.extend_from_slice(&piece.bytes);
             }
             self.partial.extend(pieces.cloned());
-            (self.time_ms, complete) = (fragment.time_ms, fragment.last);
+            self.time_ms = fragment.time_ms;
+            complete = fragment.last;
         }
-        let (index, term) = (entry.position.index, entry.position.term);
+        let index = entry.position.index;
+        let term = entry.position.term;
         complete.then(|| Batch {
             index,
             term,

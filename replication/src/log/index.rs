@@ -38,8 +38,9 @@ impl Extent {
             .read(range.start, (range.end - range.start) as usize)
             .await
             .map_err(Error::io("read", &segment.path))?;
-        let (mut decoder, mut entries, mut end) =
-            (segment.decoder(codec)?, Vec::<Entry>::new(), range.start);
+        let mut decoder = segment.decoder(codec)?;
+        let mut entries = Vec::<Entry>::new();
+        let mut end = range.start;
         for frame in segment.frames(&bytes, range.start) {
             for record in segment.records(&mut *decoder, &frame)? {
                 if let Record::Entry(entry) = record {
@@ -98,7 +99,8 @@ impl Index {
             let Record::Entry(entry) = record else {
                 continue;
             };
-            let (index, decoded_bytes) = (entry.position.index, entry.bytes() as u64);
+            let index = entry.position.index;
+            let decoded_bytes = entry.bytes() as u64;
             last.highest_index = last.highest_index.max(index);
             self.extents.truncate(
                 self.extents
@@ -112,7 +114,8 @@ impl Index {
                     && (extent.range.end == range.end
                         || extent.decoded_bytes.max(range.end - extent.range.start) < EXTENT_BYTES)
                 {
-                    (extent.range.end, extent.indexes.end) = (range.end, index + 1);
+                    extent.range.end = range.end;
+                    extent.indexes.end = index + 1;
                     extent.decoded_bytes += decoded_bytes;
                     continue;
                 }

@@ -103,7 +103,8 @@ impl Log {
         platform: Rc<dyn Platform>,
         config: &Config,
     ) -> Result<(Log, NextSegment), Error> {
-        let (disk, dir) = (platform.disk(), config.dir.join(LOG_DIR));
+        let disk = platform.disk();
+        let dir = config.dir.join(LOG_DIR);
         disk.create_dir(&dir)
             .await
             .map_err(Error::io("create", &dir))?;

@@ -75,7 +75,8 @@ impl Recovered {
                     _ => {}
                 }
             }
-            (end, self.next_frame) = (frame.range.end, frame.header.first_lsn.0 + 1);
+            end = frame.range.end;
+            self.next_frame = frame.header.first_lsn.0 + 1;
             self.index.add_frame(frame.range, &records);
         }
         self.torn = segment.check_tail(&bytes, end)?;

@@ -95,10 +95,8 @@ impl Segment {
 
     /// Examines what follows the frames that stop at `end`. Returns whether it is a torn write.
     pub(crate) fn check_tail(&self, file: &[u8], end: u64) -> Result<bool, Error> {
-        let (start, alignment) = (
-            file.len().min(end as usize),
-            self.header.align_bytes as usize,
-        );
+        let start = file.len().min(end as usize);
+        let alignment = self.header.align_bytes as usize;
         let torn = file[start..]
             .chunks(4096)
             .any(|block| block != &[0; 4096][..block.len()]);
@@ -176,7 +174,8 @@ impl SegmentWriter {
         new: NewSegment,
         first: &[Record],
     ) -> Result<Self, Error> {
-        let (temporary, path) = (dir.join("segment.tmp"), dir.join(file_name(new.number)));
+        let temporary = dir.join("segment.tmp");
+        let path = dir.join(file_name(new.number));
         // If a leftover file cannot be removed, creation reports it.
         let _ = disk.remove(&temporary).await;
         let created = disk.create(&temporary, new.preallocate).await;

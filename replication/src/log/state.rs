@@ -89,10 +89,8 @@ impl LogState {
                 {
                     return Err("an entry is out of sequence");
                 }
-                let (index, same_term) = (
-                    entry.position.index,
-                    entry.position.term == self.tail.position.term,
-                );
+                let index = entry.position.index;
+                let same_term = entry.position.term == self.tail.position.term;
                 let open = self
                     .incomplete
                     .last_mut()

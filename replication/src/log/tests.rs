@@ -59,11 +59,9 @@ impl Sample {
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let (id, position, dir) = (
-            MemberId(7),
-            Position { term: 1, index: 1 },
-            self.0.join(LOG_DIR),
-        );
+        let id = MemberId(7);
+        let position = Position { term: 1, index: 1 };
+        let dir = self.0.join(LOG_DIR);
         let mut info = Config::new(PathBuf::new(), 1, "node-a:7379".into()).node;
         info.tags.insert("zone".into(), "a".into());
         let membership = Membership {
@@ -76,18 +74,16 @@ impl Sample {
             membership_position: position,
             ..Default::default()
         };
-        let (vote, snapshot) = (
-            Vote {
-                term: 3,
-                candidate: id,
-                elected: true,
-            },
-            StoredSnapshot {
-                checkpoint,
-                end_index: 1,
-                dir: None,
-            },
-        );
+        let vote = Vote {
+            term: 3,
+            candidate: id,
+            elected: true,
+        };
+        let snapshot = StoredSnapshot {
+            checkpoint,
+            end_index: 1,
+            dir: None,
+        };
         let election = Election {
             term: 2,
             leader: id,
@@ -104,7 +100,8 @@ impl Sample {
             random: 0,
         };
 
-        let (mut state, mut splitter) = (LogState::default(), Splitter::default());
+        let mut state = LogState::default();
+        let mut splitter = Splitter::default();
         let mut writer = SegmentWriter::create(
             &HostDisk::default(),
             &PlainCodec,
@@ -282,11 +279,9 @@ fn batches_survive_every_fragment_size_and_end_at_a_gap() {
         let [whole, mut broken, later] =
             [(); 3].map(|()| fragments(&mut splitter, batch.clone(), capacity));
         broken.pop();
-        let (mut assembler, mut state, mut batches) = (
-            Assembler::new(Checkpoint::default()),
-            LogState::default(),
-            Vec::new(),
-        );
+        let mut assembler = Assembler::new(Checkpoint::default());
+        let mut state = LogState::default();
+        let mut batches = Vec::new();
         for entry in entries(2, 1, [vec![Body::Blank], whole, broken, later].concat()) {
             batches.extend(assembler.push(&entry));
             state.apply(&Record::Entry(entry)).unwrap();

@@ -36,11 +36,9 @@ impl Log {
             number,
             first_frame,
         } = next;
-        let (id, time_ms, random) = (
-            self.state().hard.id,
-            self.platform.wall_ms(),
-            self.platform.random(),
-        );
+        let id = self.state().hard.id;
+        let time_ms = self.platform.wall_ms();
+        let random = self.platform.random();
         let new = NewSegment {
             id,
             number,
@@ -132,7 +130,9 @@ impl Log {
                     .await?
             }
         };
-        let (mut written_commit, mut sealed, mut rotating) = (self.state().commit, true, false);
+        let mut written_commit = self.state().commit;
+        let mut sealed = true;
+        let mut rotating = false;
         let has_work = || !self.queue.borrow().is_empty();
         loop {
             let has_frame = || has_work() || !sealed || self.state().commit > written_commit;
@@ -145,8 +145,10 @@ impl Log {
             }
             self.work.wait_until(has_frame).await;
             timeout(IDLE_DELAY, self.work.wait_until(has_work)).await;
-            let (mut records, mut callbacks, mut preamble, mut bytes) =
-                (Vec::new(), Vec::new(), None, 0);
+            let mut records = Vec::new();
+            let mut callbacks = Vec::new();
+            let mut preamble = None;
+            let mut bytes = 0;
             while preamble.is_none() {
                 let mut queue = self.queue.borrow_mut();
                 match queue.pop_front() {
@@ -181,7 +183,8 @@ impl Log {
             callbacks.into_iter().for_each(|callback| callback());
             synced.notify();
             if let Some(preamble) = preamble {
-                (writer, rotating) = (self.rotate(writer, &preamble).await?, false);
+                writer = self.rotate(writer, &preamble).await?;
+                rotating = false;
             } else if !rotating && !self.stats().disk_full && self.should_rotate(&writer) {
                 self.enqueue(Queued::Rotate(self.state().preamble()));
                 rotating = true;

@@ -426,7 +426,8 @@ impl Leader<'_> {
 
     /// Makes at most one change that needs no operator.
     async fn maintain(&self) -> Outcome<()> {
-        let (node, membership) = (self.node, self.node.membership());
+        let node = self.node;
+        let membership = self.node.membership();
         if membership.voters.len() > 1 {
             return self.change(MembershipChange::Voters(self.voters())).await;
         }
@@ -522,7 +523,8 @@ impl Leader<'_> {
 
     /// The cores reset their clocks at the end of a drain, when no message carries the old time.
     async fn reset_clock(&self) -> Outcome<MemberId> {
-        let (node, is_requested) = (self.node, &self.node.shared.vitals.resets_clock);
+        let node = self.node;
+        let is_requested = &self.node.shared.vitals.resets_clock;
         if node.feature_level() < FeatureLevel::V4 {
             return refuse(
                 "older releases cannot replay a clock reset; run `corewheel cluster \

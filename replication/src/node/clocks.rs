@@ -81,11 +81,9 @@ impl Node {
 
     /// Whether enough clocks have been compared, with a result that lets this node serve.
     pub(super) fn is_clock_confirmed(&self) -> bool {
-        let (membership, wall_ms, skew) = (
-            self.membership(),
-            self.platform.wall_ms(),
-            self.supervision().clock_skew,
-        );
+        let membership = self.membership();
+        let wall_ms = self.platform.wall_ms();
+        let skew = self.supervision().clock_skew;
         let has_answered = |id| {
             id == self.id
                 || self

@@ -37,7 +37,8 @@ impl Node {
         &self,
         snapshot: &StoredSnapshot,
     ) -> Result<Vec<(String, Box<dyn File>, u64)>, Error> {
-        let (disk, mut files) = (self.platform.disk(), Vec::new());
+        let disk = self.platform.disk();
+        let mut files = Vec::new();
         let Some(dir) = snapshot.dir.as_ref().map(|dir| self.config.dir.join(dir)) else {
             return Ok(files);
         };
@@ -99,10 +100,8 @@ impl Node {
     }
 
     pub(super) async fn record_snapshot(self: Rc<Self>, core: u16, snapshot: Snapshot) {
-        let (dir, end_index) = (
-            Some(snapshot.dir.clone()),
-            snapshot.end_index.max(snapshot.start_index),
-        );
+        let dir = Some(snapshot.dir.clone());
+        let end_index = snapshot.end_index.max(snapshot.start_index);
         let usable = self.snapshot().index().max(1)..=self.log.state().commit;
         let checkpoint = self
             .log
@@ -128,10 +127,8 @@ impl Node {
     /// The snapshot's index, or an earlier one from which a member that is not dead can catch up
     /// within the limit.
     fn purgeable_index(&self, catch_up_bytes: u64) -> u64 {
-        let (base, snapshot) = (
-            self.log.state().base().index,
-            self.log.stats().snapshot_index,
-        );
+        let base = self.log.state().base().index;
+        let snapshot = self.log.stats().snapshot_index;
         let bytes_max = self.log.bytes_after(snapshot) + catch_up_bytes;
         let membership = self.membership();
         let peers = membership
@@ -164,7 +161,8 @@ impl Node {
     }
 
     async fn delete_snapshot(&self, dir: &str) -> io::Result<()> {
-        let (disk, dir) = (self.platform.disk(), self.config.dir.join(dir));
+        let disk = self.platform.disk();
+        let dir = self.config.dir.join(dir);
         // In reverse order the manifest goes first.
         for name in disk.list(&dir).await?.iter().rev() {
             disk.remove(&dir.join(name)).await?;
@@ -173,7 +171,9 @@ impl Node {
     }
 
     pub(super) async fn compact(&self) -> Result<(), Error> {
-        let (mut measured, mut snapshot_bytes, mut next_request) = (None, 0, now());
+        let mut measured = None;
+        let mut snapshot_bytes = 0;
+        let mut next_request = now();
         let mut checked_syncs = 0;
         let mut is_short = false;
         loop {

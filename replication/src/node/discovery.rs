@@ -126,10 +126,8 @@ impl Node {
     /// Notes that an authenticated member of `cluster`, at `address`, expected another node at this
     /// one's address.
     pub(crate) fn note_former_peer(&self, cluster: ClusterId, address: &str) {
-        let (discovery, mut former_peers) = (
-            &self.config.discovery,
-            self.joining.former_peers.borrow_mut(),
-        );
+        let discovery = &self.config.discovery;
+        let mut former_peers = self.joining.former_peers.borrow_mut();
         if discovery.group.is_some() || check_address(address).is_err() {
             return;
         }
@@ -368,7 +366,8 @@ impl Node {
                 a new replica set whose other nodes are empty; use an empty directory to join";
             return Err(Error::Config(problem.into()));
         }
-        let (found, expected) = (probe.nodes.len(), self.config.discovery.expected_nodes);
+        let found = probe.nodes.len();
+        let expected = self.config.discovery.expected_nodes;
         let founder = probe
             .nodes
             .values()

@@ -33,8 +33,9 @@ impl Node {
                 .await;
             let link = Link::open(&self, leader, self.call_timeout());
             while self.leader() == Some(leader) {
-                let (node, until, reply) =
-                    (self.clone(), now() + bound, link.call(Call::ReadIndex));
+                let node = self.clone();
+                let until = now() + bound;
+                let reply = link.call(Call::ReadIndex);
                 let probe = async move {
                     if let (Ok(Reply::ReadIndex(Some(index))), Some(fresh_until_ns)) =
                         (reply.await, &node.shared.fresh_until_ns)

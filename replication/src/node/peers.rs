@@ -83,7 +83,8 @@ impl Peers {
                 awaited_since: Cell::new(None),
                 testimony: RefCell::default(),
             });
-            let (node, monitored) = (node.clone(), peer.clone());
+            let node = node.clone();
+            let monitored = peer.clone();
             spawn(async move {
                 race(
                     monitored.monitor(&node, id),
@@ -118,13 +119,11 @@ impl Peers {
 impl Peer {
     /// Returns when the peer is no longer a member.
     async fn monitor(&self, node: &Node, id: MemberId) {
-        let (timeouts, mut earlier_commit) =
-            (node.config.timeouts, node.log.state().last_boundary());
+        let timeouts = node.config.timeouts;
+        let mut earlier_commit = node.log.state().last_boundary();
         while node.membership().nodes.contains_key(&id) {
-            let (expected, round) = (
-                std::mem::replace(&mut earlier_commit, node.log.state().last_boundary()),
-                node.peers.rounds.get(),
-            );
+            let expected = std::mem::replace(&mut earlier_commit, node.log.state().last_boundary());
+            let round = node.peers.rounds.get();
             self.ping(node, id).await;
             if node.needs_testimony(id)
                 && let Ok(Reply::Silences(silences)) = self.link.call(Call::Silences).await
@@ -220,7 +219,8 @@ impl Peer {
                 node.address_of(id).unwrap_or_default()
             );
         }
-        (observed.error, observed.current_since) = (Some(error), None);
+        observed.error = Some(error);
+        observed.current_since = None;
     }
 
     async fn send_broadcasts(&self, node: &Rc<Node>, id: MemberId) {
@@ -366,11 +366,9 @@ impl Node {
 
     /// The health in this node's status.
     pub(super) fn reported_health(&self, id: MemberId) -> Health {
-        let (detector, timeouts, peers) = (
-            self.supervision().detector,
-            &self.config.timeouts,
-            self.peers.peers.borrow(),
-        );
+        let detector = self.supervision().detector;
+        let timeouts = &self.config.timeouts;
+        let peers = self.peers.peers.borrow();
         let Some(peer) = peers.get(&id) else {
             return Health::Alive;
         };

@@ -268,27 +268,26 @@ impl Node {
         let queues = (0..self.config.cores)
             .map(|_| CoreQueue::default())
             .collect();
-        let (splitter, in_flight, commit_time) = Default::default();
         let proposer = Proposer {
             term,
             queues,
             queued_bytes: 0,
-            splitter,
-            in_flight,
+            splitter: Default::default(),
+            in_flight: Default::default(),
             read_round: None,
-            commit_time,
+            commit_time: Default::default(),
         };
         self.proposer.replace(Some(proposer));
         self.extend_lease();
-        self.cores
-            .update_all(|core| (core.leading, core.drains) = (true, 0));
+        self.cores.update_all(|core| {
+            core.leading = true;
+            core.drains = 0;
+        });
         self.cores.send_all(&Event::Promote { term });
         self.publish_status();
         self.changed.notify();
-        let (peer_address, transferred) = (
-            self.config.node.peer_address.clone(),
-            self.leadership.was_transferred(term),
-        );
+        let peer_address = self.config.node.peer_address.clone();
+        let transferred = self.leadership.was_transferred(term);
         let election = Election {
             term,
             leader: self.id,
@@ -313,10 +312,8 @@ impl Node {
                         Command::Fragment(fragment)
                             if payload_bytes(&fragment.pieces) >= BUSY_FRAGMENT_BYTES
                     );
-                    let (proposal, busy_delay) = (
-                        self.raft().propose(term, command).await,
-                        is_large.then(|| sleep(BUSY_DELAY)),
-                    );
+                    let proposal = self.raft().propose(term, command).await;
+                    let busy_delay = is_large.then(|| sleep(BUSY_DELAY));
                     self.with_proposer(term, |proposer| {
                         let pace = self.spans_regions().then(|| {
                             sleep(

@@ -55,7 +55,8 @@ impl Node {
         };
         let mut assembler = Assembler::new(start);
         // The index and size of each batch that some core has not applied.
-        let (mut window, mut window_bytes) = (VecDeque::<(u64, usize)>::new(), 0);
+        let mut window = VecDeque::<(u64, usize)>::new();
+        let mut window_bytes = 0;
         loop {
             let next_step = || {
                 let applied = self.cores.applied();

@@ -65,11 +65,9 @@ impl Shard {
         platform: Rc<dyn Platform>,
         wake: WakeCore,
     ) -> LocalBoxFuture<'static, Result<(), Error>> {
-        let (shared, inbox, cores) = (
-            self.shared.clone(),
-            self.inbox.clone(),
-            Rc::new(Cores::new(self.events.clone(), wake)),
-        );
+        let shared = self.shared.clone();
+        let inbox = self.inbox.clone();
+        let cores = Rc::new(Cores::new(self.events.clone(), wake));
         Box::pin(async move {
             let result = runtime::run(platform.clone(), self.main(platform, cores.clone())).await;
             shared.lease.revoke();
@@ -259,9 +257,10 @@ impl Node {
             Request::Drained => self
                 .cores
                 .update(core, |state| state.drains = state.drains.saturating_sub(1)),
-            Request::Demoted { dirty } => self
-                .cores
-                .update(core, |state| (state.leading, state.dirty) = (false, dirty)),
+            Request::Demoted { dirty } => self.cores.update(core, |state| {
+                state.leading = false;
+                state.dirty = dirty;
+            }),
             Request::StepDown => self.step_down("the engine asked for it"),
             Request::SnapshotFinished(snapshot) => {
                 spawn(self.clone().record_snapshot(core, snapshot))

@@ -57,7 +57,8 @@ impl Node {
     }
 
     fn diagnose(&self) -> Diagnosis {
-        let (membership, wall_ms) = (self.membership(), self.platform.wall_ms());
+        let membership = self.membership();
+        let wall_ms = self.platform.wall_ms();
         Diagnosis {
             problem: self.problem_of(self.id),
             problems: membership
@@ -96,9 +97,11 @@ impl Node {
             .filter(|&problem| problem != Problem::Learner)
             .map(|problem| problem.description().to_owned());
         *lock(&self.shared.vitals.diagnosis) = Arc::new(diagnosis);
-        let (state, writer, mut counters) =
-            (self.log.state(), self.log.stats(), *self.counters.borrow());
-        (counters.log_syncs, counters.log_written_bytes) = (writer.syncs, writer.written_bytes);
+        let state = self.log.state();
+        let writer = self.log.stats();
+        let mut counters = *self.counters.borrow();
+        counters.log_syncs = writer.syncs;
+        counters.log_written_bytes = writer.written_bytes;
         counters.dropped_broadcasts += self.shared.dropped_broadcasts.load(Relaxed);
         let status = Arc::new(Status {
             cluster_name: self.config.cluster_name.clone(),

@@ -31,10 +31,8 @@ impl Node {
         self: &Rc<Self>,
         wanted: Option<MemberId>,
     ) -> Outcome<Vec<MemberId>> {
-        let (voters, election) = (
-            self.membership().voters.last().cloned().unwrap_or_default(),
-            self.config.timeouts.election,
-        );
+        let voters = self.membership().voters.last().cloned().unwrap_or_default();
+        let election = self.config.timeouts.election;
         if let Some(id) = wanted.filter(|id| !voters.contains(id)) {
             return refuse(format!("{id} is a learner and cannot lead"));
         }
@@ -166,7 +164,8 @@ impl Node {
             self.leader()
                 .or_else(|| candidates.iter().copied().find(serves))
         };
-        let (deadline, mut found) = (now() + self.call_timeout(), None);
+        let deadline = now() + self.call_timeout();
+        let mut found = None;
         while found.is_none() && now() < deadline {
             found = timeout(
                 self.config.timeouts.heartbeat,

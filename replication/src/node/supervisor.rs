@@ -151,15 +151,11 @@ impl Node {
     }
 
     fn sample_progress(&self, elapsed: Duration) {
-        let (watches, vitals) = (
-            &mut *self.supervisor.watches.borrow_mut(),
-            &self.shared.vitals,
-        );
-        let (applied, commit, is_elected) = (
-            self.cores.applied(),
-            self.log.state().commit,
-            self.active_term().is_some(),
-        );
+        let watches = &mut *self.supervisor.watches.borrow_mut();
+        let vitals = &self.shared.vitals;
+        let applied = self.cores.applied();
+        let commit = self.log.state().commit;
+        let is_elected = self.active_term().is_some();
         let is_serving = self.serving_term().is_some();
         watches.disk.sample(
             (self.log.unsynced_bytes() > 0).then_some(self.log.stats().syncs),
@@ -226,12 +222,10 @@ impl Node {
     }
 
     fn find_problem(&self) -> Option<Problem> {
-        let (
-            watches,
-            Supervision {
-                stall, clock_skew, ..
-            },
-        ) = (self.supervisor.watches.borrow(), self.supervision());
+        let watches = self.supervisor.watches.borrow();
+        let Supervision {
+            stall, clock_skew, ..
+        } = self.supervision();
         let is_serving = self.serving_term().is_some();
         // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores
         // ignore the system clock.

@@ -32,14 +32,13 @@ impl Ticker {
 
 impl Node {
     pub(super) async fn tick(self: &Rc<Self>) -> Result<(), Error> {
-        let (mut last_index, mut written_at) = (0, now());
+        let mut last_index = 0;
+        let mut written_at = now();
         loop {
             self.ticker.last.set(now());
             self.ticker.is_due.set(false);
-            let (is_leading, is_following) = (
-                self.active_term().is_some(),
-                self.has_heard_leader_within(self.config.timeouts.election / 2),
-            );
+            let is_leading = self.active_term().is_some();
+            let is_following = self.has_heard_leader_within(self.config.timeouts.election / 2);
             self.supervise();
             if let Some(raft) = self.raft.get() {
                 raft.check()?;

@@ -29,7 +29,8 @@ impl BroadcastQueue {
         self.queued
             .wait_until(|| !self.messages.borrow().is_empty())
             .await;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         while bytes < bytes_min {
             let Some(message) = self.messages.borrow_mut().pop_front() else {
                 break;

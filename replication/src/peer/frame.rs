@@ -29,10 +29,8 @@ pub(super) struct Cipher {
 impl Cipher {
     /// `greetings` has both sides' random challenges, so a recorded connection cannot be replayed.
     pub(super) fn new(secret: &[u8], greetings: &[u8], from_client: bool) -> Cipher {
-        let (extracted, label) = (
-            hkdf::Salt::new(hkdf::HKDF_SHA256, greetings).extract(secret),
-            [u8::from(from_client)],
-        );
+        let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, greetings).extract(secret);
+        let label = [u8::from(from_client)];
         let key = extracted
             .expand(&[&label], &AES_256_GCM)
             .expect("one key is within HKDF's output limit")
@@ -198,10 +196,8 @@ impl Connection {
 
     /// Applies the handshake's agreement on compression to all later frames.
     pub(crate) fn set_between_regions(&mut self, is_agreed: bool) {
-        (
-            self.reader.is_between_regions,
-            self.writer.is_between_regions,
-        ) = (is_agreed, is_agreed);
+        self.reader.is_between_regions = is_agreed;
+        self.writer.is_between_regions = is_agreed;
     }
 
     /// Raises the frame limit of an authenticated connection to that of calls between groups.

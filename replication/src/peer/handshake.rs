@@ -166,10 +166,8 @@ async fn send_hello(
         )
         .await?;
         let mut connection = secure(&node.config, socket, Some(name)).await?;
-        let (cluster_name, address) = (
-            node.config.cluster_name.clone(),
-            node.config.node.peer_address.clone(),
-        );
+        let cluster_name = node.config.cluster_name.clone();
+        let address = node.config.node.peer_address.clone();
         let hello = Hello {
             cluster_name,
             cluster: node.cluster(),
@@ -239,7 +237,8 @@ fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String
 }
 
 fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
-    let (name, address) = (&node.config.cluster_name, &node.config.node.peer_address);
+    let name = &node.config.cluster_name;
+    let address = &node.config.node.peer_address;
     node.may_connect()?;
     if hello.purpose == Purpose::Region && hello.to.is_none() {
         // Only a namespace that is linked to the caller's region accepts its changes.

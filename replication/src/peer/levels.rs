@@ -59,10 +59,8 @@ impl Levels {
         other: Levels,
         other_address: &str,
     ) -> Result<(), String> {
-        let (needed, (highest, outdated)) = (
-            self.lowest.max(other.lowest),
-            (self.highest, address).min((other.highest, other_address)),
-        );
+        let needed = self.lowest.max(other.lowest);
+        let (highest, outdated) = (self.highest, address).min((other.highest, other_address));
         if highest >= needed {
             return Ok(());
         }
@@ -80,10 +78,8 @@ mod tests {
 
     #[test]
     fn a_decoder_without_levels_skips_the_prefix() {
-        let (levels, answer) = (
-            Levels::starting_at(FeatureLevel::V4),
-            Err::<u64, _>("a string that is stored out of line".to_owned()),
-        );
+        let levels = Levels::starting_at(FeatureLevel::V4);
+        let answer = Err::<u64, _>("a string that is stored out of line".to_owned());
         let frame = answer.encode(levels.prefix());
         assert_eq!(
             (Encoding::decode(&frame), Levels::of_frame(&frame)),
@@ -101,10 +97,8 @@ mod tests {
 
     #[test]
     fn ranges_must_overlap() {
-        let (upgraded, finalized) = (
-            Levels::starting_at(FeatureLevel::V3),
-            Levels::starting_at(FeatureLevel::V4),
-        );
+        let upgraded = Levels::starting_at(FeatureLevel::V3);
+        let finalized = Levels::starting_at(FeatureLevel::V4);
         assert_eq!(upgraded.check("a", Levels::UNSTATED, "b"), Ok(()));
         assert_eq!(upgraded.check("a", finalized, "b"), Ok(()));
         let refusal = Err(

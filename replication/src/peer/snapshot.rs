@@ -150,7 +150,8 @@ async fn store_files(
     dir: &str,
     offer: &SnapshotOffer,
 ) -> Result<(), PeerError> {
-    let (disk, dir) = (node.platform.disk(), node.config.dir.join(dir));
+    let disk = node.platform.disk();
+    let dir = node.config.dir.join(dir);
     disk.create_dir(&dir)
         .await
         .map_err(Error::io("create", &dir))?;
@@ -160,7 +161,8 @@ async fn store_files(
             .create(&path, 0)
             .await
             .map_err(Error::io("create", &path))?;
-        let (mut offset, mut check) = (0, FileCheck::new(name, *length, &offer.files));
+        let mut offset = 0;
+        let mut check = FileCheck::new(name, *length, &offer.files);
         while offset < *length {
             let chunk = within(node.bulk_timeout() * STEP_TIMEOUTS, reader.receive_bytes()).await?;
             let end = offset + chunk.len() as u64;

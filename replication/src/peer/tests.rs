@@ -80,7 +80,8 @@ fn mutations(original: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 fn altered_and_replayed_frames_are_refused() {
     for secret in [None, Some(b"secret")] {
         let cipher = || secret.map(|secret| Cipher::new(secret, b"greetings", true));
-        let ((near, mut far), mut frame) = (tokio::io::duplex(1 << 16), Vec::new());
+        let (near, mut far) = tokio::io::duplex(1 << 16);
+        let mut frame = Vec::new();
         Connection::new(Box::new(near), None, cipher())
             .writer
             .send(&Call::Append(append()))

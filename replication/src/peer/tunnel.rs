@@ -56,7 +56,8 @@ pub(crate) async fn accept(node: &Node, mut connection: Connection) -> Result<()
         .as_ref()
         .ok_or_else(|| PeerError::Refused("this node accepts no tunnels".into()))?;
     let socket = connect()?;
-    let (gateway, mut has_switched) = (socket.peer_addr()?, false);
+    let gateway = socket.peer_addr()?;
+    let mut has_switched = false;
     match copy(node, &mut connection, socket, Some(&mut has_switched)).await {
         _ if has_switched => splice(node, connection, connect_worker(&gateway)?).await,
         result => result,

@@ -68,10 +68,8 @@ impl Raft {
             ..Default::default()
         };
         let config = Arc::new(config.validate().map_err(Error::runtime)?);
-        let (network, storage) = (
-            network::Network(node.clone()),
-            storage::Storage(node.clone()),
-        );
+        let network = network::Network(node.clone());
+        let storage = storage::Storage(node.clone());
         openraft::Raft::new(node.id, config, network, storage.clone(), storage)
             .await
             .map(Raft)

@@ -71,7 +71,8 @@ pub(super) struct Client {
 impl Client {
     #[allow(clippy::result_large_err, reason = "openraft defines the error type")]
     fn send(&self, append: Append) -> LocalBoxFuture<'static, Answer> {
-        let (previous, last) = (log_id(append.previous), log_id(append.last()));
+        let previous = log_id(append.previous);
+        let last = log_id(append.last());
         // openraft postpones a purge while a stream needs the entries. Failing the stream makes it
         // send the snapshot instead.
         if !append.entries.is_empty() && append.previous.index < self.node.compaction.purge_target()
@@ -181,14 +182,12 @@ impl NetStreamAppend<Types> for Client {
             {
                 return Ok(stream::once(self.heartbeat(append)).boxed_local());
             }
-            let (client, in_flight) = (
-                &*self,
-                if self.node.spans_regions() {
-                    CALLS_MAX
-                } else {
-                    APPENDS_IN_FLIGHT
-                },
-            );
+            let client = &*self;
+            let in_flight = if self.node.spans_regions() {
+                CALLS_MAX
+            } else {
+                APPENDS_IN_FLIGHT
+            };
             Ok(coalesce(requests)
                 .map(move |append| client.send(append))
                 .buffered(in_flight)
@@ -221,11 +220,9 @@ impl NetTransferLeader<Types> for Client {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        let (from, to, last) = (
-            (*request.from_leader()).into(),
-            *request.to_node_id(),
-            position(request.last_log_id().copied()),
-        );
+        let from = (*request.from_leader()).into();
+        let to = *request.to_node_id();
+        let last = position(request.last_log_id().copied());
         self.node
             .call(self.target, Call::Transfer { from, to, last })
             .await

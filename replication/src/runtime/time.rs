@@ -66,7 +66,8 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn fire(&self) {
-        let (now, mut waiting) = (now(), self.waiting.borrow_mut());
+        let now = now();
+        let mut waiting = self.waiting.borrow_mut();
         while let Some(timer) = waiting.first_entry().filter(|timer| timer.key().0 <= now) {
             timer.remove().wake();
         }

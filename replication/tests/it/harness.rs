@@ -80,7 +80,8 @@ impl Running {
         };
         match event {
             Event::Commit { index, lsn } => {
-                (self.index, self.committed[usize::from(core)]) = (index.max(self.index), lsn.0)
+                self.index = index.max(self.index);
+                self.committed[usize::from(core)] = lsn.0;
             }
             _ if core > 0 => {}
             Event::Load { snapshot, .. } => {
@@ -99,8 +100,10 @@ impl Running {
                 );
             }
             Event::Promote { term } => {
-                (self.term, self.draining, self.appended, self.committed) =
-                    (Some(term), false, [0; 2], [0; 2])
+                self.term = Some(term);
+                self.draining = false;
+                self.appended = [0; 2];
+                self.committed = [0; 2];
             }
             Event::Demote => self.term = None,
             Event::Drain => self.draining = true,
@@ -148,8 +151,10 @@ impl Nodes {
             config.timeouts.election = ELECTION_TIMEOUT;
             config.timeouts.suspect = ELECTION_TIMEOUT + Duration::from_secs(1);
             config.secret = Some(b"a secret for this test".to_vec());
-            (config.limits.fragment_bytes, config.limits.cache_bytes) = (4096, 8192);
-            (config.limits.segment_bytes, config.limits.catch_up_bytes) = (64 << 10, 0);
+            config.limits.fragment_bytes = 4096;
+            config.limits.cache_bytes = 8192;
+            config.limits.segment_bytes = 64 << 10;
+            config.limits.catch_up_bytes = 0;
             config
         });
         Nodes {
@@ -171,20 +176,18 @@ impl Nodes {
         };
         let thread = shard.spawn(host).unwrap();
         handle.start(initial_snapshot);
-        let (values, broadcasts, failure, term, confirmed, index, draining, appended, committed) =
-            Default::default();
         self.running[node] = Some(Running {
             handle,
             thread,
-            values,
-            broadcasts,
-            failure,
-            term,
-            confirmed,
-            index,
-            draining,
-            appended,
-            committed,
+            values: Default::default(),
+            broadcasts: Default::default(),
+            failure: Default::default(),
+            term: Default::default(),
+            confirmed: Default::default(),
+            index: Default::default(),
+            draining: Default::default(),
+            appended: Default::default(),
+            committed: Default::default(),
         });
     }
 
@@ -282,7 +285,8 @@ impl Nodes {
     }
 
     pub(crate) fn snapshot(&mut self, node: usize) {
-        let (index, text) = (self.node(node).index, self.node(node).values.join("\n"));
+        let index = self.node(node).index;
+        let text = self.node(node).values.join("\n");
         let dir = self.write_snapshot(node, &format!("snap-{index}"), &text);
         self.node(node).handle.send(
             0,

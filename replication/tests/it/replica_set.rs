@@ -122,7 +122,8 @@ fn the_parts_of_a_barrier_commit_in_one_batch() {
     let mut nodes = Nodes::new("barrier", 1, 1);
     nodes.start(0, None);
     nodes.leader();
-    let (term, handle) = (nodes.node(0).term.unwrap(), nodes.node(0).handle.clone());
+    let term = nodes.node(0).term.unwrap();
+    let handle = nodes.node(0).handle.clone();
     nodes.node(0).append(0, "part 0", 1);
     handle.send(0, Request::Barrier { term, barrier: 1 });
     nodes.node(0).append(1, "alone", 0);

@@ -68,7 +68,9 @@ impl History {
         if mix == Mix::Regional {
             return super::sharding::regions::choose(self, self.events, rng);
         }
-        let (db, n, mut keys) = (u16::from(rng.one_in(5)), self.events, ["a", "b", "c", "d"]);
+        let db = u16::from(rng.one_in(5));
+        let n = self.events;
+        let mut keys = ["a", "b", "c", "d"];
         rng.shuffle(&mut keys);
         let [x, y, z, _] = keys;
         let atomic = |kind: &str| {
@@ -283,10 +285,8 @@ impl Session {
             self.next_ns = u64::MAX;
         } else if now_ns >= self.next_ns {
             let (db, args) = history.choose(self.mix, rng);
-            let (commands, mut bytes) = (
-                [vec![split(&format!("SELECT {db}"))], commands(&args)].concat(),
-                Vec::new(),
-            );
+            let commands = [vec![split(&format!("SELECT {db}"))], commands(&args)].concat();
+            let mut bytes = Vec::new();
             for command in &commands {
                 wire::put_request(
                     &mut bytes,
@@ -296,7 +296,8 @@ impl Session {
             self.client
                 .get_or_insert_with(|| Client::connect(machine, MAIN.parse().expect("an address")))
                 .send_bytes(&bytes);
-            let (called, time_ms) = (history.next_event(), now_ns / 1_000_000);
+            let called = history.next_event();
+            let time_ms = now_ns / 1_000_000;
             self.open = Some((
                 Operation {
                     node,

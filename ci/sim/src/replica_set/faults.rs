@@ -71,10 +71,8 @@ const FAULTS: &[Fault] = &[
 
 impl World {
     pub(super) fn inject_random_fault(&mut self) {
-        let (fault, any) = (
-            FAULTS[self.rng.below(FAULTS.len() as u64) as usize],
-            self.rng.below(self.nodes.len() as u64) as usize,
-        );
+        let fault = FAULTS[self.rng.below(FAULTS.len() as u64) as usize];
+        let any = self.rng.below(self.nodes.len() as u64) as usize;
         let target = self.leader().filter(|_| !self.rng.one_in(3)).unwrap_or(any);
         self.inject(fault, target);
     }
@@ -103,7 +101,8 @@ impl World {
         let other = self.rng.below(count as u64) as usize;
         self.note(format!("{fault:?} on node {target}"));
         let routes = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-        let (node, healthy) = (&mut self.nodes[target], DiskOptions::default());
+        let node = &mut self.nodes[target];
+        let healthy = DiskOptions::default();
         node.may_fail |= matches!(fault, Fault::FailingDisk | Fault::FullDisk);
         match (fault, &mut node.process) {
             (Fault::Isolate, _) => self.network.partition(

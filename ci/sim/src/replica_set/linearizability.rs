@@ -80,8 +80,9 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
         if open.insert(index) {
             continue;
         }
-        let (mut stack, mut visited, mut next) =
-            (Vec::from_iter(possible), BTreeSet::new(), BTreeSet::new());
+        let mut stack = Vec::from_iter(possible);
+        let mut visited = BTreeSet::new();
+        let mut next = BTreeSet::new();
         while let Some((state, mut included)) = stack.pop() {
             if included.remove(&index) {
                 next.insert((state, included));
@@ -98,7 +99,8 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
                 ));
             }
             for &other in open.difference(&included) {
-                let (operation, mut after) = (operations[other], state.clone());
+                let operation = operations[other];
+                let mut after = state.clone();
                 let reply = history::apply(&mut after, operation.db, &operation.args);
                 if if let Outcome::Replied(seen) = &operation.outcome {
                     *seen == reply
@@ -124,10 +126,8 @@ fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), St
                     op.time_ms, op.node, op.db, op.args, op.outcome
                 )
             };
-            let (recent, state) = (
-                recent.map(describe).collect::<Vec<_>>().join("\n  after "),
-                visited.first().map(|first| &first.0),
-            );
+            let recent = recent.map(describe).collect::<Vec<_>>().join("\n  after ");
+            let state = visited.first().map(|first| &first.0);
             return Err(format!(
                 "not linearizable: {recent}\n  one possible state: {state:?}"
             ));

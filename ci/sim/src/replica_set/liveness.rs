@@ -134,7 +134,8 @@ impl World {
 
     fn force_transfer(&mut self, sick: usize) -> Result<(), String> {
         self.infect(sick, Sickness::StuckCore);
-        let (asked, target) = ((sick + 1) % 3, (sick + 2) % 3);
+        let asked = (sick + 1) % 3;
+        let target = (sick + 2) % 3;
         let id = self.statuses().nth(target).unwrap_or_default().id;
         let reply = self.ask(asked, &format!("REPLICASET TRANSFER-LEADER {id} FORCE"))?;
         let successor = self
@@ -287,11 +288,9 @@ impl World {
     }
 
     pub(super) fn ask(&mut self, node: usize, line: &str) -> Result<String, String> {
-        let (mut client, deadline_ns, mut replies) = (
-            self.send(node, line),
-            self.network.now_ns() + FAILOVER_NS_MAX,
-            Vec::new(),
-        );
+        let mut client = self.send(node, line);
+        let deadline_ns = self.network.now_ns() + FAILOVER_NS_MAX;
+        let mut replies = Vec::new();
         while replies.len() < 2 && !client.is_closed() && self.network.now_ns() < deadline_ns {
             self.run_until(self.network.now_ns() + MS)?;
             client.pump();

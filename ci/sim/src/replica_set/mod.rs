@@ -177,10 +177,8 @@ fn run_world(
 }
 
 fn node_config(node: usize, founders: usize, total: usize, rng: &mut Rng) -> Config {
-    let (mut config, ms) = (
-        Config::new("/data".into(), 1, peer_address(node)),
-        Duration::from_millis,
-    );
+    let mut config = Config::new("/data".into(), 1, peer_address(node));
+    let ms = Duration::from_millis;
     config.discovery.sources = (0..founders)
         .map(peer_address)
         .map(PeerSource::Address)
@@ -350,7 +348,8 @@ impl World {
         self.note("recovery begins".into());
         self.history.is_ending = true;
         self.check_digests()?;
-        let (start_ns, mut verified) = (self.network.now_ns(), false);
+        let start_ns = self.network.now_ns();
+        let mut verified = false;
         while self.network.now_ns() < start_ns + RECOVERY_NS_MAX {
             self.heal();
             if let Some(leader) = self.leader().filter(|_| !verified && self.is_complete()) {
@@ -380,10 +379,8 @@ impl World {
     }
 
     fn verify(&self, node: usize) {
-        let (sender, process) = (
-            self.verifications.0.clone(),
-            self.nodes[node].process.as_ref().expect("the node runs"),
-        );
+        let sender = self.verifications.0.clone();
+        let process = self.nodes[node].process.as_ref().expect("the node runs");
         process.handle.admin(AdminRequest::Verify, move |reply| {
             reply.into_iter().for_each(|reply| drop(sender.send(reply)))
         });
@@ -440,10 +437,8 @@ impl World {
         } else {
             Process::step
         };
-        let (result, power_loss) = (
-            step(process, now_ns, self.rng.one_in(2)),
-            self.rng.one_in(2),
-        );
+        let result = step(process, now_ns, self.rng.one_in(2));
+        let power_loss = self.rng.one_in(2);
         for session in &mut node.sessions {
             session.step(
                 index,
@@ -545,10 +540,8 @@ impl World {
         ));
         self.report.crashes += u64::from(self.nodes[index].process.is_some());
         self.stop(index);
-        let (node, down_ms) = (
-            &mut self.nodes[index],
-            if self.rng.one_in(2) { 30 } else { 900 },
-        );
+        let node = &mut self.nodes[index];
+        let down_ms = if self.rng.one_in(2) { 30 } else { 900 };
         node.start_ns = self.network.now_ns() + self.rng.below(down_ms * MS);
         if power_loss {
             node.disk.lose_power()

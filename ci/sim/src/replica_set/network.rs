@@ -46,15 +46,14 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(rng: Rng, delay_ns_max: u64) -> Network {
-        let (now_ns, timers, blocked, waiting_for_route, listeners, pipes) = Default::default();
         Network {
-            now_ns,
+            now_ns: Default::default(),
             rng: RefCell::new(rng),
-            timers,
-            blocked,
-            waiting_for_route,
-            listeners,
-            pipes,
+            timers: Default::default(),
+            blocked: Default::default(),
+            waiting_for_route: Default::default(),
+            listeners: Default::default(),
+            pipes: Default::default(),
             delay_ns_max: Cell::new(delay_ns_max),
             writes: RefCell::default(),
         }
@@ -197,7 +196,8 @@ pub(super) struct Socket {
 
 impl Socket {
     fn send(&self, bytes: &[u8]) {
-        let (mut pipe, arrival_ns) = (self.outgoing.borrow_mut(), self.network.arrival_ns());
+        let mut pipe = self.outgoing.borrow_mut();
+        let arrival_ns = self.network.arrival_ns();
         pipe.bytes += bytes.len();
         pipe.packets.push_back((arrival_ns, bytes.to_vec()));
         if let Some(reader) = pipe.reader.take() {

@@ -66,11 +66,10 @@ impl Platform for SimPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
-        let (network, at_ns) = (
-            self.network.clone(),
-            self.clock
-                .true_ns(self.now_ns() + duration.as_nanos() as u64),
-        );
+        let network = self.network.clone();
+        let at_ns = self
+            .clock
+            .true_ns(self.now_ns() + duration.as_nanos() as u64);
         Box::pin(poll_fn(move |cx| network.poll_time(at_ns, cx)))
     }
 
@@ -131,7 +130,8 @@ impl Files {
 
     /// Delivers completed operations.
     pub(super) fn poll(&self) {
-        let (mut requests, mut events) = (self.0.borrow_mut(), Vec::new());
+        let mut requests = self.0.borrow_mut();
+        let mut events = Vec::new();
         requests
             .kernel
             .turn(Wait::Forever, &mut events)
@@ -149,7 +149,8 @@ impl Files {
     }
 
     fn submit(&self, request: FileRequest) -> impl Future<Output = io::Result<FileDone>> + use<> {
-        let (requests, completion) = (&mut *self.0.borrow_mut(), Rc::<Completion>::default());
+        let requests = &mut *self.0.borrow_mut();
+        let completion = Rc::<Completion>::default();
         requests.next_token += 1;
         requests
             .waiting

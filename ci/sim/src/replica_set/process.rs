@@ -93,19 +93,18 @@ impl Process {
             },
         );
         machine.insert_disk(0, disk.clone());
-        let (slots, now) = (SlotMap::new(config.cores), machine.now());
+        let slots = SlotMap::new(config.cores);
+        let now = machine.now();
         let clock = Clock {
             started_ns: network.now_ns(),
             offset_ns: now.monotonic.0,
             rate_percent,
         };
         settings.cpus = (0..usize::from(config.cores)).collect();
-        let (settings, shared) = (
-            Arc::new(settings),
-            Arc::new(SharedState::new(slots, now.wall, now.monotonic, || {
-                rng.bits()
-            })),
-        );
+        let settings = Arc::new(settings);
+        let shared = Arc::new(SharedState::new(slots, now.wall, now.monotonic, || {
+            rng.bits()
+        }));
         config.codec = shared.replica_set.codec();
         let (handle, shard) = Shard::new(config).expect("a valid configuration");
         handle.supervise(Supervision::new(
@@ -136,7 +135,8 @@ impl Process {
                 });
         let cores = cores.zip(wakers.clone()).collect();
         let file_kernel = kernel();
-        let (file_waker, files) = (file_kernel.waker(), Files::new(file_kernel));
+        let file_waker = file_kernel.waker();
+        let files = Files::new(file_kernel);
         let platform = SimPlatform {
             node,
             network: network.clone(),
@@ -168,7 +168,8 @@ impl Process {
     }
 
     pub(super) fn set_pause(&mut self, pause: Option<Pause>) {
-        (self.pause, self.next_ns) = (pause, 0);
+        self.pause = pause;
+        self.next_ns = 0;
     }
 
     fn runs_core(&self, core: usize) -> bool {
@@ -252,7 +253,8 @@ impl Process {
     }
 
     fn step_core(&mut self, index: usize, now_ns: u64) -> Result<(), Box<dyn std::error::Error>> {
-        let (core, preemption) = (&mut self.cores[index].0, &mut self.preemptions[index]);
+        let core = &mut self.cores[index].0;
+        let preemption = &mut self.preemptions[index];
         if let Some(Preemption { had_input, .. }) =
             preemption.take_if(|preemption| preemption.until_ns <= now_ns)
         {

@@ -89,11 +89,9 @@ impl JwtSettings {
         SystemRandom::new()
             .fill(&mut epoch)
             .expect("the system RNG is available");
-        let (audiences, issuers, user_claim) = (
-            self.audiences.clone(),
-            self.issuers.clone(),
-            self.user_claim.clone(),
-        );
+        let audiences = self.audiences.clone();
+        let issuers = self.issuers.clone();
+        let user_claim = self.user_claim.clone();
         self.trust = Some(Arc::new(Trust {
             keys,
             audiences,

@@ -74,7 +74,8 @@ impl Users {
         name: Option<&str>,
         is_exempt: impl Fn(&[u8]) -> bool,
     ) {
-        let (dropped, mut was_granted) = (DbGrant::Number(db), false);
+        let dropped = DbGrant::Number(db);
+        let mut was_granted = false;
         self.map_db_grants(|record, grant| {
             if *grant != dropped || is_exempt(record) {
                 return Some(grant.clone());
@@ -194,14 +195,16 @@ impl Users {
             {
                 return None;
             }
-            let (mut next, mut mapped) = (permissions.clone(), mapped.into_iter());
+            let mut next = permissions.clone();
+            let mut mapped = mapped.into_iter();
             next.map_db_grants(|_| mapped.next().flatten());
             Some(next)
         };
         let mut has_new_roles = false;
         for (name, permissions) in self.roles.iter_mut() {
             if let Some(next) = changed(ROLE, name, permissions) {
-                (*permissions, has_new_roles) = (Arc::new(next), true);
+                *permissions = Arc::new(next);
+                has_new_roles = true;
             }
         }
         for user in self.by_name.values_mut() {

@@ -79,10 +79,13 @@ impl EntryClock {
         let us = from_us + now.monotonic.since(since) / 1000;
         self.last = now.monotonic;
         if (us..=self.ceiling_us).contains(&wall_us) {
-            (self.ahead_from, self.ahead_us, self.last_us) = (None, 0, wall_us);
+            self.ahead_from = None;
+            self.ahead_us = 0;
+            self.last_us = wall_us;
             return now;
         }
-        (self.ahead_us, self.last_us) = (us.saturating_sub(wall_us), us);
+        self.ahead_us = us.saturating_sub(wall_us);
+        self.last_us = us;
         Now {
             wall: WallMs(us / 1000),
             wall_us_part: (us % 1000) as u16,

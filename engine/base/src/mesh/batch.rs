@@ -236,7 +236,8 @@ impl<M: Message> MessageBatch<M> {
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
-        (self.external_bytes, self.stamp) = (0, None);
+        self.external_bytes = 0;
+        self.stamp = None;
         if self
             .extras
             .as_ref()

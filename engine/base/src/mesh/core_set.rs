@@ -56,16 +56,15 @@ impl CoreSet {
     /// The cores in ascending order.
     #[inline]
     pub(super) fn iter(self) -> impl Iterator<Item = CoreId> {
-        let (mut first, mut words) = (0, self);
+        let mut first = 0;
+        let mut words = self;
         std::iter::from_fn(move || {
             if words.is_empty() {
                 return None;
             }
             while words.0[0] == 0 {
-                (first, words.0) = (
-                    first + 64,
-                    std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0)),
-                );
+                first += 64;
+                words.0 = std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0));
             }
             let core = CoreId(first + words.0[0].trailing_zeros() as u16);
             words.0[0] &= words.0[0] - 1;

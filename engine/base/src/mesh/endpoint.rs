@@ -135,8 +135,8 @@ impl<M: Message> Queues<M> {
     }
 
     fn pair() -> [Queues<M>; 2] {
-        let ((to_b, from_a), (to_a, from_b)) =
-            (lane(BATCHES_IN_FLIGHT_MAX), lane(BATCHES_IN_FLIGHT_MAX));
+        let (to_b, from_a) = lane(BATCHES_IN_FLIGHT_MAX);
+        let (to_a, from_b) = lane(BATCHES_IN_FLIGHT_MAX);
         [(to_b, from_b), (to_a, from_a)].map(|(sender, receiver)| Queues {
             sender,
             receiver,
@@ -232,7 +232,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// Sends a [`Push`] that references `bytes` of data. The caller must bound
     /// [`Mesh::push_bytes`].
     pub fn push(&mut self, core: CoreId, message: M, cause: Option<ReplyHandle>, bytes: usize) {
-        let (inbox, bytes) = (self.inbox(core), bytes + size_of::<Push<M>>());
+        let inbox = self.inbox(core);
+        let bytes = bytes + size_of::<Push<M>>();
         inbox.push_bytes.fetch_add(bytes, Ordering::SeqCst);
         if inbox
             .pushes
@@ -248,7 +249,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             inbox.push_bytes.store(0, Ordering::SeqCst);
         }
         let link = &mut self.links[usize::from(core.0)];
-        (link.wake, link.has_pushed) = (core != self.me, true);
+        link.wake = core != self.me;
+        link.has_pushed = true;
         self.is_unused = false;
         self.dirty.insert(core);
         self.messages_sent += u64::from(core != self.me);
@@ -506,7 +508,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     fn send_all<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
-        let (dirty, mut targets) = (self.dirty, CoreSet::default());
+        let dirty = self.dirty;
+        let mut targets = CoreSet::default();
         self.is_blocked = false;
         for core in dirty.iter() {
             let [asks, answers] = &mut self.links[usize::from(core.0)].queues;
@@ -556,7 +559,8 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         let stamp = Stamp::open();
         for core in targets.iter() {
             let batch = &mut self.queues(core, Channel::Ask).outbox;
-            (batch.stamp, batch.departure) = (Some(stamp.clone()), departure);
+            batch.stamp = Some(stamp.clone());
+            batch.departure = departure;
             self.send(core, Channel::Ask);
         }
         self.sequencer.mark_queued(&stamp);

@@ -135,7 +135,9 @@ mod tests {
 
     #[test]
     fn a_preempted_sender_is_ordered_after_the_horizon() {
-        let (sequencer, slow, fast) = (Sequencer::default(), Stamp::open(), Stamp::open());
+        let sequencer = Sequencer::default();
+        let slow = Stamp::open();
+        let fast = Stamp::open();
         sequencer.mark_queued(&fast);
         let horizon = sequencer.horizon();
         assert!(sequencer.number(&fast) <= horizon && sequencer.number(&slow) > horizon);

@@ -37,13 +37,11 @@ pub(crate) fn settings_from(
     sources: &ConfigSources,
     dir: Option<PathBuf>,
 ) -> Result<Settings, ConfigError> {
-    let (mut options, mut settings) = (
-        ServerOptions {
-            dir,
-            ..ServerOptions::default()
-        },
-        Settings::default(),
-    );
+    let mut options = ServerOptions {
+        dir,
+        ..ServerOptions::default()
+    };
+    let mut settings = Settings::default();
     options.apply(&mut settings, sources)?;
     settings.port = options.port.unwrap_or(settings.port);
     if !options.bind.is_empty() {

@@ -306,7 +306,8 @@ impl std::str::FromStr for CpuList {
             match word.split_once('-') {
                 None => cpus.push(number(word)?),
                 Some((first, last)) => {
-                    let (first, last) = (number(first)?, number(last)?);
+                    let first = number(first)?;
+                    let last = number(last)?;
                     if first > last {
                         return Err(format!(
                             "the range '{word}' counts down; use {last}-{first}"
@@ -675,10 +676,8 @@ impl ServerOptions {
             ));
         }
         let backup_to = self.backup_to.clone();
-        let (http, grpc) = (
-            at(self.http_port, HTTP_PORT_ABOVE),
-            at(self.grpc_port, GRPC_PORT_ABOVE),
-        );
+        let http = at(self.http_port, HTTP_PORT_ABOVE);
+        let grpc = at(self.grpc_port, GRPC_PORT_ABOVE);
         let has_optional = [self.etcd_port, self.rcp_port, self.sql_port]
             .iter()
             .any(|port| matches!(port, Some(GatewayPort::At(_))));

@@ -50,10 +50,8 @@ mod tests {
                     .map(|pair| pair.1.to_owned())
             })
         };
-        let (general, traces) = (
-            "OTEL_EXPORTER_OTLP_ENDPOINT",
-            "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
-        );
+        let general = "OTEL_EXPORTER_OTLP_ENDPOINT";
+        let traces = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
         assert_eq!(
             with(&[(general, "http://a"), (traces, "")]),
             Ok(Some("http://a".to_owned()))

@@ -89,7 +89,9 @@ impl Namespace {
     fn quota(&self, is_replica: bool) -> Option<Namespace> {
         let mut limits = self.clone();
         if is_replica {
-            (limits.keys_max, limits.bytes_max, limits.eviction) = (0, 0, None);
+            limits.keys_max = 0;
+            limits.bytes_max = 0;
+            limits.eviction = None;
         }
         let is_any = limits.keys_max > 0
             || limits.bytes_max > 0

@@ -65,7 +65,8 @@ fn modified(files: &Files) -> Modified {
 
 fn load([cert, key, ca]: &Files) -> Result<Configs, Box<dyn Error>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let (identity, roots) = (load_identity(cert, key)?, Arc::new(load_roots(ca)?));
+    let identity = load_identity(cert, key)?;
+    let roots = Arc::new(load_roots(ca)?);
     let verifier =
         WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
     let server =

@@ -76,7 +76,8 @@ impl Settings {
                 .into_iter()
                 .map(|address| Listen::Tcp(SocketAddr::new(address, port))),
         );
-        (self.bind, self.port) = (bind, port);
+        self.bind = bind;
+        self.port = port;
         Ok(())
     }
 }

@@ -123,7 +123,8 @@ impl StandaloneWal {
         let mut file = create_private(&self.directory.segment(header.stream, 0))?;
         file.write_all(&header.to_bytes())?;
         let encoder = Encoder::of(&header, &self.keys).expect("the newest key is in the keyring");
-        let (seed, at) = (header.seed(), SEGMENT_HEADER_BYTES as u64);
+        let seed = header.seed();
+        let at = SEGMENT_HEADER_BYTES as u64;
         Ok(vacant.insert(Segment {
             file,
             encoder,
@@ -161,13 +162,12 @@ impl StandaloneWal {
         let StandaloneWal {
             node, generation, ..
         } = self;
-        let (clock_ms, created_ms) = (
-            self.positions
-                .iter()
-                .map(|position| position.clock_ms)
-                .fold(0, u64::max),
-            boot::now().wall.0,
-        );
+        let clock_ms = self
+            .positions
+            .iter()
+            .map(|position| position.clock_ms)
+            .fold(0, u64::max);
+        let created_ms = boot::now().wall.0;
         let generation_manifest = GenerationManifest {
             node,
             generation,
@@ -232,10 +232,8 @@ impl Segment {
     }
 
     fn write_frame(&mut self) -> io::Result<()> {
-        let (entries, entry_count) = (
-            std::mem::take(&mut self.entries),
-            std::mem::take(&mut self.count),
-        );
+        let entries = std::mem::take(&mut self.entries);
+        let entry_count = std::mem::take(&mut self.count);
         if entry_count == 0 {
             return Ok(());
         }

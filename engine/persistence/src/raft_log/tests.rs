@@ -44,7 +44,8 @@ fn batch(term: u64, first: u64, script: &str) -> Batch {
 
 /// The digest of a follower with this many cores after it has applied `batches`.
 fn follow(cores: u16, batches: &[&Batch]) -> Result<u64, ApplyError> {
-    let (map, mut sum) = (SlotMap::new(cores), 0u64);
+    let map = SlotMap::new(cores);
+    let mut sum = 0u64;
     for core in map.cores() {
         let mut shard = Shard::new(ShardConfig {
             key_seed: KeySeed::new(cores.into()),
@@ -70,10 +71,8 @@ fn follow(cores: u16, batches: &[&Batch]) -> Result<u64, ApplyError> {
 
 #[test]
 fn replay_is_idempotent_on_any_number_of_cores() {
-    let (first, second) = (
-        batch(2, 1, "INCR a; RPUSH b x; SWAPDB 0 1; INCR c"),
-        batch(3, 1, "INCR c; SADD d x"),
-    );
+    let first = batch(2, 1, "INCR a; RPUSH b x; SWAPDB 0 1; INCR c");
+    let second = batch(3, 1, "INCR c; SADD d x");
     let expected = follow(1, &[&first, &second]).unwrap();
     for cores in [1, 3, 8] {
         assert_eq!(
@@ -119,7 +118,8 @@ fn a_missing_or_failing_entry_is_an_error() {
 
 #[test]
 fn a_malformed_payload_never_panics() {
-    let (mut rng, mut errors) = (Rng::new(1), 0);
+    let mut rng = Rng::new(1);
+    let mut errors = 0;
     for _ in 0..300 {
         let mut batch = batch(2, 1, "INCR a; RPUSH b x; SWAPDB 0 1");
         let payload = &mut batch.payloads[0];

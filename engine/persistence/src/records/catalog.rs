@@ -239,10 +239,8 @@ impl Catalog {
             .filter(|(name, _)| name.starts_with(RECORD_PREFIX))
         {
             let invalid = |why: String| SystemRecordError::Invalid(record.clone(), why);
-            let (alias, lexicon) = (
-                record.strip_prefix(ALIAS_PREFIX),
-                record.strip_prefix(LEXICON_PREFIX),
-            );
+            let alias = record.strip_prefix(ALIAS_PREFIX);
+            let lexicon = record.strip_prefix(LEXICON_PREFIX);
             let mut parts = alias
                 .or(lexicon)
                 .unwrap_or(&record[RECORD_PREFIX.len()..])

@@ -244,7 +244,8 @@ impl ClusterMap {
         let discards_data = || {
             format!("joining group '{name}' would discard this node's data; use an empty directory")
         };
-        let (founder, peers) = (Some(node.member.0), vec![node.address.clone()]);
+        let founder = Some(node.member.0);
+        let peers = vec![node.address.clone()];
         let is_full = self.groups.len() >= GROUPS_MAX || self.last_group.0 == u16::MAX;
         let (id, is_founder) = match self.groups.iter_mut().find(|group| group.name == *name) {
             Some(group)
@@ -253,7 +254,8 @@ impl ClusterMap {
                         && node.has_data
                         && node.can_found) =>
             {
-                (group.founder, group.peers) = (founder, peers);
+                group.founder = founder;
+                group.peers = peers;
                 (group.id, true)
             }
             _ if node.has_data => return Err(discards_data()),
@@ -398,7 +400,9 @@ pub fn retained_records(stored: &Records, is_member: bool) -> Records {
     };
     view.map.id = 0;
     for group in &mut view.map.groups {
-        (group.peers, group.state, group.founder) = (Vec::new(), GroupState::Restoring, None);
+        group.peers = Vec::new();
+        group.state = GroupState::Restoring;
+        group.founder = None;
     }
     kept.chain(view.records()).collect()
 }

@@ -241,10 +241,8 @@ pub fn db_rules(
     configured: &Users,
 ) {
     for removed in stored.removed_in(current) {
-        let (declared, unedited) = (
-            configured.declared_definitions(),
-            configured.unedited_since(&previous.acl),
-        );
+        let declared = configured.declared_definitions();
+        let unedited = configured.unedited_since(&previous.acl);
         users.revoke_database(removed.db, Some(&removed.name), |record| {
             declared.contains_key(record) && !unedited.contains(record)
         });

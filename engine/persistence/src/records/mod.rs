@@ -81,7 +81,8 @@ pub(crate) fn has_namespaces(stored: &Records) -> bool {
 
 /// Splits stored records into definitions and baseline, without version bytes.
 pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
-    let (mut definitions, mut baseline) = (Records::new(), Records::new());
+    let mut definitions = Records::new();
+    let mut baseline = Records::new();
     level::decode(stored)?;
     for (name, value) in stored.iter().filter(|(name, _)| *name != level::RECORD) {
         let [FORMAT_VERSION, value @ ..] = value.as_slice() else {
@@ -114,7 +115,8 @@ pub fn validate(stored: &Records) -> Result<(), SystemRecordError> {
     let (namespaces, acl) = definitions
         .into_iter()
         .partition(|(name, _)| name.starts_with(NAMESPACE));
-    let (settings, empty) = (Settings::default(), Baseline::default());
+    let settings = Settings::default();
+    let empty = Baseline::default();
     merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
     merge::namespaces(namespaces, &empty, &empty, &settings).map(drop)
 }

@@ -140,7 +140,9 @@ impl ColdLoader {
     /// Takes the next items up to a segment, with the values that had to be read. Damaged ones are
     /// noted and left out.
     async fn read_batch(&mut self) -> Result<Vec<(Queued, Option<Vec<u8>>)>, RecoveryError> {
-        let (mut reads, mut bytes, mut batch) = (Vec::new(), 0, Vec::new());
+        let mut reads = Vec::new();
+        let mut bytes = 0;
+        let mut batch = Vec::new();
         while reads.len() < BATCH_LEN
             && bytes < BATCH_BYTES
             && let Some(next) = self.queue.front()

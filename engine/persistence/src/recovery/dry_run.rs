@@ -49,7 +49,8 @@ const MEMBER_SLICES: u16 = 4;
 pub fn dry_run(directory: &DataDir, keys: &Keyring) -> Result<ReplayReport, RecoveryError> {
     // Recovery's log lines describe a real start.
     let _quiet = set_default(NoSubscriber::default());
-    let (directory, keys) = (directory.clone(), keys.clone());
+    let directory = directory.clone();
+    let keys = keys.clone();
     let task = Task::new(FileOwner::Load, |ctx| async move {
         ctx.set_read_only();
         replay_in_slices(&ctx, &directory, &keys)
@@ -80,7 +81,9 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     let progress = Arc::new(RecoveryState::none());
     for slice in slices.cores() {
         runner.shard = empty_shard();
-        let (directory, folder, progress) = (directory.clone(), folder.clone(), progress.clone());
+        let directory = directory.clone();
+        let folder = folder.clone();
+        let progress = progress.clone();
         let load = Task::new(FileOwner::Load, |task| async move {
             task.set_read_only();
             load_snapshot(
@@ -97,8 +100,9 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
                 .run(load.numbered_from(u64::from(slice.0) << 32))?
                 .as_ref(),
         );
-        let (shard, partitions, mut applied) =
-            (&mut runner.shard, slices.partitions_of(slice), Ok(()));
+        let shard = &mut runner.shard;
+        let partitions = slices.partitions_of(slice);
+        let mut applied = Ok(());
         let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
             applied = apply(
                 &batch,
@@ -146,7 +150,8 @@ async fn replay_in_slices(
         .values()
         .map(|generation_manifest| generation_manifest.core_count)
         .fold(1, u16::max);
-    let (mut attempt, mut snapshot_error) = (0, None);
+    let mut attempt = 0;
+    let mut snapshot_error = None;
     'snapshots: loop {
         let base = inventory.snapshots.get(attempt);
         let decision = planner
@@ -165,7 +170,8 @@ async fn replay_in_slices(
             if let Some(manifest) = base {
                 match scope.place(&reader, manifest, &replayed).await {
                     Err(damage) if damage.allows_fallback() => {
-                        (attempt, snapshot_error) = (attempt + 1, Some(damage));
+                        attempt += 1;
+                        snapshot_error = Some(damage);
                         continue 'snapshots;
                     }
                     placed => placed?,
@@ -235,7 +241,8 @@ impl TaskRunner {
             scan_lock: &mut ScanLock::default(),
             settings,
         };
-        let (now_ms, mut events) = (kernel.now().wall.0, Vec::new());
+        let now_ms = kernel.now().wall.0;
+        let mut events = Vec::new();
         loop {
             if let Some(result) = task.step(kernel, &mut state, now_ms) {
                 return result;

@@ -60,10 +60,8 @@ impl Start {
         {
             return;
         }
-        let (partitions, progress) = (
-            SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1,
-            RecoveryState::none(),
-        );
+        let partitions = SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1;
+        let progress = RecoveryState::none();
         if load_snapshot(
             &self.ctx,
             &self.directory,

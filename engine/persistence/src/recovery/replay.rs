@@ -90,8 +90,9 @@ impl ReplayScope {
         let mut applying: Option<(Replayer, WalScanner)> = None;
         for segment in &stream.segments {
             let mut reading = reader.open(stream.id, *segment).await?;
-            let (header, seed, decoder) =
-                (reading.header.clone(), reading.seed, reading.decoder.take());
+            let header = reading.header.clone();
+            let seed = reading.seed;
+            let decoder = reading.decoder.take();
             let (mut current, mut scanner) = match applying.take() {
                 None => (
                     self.begin(decision, stream, reading.is_version_1),

@@ -232,7 +232,8 @@ impl SnapshotLoader {
                 self.take(header, stored, &mut decoder, shard)
             })
         });
-        (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
+        self.blocks = Some(blocks);
+        self.decoder = Some(decoder);
         self.error = fed.err();
         (self, bytes, from + len - unfed)
     }
@@ -303,7 +304,9 @@ impl SnapshotLoader {
                 .iter()
                 .find(|section| section.partition == partition && section.at == at)
                 .cloned();
-            (self.tally, self.placed, self.db) = (Tally::default(), 0, None);
+            self.tally = Tally::default();
+            self.placed = 0;
+            self.db = None;
             return match &self.active {
                 Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => {
                     wrong("a section's LSN or timestamp does not match the manifest")

@@ -31,10 +31,8 @@ impl Start {
         {
             return Ok(());
         }
-        let (scope, progress) = (
-            ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base),
-            RecoveryState::none(),
-        );
+        let scope = ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base);
+        let progress = RecoveryState::none();
         let recover = async {
             if let Some(manifest) = base {
                 scope.place(reader, manifest, &progress).await?;

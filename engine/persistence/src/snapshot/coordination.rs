@@ -418,7 +418,8 @@ mod tests {
 
     #[test]
     fn second_snapshot_is_scheduled_only_for_the_other_kind() {
-        let (save, rewrite) = (false, true);
+        let save = false;
+        let rewrite = true;
         let snapshots = Snapshots::default();
         assert!(
             snapshots.want(save).is_none() && !snapshots.want_next(rewrite),

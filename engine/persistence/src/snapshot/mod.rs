@@ -299,12 +299,14 @@ impl Snapshotter {
         self.begun = cx.now.monotonic;
         self.log_bytes_begun = cx.server.wal_bytes();
         self.log_bytes_found = 0;
-        let (server, directory, placement) =
-            (cx.server.clone(), self.directory.clone(), cx.placement);
+        let server = cx.server.clone();
+        let directory = self.directory.clone();
+        let placement = cx.placement;
         let NodeIdentity {
             node, generation, ..
         } = self.identity;
-        let (created_ms, keep) = (cx.now.wall.0, cx.state.settings.snapshot_keep as usize);
+        let created_ms = cx.now.wall.0;
+        let keep = cx.state.settings.snapshot_keep as usize;
         self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
             Coordinator {
                 ctx,
@@ -346,14 +348,15 @@ impl Snapshotter {
                 Stage::Waiting
             }
             Stage::Waiting if snapshots.all_prepared(cx.placement) => {
-                let (directory, node) = (self.directory.clone(), self.identity.node);
-                let (core_count, partitions) =
-                    (cx.placement.core_count(), cx.placement.partitions_of(cx.id));
-                let (id, created_ms, server) = (snapshots.id()?, cx.now.wall.0, server.clone());
-                let (keys, compression) = (
-                    cx.state.settings.keys.clone(),
-                    cx.state.settings.log_compression,
-                );
+                let directory = self.directory.clone();
+                let node = self.identity.node;
+                let core_count = cx.placement.core_count();
+                let partitions = cx.placement.partitions_of(cx.id);
+                let id = snapshots.id()?;
+                let created_ms = cx.now.wall.0;
+                let server = server.clone();
+                let keys = cx.state.settings.keys.clone();
+                let compression = cx.state.settings.log_compression;
                 let nonce_prefix = if keys.newest().is_some() {
                     cx.kernel.entropy() as u32
                 } else {
@@ -459,7 +462,8 @@ impl Snapshotter {
             .find(|(of, _)| *of == stream)
             .map_or(Lsn(0), |(_, lsn)| *lsn);
         let seqs = wal.take_segments_before(start);
-        let (directory, is_archived) = (self.directory.clone(), cx.server.archive().is_on());
+        let directory = self.directory.clone();
+        let is_archived = cx.server.archive().is_on();
         Stage::Compacting(self.task(FileOwner::Snapshot, |ctx| async move {
             for seq in seqs {
                 if let Err(failure) = ctx
@@ -474,7 +478,8 @@ impl Snapshotter {
 
     /// Requests an automatic snapshot if one is due. Runs ten times a second, on core 0.
     pub fn tick<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
-        let (now, settings) = (cx.now.monotonic, cx.state.settings.clone());
+        let now = cx.now.monotonic;
+        let settings = cx.state.settings.clone();
         if cx.id != CoreId(0) || self.coordinator.is_some() {
             return;
         }

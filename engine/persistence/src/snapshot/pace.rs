@@ -76,7 +76,9 @@ mod tests {
 
     /// The percentage of one simulated second that steps of 25 microseconds take.
     fn duty_percent(requests_per_second: u64) -> u64 {
-        let (mut pace, mut now, mut worked_ns) = (Pace::default(), MonotonicNs(0), 0);
+        let mut pace = Pace::default();
+        let mut now = MonotonicNs(0);
+        let mut worked_ns = 0;
         while now.0 < 1_000_000_000 {
             pace.note_requests(now.0 * requests_per_second / 1_000_000_000, now);
             now = MonotonicNs(now.max(pace.resumes_at()).0 + 25_000);

@@ -249,7 +249,8 @@ impl ShardSnapshot {
     async fn write_section(&self, partition: u16, output: &mut Output) -> Result<Section, Ended> {
         loop {
             let clock_ms = self.ctx.now_ms();
-            let (generation, positions) = (self.stream.generation, self.positions.clone());
+            let generation = self.stream.generation;
+            let positions = self.positions.clone();
             let begun = self
                 .ctx
                 .with_shard(move |state| {

@@ -110,7 +110,8 @@ impl Adopter {
             }
             opened => opened?,
         };
-        let (bytes, expected) = (open.traits.bytes, u64::from(item.file.bytes));
+        let bytes = open.traits.bytes;
+        let expected = u64::from(item.file.bytes);
         if !(expected.max(1)..=FILE_BYTES_MAX).contains(&bytes)
             && !spill_bug(SpillBug::TruncatedSegmentAdopted)
         {
@@ -138,7 +139,9 @@ impl Adopter {
             && let Some(log) = &self.log
             && let Ok((number, link)) = self.link(log, &path).await
         {
-            let (end, crc32c, entry_bytes) = (item.file.bytes, item.file.crc32c, item.entry_bytes);
+            let end = item.file.bytes;
+            let crc32c = item.file.crc32c;
+            let entry_bytes = item.entry_bytes;
             let empty = Segment::new(file(link), item.file.id, bytes as u32);
             log.lock().segments.insert(
                 number,
@@ -189,10 +192,8 @@ impl Adopter {
 
     /// Adds an entry to the log. `None` unless it is within an adopted segment.
     pub(crate) fn adopt(&self, location: Location) -> Option<SpillId> {
-        let (number, state) = (
-            *self.adopted.get(&location.segment)?,
-            &mut *self.log.as_ref()?.lock(),
-        );
+        let number = *self.adopted.get(&location.segment)?;
+        let state = &mut *self.log.as_ref()?.lock();
         let segment = state
             .segments
             .get_mut(&number)
@@ -249,7 +250,9 @@ impl Drop for Adopter {
         {
             state.space.take(segment.file_bytes, true);
             state.stats.file_bytes += u64::from(segment.file_bytes);
-            (segment.is_loading, state.has_adopted, state.needs_review) = (false, true, true);
+            segment.is_loading = false;
+            state.has_adopted = true;
+            state.needs_review = true;
         }
     }
 }

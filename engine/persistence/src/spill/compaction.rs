@@ -98,7 +98,8 @@ impl Compaction {
 
     /// Takes the bytes that [`Need::Read`] asked for.
     pub(super) fn take_chunk(&mut self, bytes: Result<Aligned, String>) {
-        (self.chunk, self.is_reading) = (bytes, false);
+        self.chunk = bytes;
+        self.is_reading = false;
     }
 
     /// Copies a few entries. A damaged one stays, and is noted.
@@ -121,7 +122,8 @@ impl Compaction {
             self.listed += STEP_ENTRIES;
             return Need::Step;
         }
-        let (file, mut bytes) = (segment.file.clone(), 0);
+        let file = segment.file.clone();
+        let mut bytes = 0;
         if self.queue.is_empty() {
             assert!(
                 !state.damaged.is_empty(),
@@ -143,8 +145,8 @@ impl Compaction {
             if is_live && !state.damaged.contains(&id) {
                 let Range { start, end } = file.extent(here);
                 if end > self.extent.end {
-                    (self.extent, self.is_reading) =
-                        (start..end.max(start + state.space.block_bytes), true);
+                    self.extent = start..end.max(start + state.space.block_bytes);
+                    self.is_reading = true;
                     return Need::Read(self.extent.clone());
                 }
                 let chunk = self.chunk.as_ref().map_err(String::clone);

@@ -139,7 +139,8 @@ impl SpillDriver {
     /// Starts the I/O that is due and advances compaction. `has_waiters` if a request may wait for
     /// a read. Returns whether such requests should ask again.
     pub fn poll(&mut self, kernel: &mut impl Kernel, has_waiters: bool) -> bool {
-        let (state, io) = (&mut *self.log.lock(), &mut self.io);
+        let state = &mut *self.log.lock();
+        let io = &mut self.io;
         if !has_waiters {
             state.reads.drop_unclaimed();
         }
@@ -183,7 +184,8 @@ impl SpillDriver {
     /// Takes the completion of a file request. Returns whether requests that wait for a read should
     /// ask again.
     pub fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
-        let (state, io) = (&mut *self.log.lock(), &mut self.io);
+        let state = &mut *self.log.lock();
+        let io = &mut self.io;
         self.log.has_work.store(true, Relaxed);
         match (
             io.requests
@@ -231,10 +233,8 @@ impl SpillDriver {
             }
             (Pending::Create(number, path), Ok(FileDone::Opened { file, traits })) => {
                 let key = [(); 4].map(|()| kernel.entropy().to_le_bytes());
-                let (blocking, key) = (
-                    kernel.blocking_file(file).expect("the file is open"),
-                    key.as_flattened().try_into(),
-                );
+                let blocking = kernel.blocking_file(file).expect("the file is open");
+                let key = key.as_flattened().try_into();
                 let file = Arc::new(SegmentFile::new(
                     file,
                     path,
@@ -257,7 +257,8 @@ impl SpillDriver {
                 }
                 state.space.give_back(file_bytes);
                 state.stats.file_bytes -= u64::from(file_bytes);
-                (io.deletions, state.needs_review) = (io.deletions - 1, true);
+                io.deletions -= 1;
+                state.needs_review = true;
             }
             (Pending::Close, _) => {}
             (_, Ok(done)) => unreachable!("unexpected completion: {done:?}"),
@@ -436,18 +437,17 @@ impl Io {
     fn add_segment(&mut self, state: &mut State, number: u32, segment: Segment) {
         state.stats.file_bytes += u64::from(segment.file_bytes);
         state.segments.insert(number, segment);
-        (
-            state.spare,
-            state.lacks_segment,
-            self.is_creating,
-            self.create_retry,
-        ) = (Some(number), false, false, None);
+        state.spare = Some(number);
+        state.lacks_segment = false;
+        self.is_creating = false;
+        self.create_retry = None;
         self.note_success(state);
     }
 
     fn fail_creation(&mut self, state: &mut State, why: &str, now: MonotonicNs) {
         state.space.give_back(state.space.segment_bytes);
-        (self.is_creating, self.create_retry) = (false, Some(MonotonicNs(now.0 + RETRY_NS)));
+        self.is_creating = false;
+        self.create_retry = Some(MonotonicNs(now.0 + RETRY_NS));
         note_failure(state, why);
     }
 
@@ -534,7 +534,8 @@ impl Io {
             Need::Wait => {}
             Need::Nothing => {
                 state.stats.compactions += 1;
-                (self.compaction, state.needs_review) = (None, true);
+                self.compaction = None;
+                state.needs_review = true;
             }
         }
         false

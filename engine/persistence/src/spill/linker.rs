@@ -116,10 +116,12 @@ impl Linker {
                 source.path.display()
             );
             // A second sync could succeed without writing what the first one lost.
-            (segment.must_compact, state.needs_review) = (true, true);
+            segment.must_compact = true;
+            state.needs_review = true;
             return None;
         }
-        (segment.is_durable, segment.is_linked) = (true, true);
+        segment.is_durable = true;
+        segment.is_linked = true;
         state
             .space
             .retained
@@ -208,7 +210,8 @@ pub(super) async fn is_intact(
     path: &Path,
     expected: LinkedSegment,
 ) -> Result<bool, FileFailure> {
-    let (mut chunks, mut found) = (Chunks::open(task, path, 0, true).await?, expected.emptied());
+    let mut chunks = Chunks::open(task, path, 0, true).await?;
+    let mut found = expected.emptied();
     while let Some(chunk) = chunks.next().await? {
         for slice in chunk.chunks(VERIFY_BYTES) {
             found.extend(slice, expected);

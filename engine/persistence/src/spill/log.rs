@@ -332,16 +332,15 @@ impl State {
 
     /// Adds an entry to the open block, unless too many are unwritten or there is no space.
     fn write(&mut self, id: SpillId, value: &[u8], is_compaction: bool) -> Option<Location> {
-        let (
-            len,
-            SpillSpace {
-                segment_bytes,
-                block_bytes,
-                ..
-            },
-        ) = (value.len() as u32, &*self.space);
-        let (stored, segment_bytes, block_bytes) =
-            (stored_bytes(len), *segment_bytes, *block_bytes);
+        let len = value.len() as u32;
+        let SpillSpace {
+            segment_bytes,
+            block_bytes,
+            ..
+        } = &*self.space;
+        let stored = stored_bytes(len);
+        let segment_bytes = *segment_bytes;
+        let block_bytes = *block_bytes;
         let blocks_max = BLOCKS_UNWRITTEN_MAX + u32::from(is_compaction);
         if self
             .blocks
@@ -397,11 +396,9 @@ impl State {
         segment
             .file
             .encode(location.offset, value, &mut block.bytes);
-        (segment.file_bytes, segment.end, segment.entry_bytes) = (
-            segment.file_bytes + growth,
-            segment.end + stored,
-            segment.entry_bytes + stored,
-        );
+        segment.file_bytes += growth;
+        segment.end += stored;
+        segment.entry_bytes += stored;
         segment.add(id, stored);
         self.stats.file_bytes += u64::from(growth);
         self.stats.live_bytes += u64::from(stored);
@@ -414,12 +411,11 @@ impl State {
 
     /// Accounts for an entry that is no longer at `location`.
     fn forget(&mut self, location: Location) {
-        let (segment, stored) = (
-            self.segments
-                .get_mut(&location.segment)
-                .expect("it holds a live entry"),
-            stored_bytes(location.len),
-        );
+        let segment = self
+            .segments
+            .get_mut(&location.segment)
+            .expect("it holds a live entry");
+        let stored = stored_bytes(location.len);
         segment.live_bytes -= stored;
         self.stats.live_bytes -= u64::from(stored);
         self.needs_review |= segment.live_bytes == 0;

@@ -227,10 +227,8 @@ impl Spiller {
         shared: &SharedSpill,
         shard: &mut Shard,
     ) -> Option<Box<Spiller>> {
-        let (limit_bytes, spills_all) = (
-            DISK_LIMIT.get(settings),
-            DISK_SPILL_ALL.text(settings) == "yes",
-        );
+        let limit_bytes = DISK_LIMIT.get(settings);
+        let spills_all = DISK_SPILL_ALL.text(settings) == "yes";
         let folder = DataDir::new(settings.dir.as_ref().filter(|_| limit_bytes > 0)?).spill();
         let budget_bytes = settings.memory_bytes_max / READ_BUDGET_DIVISOR / u64::from(core_count);
         let budget_bytes =
@@ -369,7 +367,8 @@ impl Spiller {
     /// Does one step of spilling if it is this core's turn. Returns whether other cores should
     /// help.
     fn free_memory<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) -> bool {
-        let (now, (own_bytes, total_bytes)) = (cx.now.monotonic.0, self.publish_usage(shard, cx));
+        let now = cx.now.monotonic.0;
+        let (own_bytes, total_bytes) = self.publish_usage(shard, cx);
         if self.spills_all {
             self.spill_all(shard, cx.now);
         }
@@ -385,10 +384,8 @@ impl Spiller {
             .map(|account| account.used_bytes.load(Relaxed))
             .max()
             .unwrap_or(0);
-        let (is_urgent, is_turn) = (
-            total_bytes > cx.limit_bytes,
-            own_bytes >= largest_bytes - largest_bytes / 8,
-        );
+        let is_urgent = total_bytes > cx.limit_bytes;
+        let is_turn = own_bytes >= largest_bytes - largest_bytes / 8;
         let is_resting = shard.is_spill_exhausted() && cx.now.monotonic < self.search_next;
         if is_turn && !is_resting && self.driver.has_capacity() {
             self.search_next = MonotonicNs(now + EXHAUSTED_POLL_NS);
@@ -440,11 +437,9 @@ impl Spiller {
         if must_measure {
             self.poll_by(cx.now.monotonic.0);
         }
-        let (account, accounts, has_capacity) = (
-            self.account(),
-            &self.shared.accounts,
-            self.driver.has_capacity(),
-        );
+        let account = self.account();
+        let accounts = &self.shared.accounts;
+        let has_capacity = self.driver.has_capacity();
         account
             .can_spill
             .store(has_capacity && (!is_exhausted || must_measure), Relaxed);
@@ -514,15 +509,11 @@ mod tests {
 
     #[test]
     fn the_disk_is_available_only_while_data_can_spill() {
-        let (spill, space) = (
-            SharedSpill::default(),
-            Arc::new(SpillSpace::new(1 << 30, 1)),
-        );
+        let spill = SharedSpill::default();
+        let space = Arc::new(SpillSpace::new(1 << 30, 1));
         assert_eq!(spill.available_bytes((30, 100)), 70);
-        let (disk_bytes, accounts) = (
-            space.live_bytes_max(),
-            [Account::new(SpillLog::new(space.clone(), 0, 0))].into(),
-        );
+        let disk_bytes = space.live_bytes_max();
+        let accounts = [Account::new(SpillLog::new(space.clone(), 0, 0))].into();
         let shared = spill.0.get_or_init(|| Arc::new(Shared { space, accounts }));
         assert_eq!(
             [(30, 100), (30, 0)].map(|memory| spill.available_bytes(memory)),

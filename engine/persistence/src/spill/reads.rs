@@ -65,13 +65,12 @@ impl Reads {
         reader: Reader,
         budget_bytes: usize,
     ) -> bool {
-        let (charged, charge_bytes) = (
-            &mut self.charged_bytes[reader as usize],
-            len.max(CHARGE_BYTES_MIN),
-        );
+        let charged = &mut self.charged_bytes[reader as usize];
+        let charge_bytes = len.max(CHARGE_BYTES_MIN);
         if *charged == 0 || *charged + charge_bytes <= budget_bytes {
             *charged += charge_bytes;
-            (self.serial, self.incomplete) = (self.serial + 1, self.incomplete + 1);
+            self.serial += 1;
+            self.incomplete += 1;
             self.reads.insert(
                 entry,
                 Read {
@@ -113,7 +112,8 @@ impl Reads {
             .get_mut(&id.entry)
             .expect("the read is wanted")
             .value = Some(value);
-        (self.incomplete, self.news) = (self.incomplete - 1, self.news + 1);
+        self.incomplete -= 1;
+        self.news += 1;
     }
 
     /// Takes an entry's value if it is here, and otherwise cancels its read.
@@ -121,7 +121,8 @@ impl Reads {
         let read = self.reads.remove(&entry)?;
         self.charged_bytes[read.reader as usize] -= read.charge_bytes;
         if read.value.is_none() {
-            (self.incomplete, self.news) = (self.incomplete - 1, self.news + 1);
+            self.incomplete -= 1;
+            self.news += 1;
         }
         read.value
     }
@@ -168,7 +169,9 @@ mod tests {
 
     #[test]
     fn waiters_ask_again_a_logarithmic_number_of_times() {
-        let (mut reads, mut retries, mut has_news) = (Reads::default(), 0, false);
+        let mut reads = Reads::default();
+        let mut retries = 0;
+        let mut has_news = false;
         (0..10_000).for_each(|entry| {
             assert!(reads.request(SpillId(entry), 1, Reader::Request, usize::MAX))
         });

@@ -23,7 +23,8 @@ pub(crate) async fn note_snapshots(task: &TaskContext, folder: &Path) {
     let Some(log) = task.with_shard(|state| SpillLog::of(state.shard)).await else {
         return;
     };
-    let (mut folders, mut segments): (Vec<PathBuf>, _) = (vec![folder.to_owned()], BTreeMap::new());
+    let mut folders: Vec<PathBuf> = vec![folder.to_owned()];
+    let mut segments = BTreeMap::new();
     while let Some(next) = folders.pop() {
         for file in task.list(&next).await.unwrap_or_default() {
             segments

@@ -80,7 +80,8 @@ impl Slots {
                 len: 0,
             },
         );
-        (self.first_free, self.len) = (id.0, self.len - 1);
+        self.first_free = id.0;
+        self.len -= 1;
         if self.len == 0 {
             *self = Slots::new();
         }

@@ -130,7 +130,8 @@ impl WalScanner {
             |frame: &FrameHeader, stored: &[u8]| visit(&mut self.decoder, frame, stored, visitor);
         scan.note_durable(durable);
         let ended = scan.end_segment(&mut take);
-        let (lsn, stray_bytes) = (scan.end(), scan.stray_bytes());
+        let lsn = scan.end();
+        let stray_bytes = scan.stray_bytes();
         let tail = ended
             .and_then(|()| scan.finish(&mut take))
             .map(|tail| decided.map_or(tail, |end| tail.decided(end)));

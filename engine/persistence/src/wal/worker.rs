@@ -131,7 +131,8 @@ impl Wal {
         if let Some(log) = &mut self.replicated {
             log.set_hll_sparse_bytes(settings.pack_limits.hyperloglog, buffer);
         }
-        let (before, policy) = (buffer.ladder(), settings.ladder());
+        let before = buffer.ladder();
+        let policy = settings.ladder();
         if policy == *before {
             return Vec::new();
         }

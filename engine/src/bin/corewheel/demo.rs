@@ -171,13 +171,11 @@ fn hints(port: u16, bound: &Bound, keys: u64) -> String {
         .first()
         .map(|http| format!("Console: http://{http}/console/\n\n"))
         .unwrap_or_default();
-    let (http, etcd) = (
-        bound.standard.http.first(),
-        bound
-            .optional
-            .get(&Protocol::Etcd)
-            .and_then(|addresses| addresses.first()),
-    );
+    let http = bound.standard.http.first();
+    let etcd = bound
+        .optional
+        .get(&Protocol::Etcd)
+        .and_then(|addresses| addresses.first());
     let etcdctl = etcd
         .map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n"))
         .unwrap_or_default();
@@ -275,7 +273,8 @@ impl Client {
 
     /// One [`BEAT_INTERVAL`] of load, without the keys and stores whose names `is_served` rejects.
     fn beat(&mut self, rate: u32, is_served: impl Fn(&str) -> bool) -> Result<(), Error> {
-        let (mut batch, mut count) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut count = 0;
         for _ in 0..(rate / 10).max(1) {
             self.beats += 1;
             let id = (self.beats.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33) % 1000;

@@ -111,10 +111,8 @@ impl GatewayProcess {
             }
         });
         let collector = otlp_endpoint.map(|endpoint| Collector { endpoint, server });
-        let (gateway_socket, secret) = (
-            gateway_socket.socket.display().to_string(),
-            gateway_socket.secret().to_owned(),
-        );
+        let secret = gateway_socket.secret().to_owned();
+        let gateway_socket = gateway_socket.socket.display().to_string();
         let backups = backup_to
             .zip(settings.dir.as_ref())
             .map(|(store, dir)| Source {
@@ -199,7 +197,8 @@ impl GatewayProcess {
         let log = crate::daemon::logfile(settings)
             .map(|_| relay_log())
             .transpose()?;
-        let ((stop, stopped), (notify, reports)) = (channel(), channel());
+        let (stop, stopped) = channel();
+        let (notify, reports) = channel();
         let task = std::thread::Builder::new()
             .name(P::NAME.to_owned())
             .spawn(move || monitor(program, log.as_ref(), &stopped, &notify))?;
@@ -286,7 +285,9 @@ fn monitor<P: Program>(
     stopped: &Receiver<()>,
     notify: &Sender<Bound>,
 ) {
-    let (mut backoff, name, outage) = (BACKOFF, P::NAME, P::OUTAGE);
+    let mut backoff = BACKOFF;
+    let name = P::NAME;
+    let outage = P::OUTAGE;
     loop {
         // The gateway shares standard error, so it must use the same log format.
         let log_config = LogConfig::now();

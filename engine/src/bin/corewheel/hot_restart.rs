@@ -205,7 +205,8 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
             "the server is an in-memory replica of {origin}; restart it normally to resynchronize"
         ));
     }
-    let (wanted, free) = (shared.memory_bytes(), free_bytes());
+    let wanted = shared.memory_bytes();
+    let free = free_bytes();
     if wanted > free {
         let [wanted, free] = [wanted, free].map(config::args::human_bytes);
         return Err(format!(
@@ -372,7 +373,8 @@ impl Predecessor {
         RestartMessage::Ready
             .say(&self.channel, None)
             .map_err(|_| gone())?;
-        let (mut clients, mut scripts) = (Vec::new(), Vec::new());
+        let mut clients = Vec::new();
+        let mut scripts = Vec::new();
         loop {
             let (bytes, descriptor) = self.channel.hear().ok().flatten().ok_or_else(gone)?;
             let invalid = |error: serde_json::Error| {

@@ -326,7 +326,8 @@ fn serve(
         Ok(buckets) => buckets,
         Err(why) => return complain(EXIT_USAGE, &why),
     };
-    let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
+    let archive = config.archive.clone();
+    let gateway = config.gateway.clone();
     let records = [
         ("--audit-log", config.audit_log.clone()),
         ("--access-log", config.access_log.clone()),
@@ -553,10 +554,8 @@ fn fit_ports(settings: &mut Settings) {
 /// their file system.
 fn check_spill_resources(settings: &Settings) -> Result<(), String> {
     const CLIENTS_MIN: u64 = 32;
-    let (limit_bytes, needed): (u64, _) = (
-        DISK_LIMIT.get(settings),
-        own_descriptors(settings) + CLIENTS_MIN,
-    );
+    let limit_bytes: u64 = DISK_LIMIT.get(settings);
+    let needed = own_descriptors(settings) + CLIENTS_MIN;
     let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else {
         return Ok(());
     };
@@ -611,11 +610,9 @@ fn fit_descriptors(settings: &mut Settings) {
 /// exit immediately. With a `reloader`, `SIGHUP` reloads the configuration and `SIGUSR2` starts a
 /// hot restart.
 pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Option<Reloader>) {
-    let (shared, settings, socket) = (
-        server.shared.clone(),
-        server.settings.clone(),
-        server.settings.door.clone(),
-    );
+    let shared = server.shared.clone();
+    let settings = server.settings.clone();
+    let socket = server.settings.door.clone();
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
         let mut restart: Option<JoinHandle<()>> = None;
@@ -638,7 +635,8 @@ pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Op
                 }
                 (Signal::GiveWay, Some(_)) => {
                     // Use another thread, so that this one still handles stop signals.
-                    let (shared, settings) = (shared.clone(), settings.clone());
+                    let shared = shared.clone();
+                    let settings = settings.clone();
                     let spawned = std::thread::Builder::new()
                         .name("handover".into())
                         .spawn(move || hot_restart::hand_over(&shared, &settings));
@@ -687,7 +685,8 @@ fn drain_and_stop(signal: &'static str, shared: &Arc<SharedState>, settings: &Ar
          signal"
     );
     shared.drain();
-    let (state, initial) = (shared.clone(), settings.clone());
+    let state = shared.clone();
+    let initial = settings.clone();
     let wait = move || {
         std::thread::sleep(Duration::from_secs(delay_s.into()));
         if !state.is_stopping() {

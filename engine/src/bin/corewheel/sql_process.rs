@@ -29,7 +29,8 @@ impl SqlProgram {
     /// Returns `None` if SQL is off or not installed.
     pub(crate) fn new(settings: &Settings, gateway: &Setup) -> Option<SqlProgram> {
         let number = |name: &str| settings.fixed.get(name)?.parse::<u32>().ok();
-        let (port, path) = (u16::try_from(number("sql-port")?).ok()?, path());
+        let port = u16::try_from(number("sql-port")?).ok()?;
+        let path = path();
         if !path.is_file() {
             tracing::warn!(
                 "SQL is unavailable: {} is missing. In the source tree, run: {}",

@@ -57,11 +57,13 @@ impl Layout {
             }
             return layout;
         }
-        let (ids, map) = (ctx.shared().node_ids.clone(), ctx.slot_map());
+        let ids = ctx.shared().node_ids.clone();
+        let map = ctx.slot_map();
         let myself = ids[usize::from(ctx.core_id().0)].clone();
         let primaries = map.cores().zip(ids).map(|(core, id)| {
             let (host, port) = ctx.node_address(core);
-            let (address, epoch) = (Address { host, port }, u64::from(core.0) + 1);
+            let address = Address { host, port };
+            let epoch = u64::from(core.0) + 1;
             Node {
                 id,
                 address,
@@ -84,7 +86,8 @@ impl Layout {
             return;
         };
         for member in &status.members {
-            let (map, is_leader) = (topology::slot_map(member), member.id == leader.id);
+            let map = topology::slot_map(member);
+            let is_leader = member.id == leader.id;
             let nodes = if is_leader {
                 &mut self.primaries
             } else {

@@ -66,7 +66,9 @@ pub(super) fn set_alias<K: Kernel>(
     ctx.shared()
         .feature_level()
         .require(FeatureLevel::V4, "an index alias")?;
-    let (user, db, alias) = (restricted_user(ctx), request.db, args[0]);
+    let user = restricted_user(ctx);
+    let db = request.db;
+    let alias = args[0];
     change(ctx, request, |catalog| {
         let target = catalog
             .get(db, args[1])
@@ -93,7 +95,8 @@ pub(super) fn remove_alias<K: Kernel>(
     ctx.shared()
         .feature_level()
         .require(FeatureLevel::V4, "an index alias")?;
-    let (user, db) = (restricted_user(ctx), request.db);
+    let user = restricted_user(ctx);
+    let db = request.db;
     change(ctx, request, |catalog| {
         let target = catalog
             .resolve(db, alias)
@@ -149,7 +152,8 @@ pub(super) fn change_with_reply<K: Kernel>(
     apply: impl FnOnce(&mut Catalog) -> Result<Value>,
 ) -> Result<()> {
     if ctx.spans_groups() {
-        let (client, request) = (ctx.client(request), request.clone());
+        let client = ctx.client(request);
+        let request = request.clone();
         ctx.reply_from_task(move |network, _| async move {
             client
                 .define(

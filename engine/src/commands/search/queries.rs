@@ -205,7 +205,8 @@ fn opening<K: Kernel>(
     request: &Request,
     plan: &Plan,
 ) -> Option<Opening> {
-    let (paging, owner) = (plan.paging?, owner(ctx, request, &plan.schema));
+    let paging = plan.paging?;
+    let owner = owner(ctx, request, &plan.schema);
     let tenant = ctx
         .tenant_of()
         .unwrap_or_else(|| Tenant::User(owner.name.as_slice().into()));
@@ -246,13 +247,12 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan
 }
 
 fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, mut plan: Plan) {
-    let (client, mut opening) = (ctx.client(&request), opening(ctx, &request, &plan));
+    let client = ctx.client(&request);
+    let mut opening = opening(ctx, &request, &plan);
     ctx.reply_from_task(move |network, shared| async move {
-        let (mut args, mut out, started_ns) = (
-            Vec::from_iter(request.args().iter_from(0)),
-            Vec::new(),
-            network.now_ns(),
-        );
+        let mut args = Vec::from_iter(request.args().iter_from(0));
+        let mut out = Vec::new();
+        let started_ns = network.now_ns();
         // An alias may change while the groups are asked.
         let schema = plan.schema.clone();
         args[1] = schema.name().as_bytes();
@@ -290,7 +290,8 @@ fn run_on_cores<K: Kernel>(
     next: Option<Plan>,
     timing: Timing,
 ) {
-    let (command, db) = (request.command, request.db);
+    let command = request.command;
+    let db = request.db;
     let reader = restricted_user(ctx).filter(|user| {
         plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read)
     });
@@ -322,7 +323,9 @@ fn gather<K: Kernel>(
     reply: &mut Reply<'_>,
 ) -> Result<()> {
     let IndexQuery { request, plan, .. } = query;
-    let (mut merged, mut outcome, mut total_ns) = (Partial::default(), Ok(()), 0);
+    let mut merged = Partial::default();
+    let mut outcome = Ok(());
+    let mut total_ns = 0;
     timing.cores.resize(responses.len(), (0, 0));
     for (response, core) in responses.into_iter().zip(&mut timing.cores) {
         let ShardResponse::Index { result, busy_ns } = response else {

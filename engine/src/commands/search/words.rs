@@ -23,10 +23,8 @@ pub(super) fn add_synonyms<K: Kernel>(
     ctx.shared()
         .feature_level()
         .require(FeatureLevel::V4, "FT.SYNUPDATE")?;
-    let (user, words) = (
-        restricted_user(ctx),
-        &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..],
-    );
+    let user = restricted_user(ctx);
+    let words = &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..];
     change_with_reply(ctx, request, |catalog| {
         let schema = catalog
             .resolve(request.db, args[0])

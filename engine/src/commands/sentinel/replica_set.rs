@@ -108,10 +108,8 @@ impl View<'_> {
     }
 
     fn sentinel(&self, member: &Member) -> Fields {
-        let ((host, port), id) = (
-            self.address(member),
-            topology::node_id(member.id, CoreId(0)),
-        );
+        let (host, port) = self.address(member);
+        let id = topology::node_id(member.id, CoreId(0));
         let mut fields = common_fields(id.clone(), (&host, port), &id, "sentinel");
         if member.health != Health::Alive {
             set(&mut fields, "flags", "s_down,sentinel,disconnected");

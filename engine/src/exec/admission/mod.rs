@@ -102,7 +102,8 @@ impl<K: Kernel> Rules<'_, K> {
         let Source::Client { conn, route, .. } = self.source else {
             return None;
         };
-        let (core, request) = (&mut *self.core, self.request);
+        let core = &mut *self.core;
+        let request = self.request;
         // A subscriber must be able to read what the publisher has written before.
         let publishes =
             route == Route::Engine && self.command.flags.has(Flags::PUBSUB | Flags::MAY_REPLICATE);
@@ -117,11 +118,9 @@ impl<K: Kernel> Rules<'_, K> {
 
     /// Whether the command exists, and the caller may use it.
     fn permission_error(&mut self) -> Option<Vec<u8>> {
-        let (flags, action, args) = (
-            self.command.flags,
-            self.command.properties().action,
-            self.request.args(),
-        );
+        let flags = self.command.flags;
+        let action = self.command.properties().action;
+        let args = self.request.args();
         match self.source {
             Source::Client {
                 route: Route::Unresolved,
@@ -209,7 +208,8 @@ impl<K: Kernel> Rules<'_, K> {
         let Source::Client { route, .. } = self.source else {
             return None;
         };
-        let (core, command) = (&*self.core, self.command);
+        let core = &*self.core;
+        let command = self.command;
         if core.is_loading() && !command.flags.has(Flags::LOADING) {
             return error("LOADING Corewheel is loading the dataset in memory");
         }

@@ -46,9 +46,8 @@ impl Restrictions {
         args: Args<'_>,
         settings: &Settings,
     ) -> bool {
-        let (command, has) = (COMMANDS_BY_NUMBER[usize::from(number)], |bit: u8| {
-            self.0 & bit != 0
-        });
+        let command = COMMANDS_BY_NUMBER[usize::from(number)];
+        let has = |bit: u8| self.0 & bit != 0;
         let may_access_audited_key = || {
             let mut keys = keys_of(command, args);
             keys.len() == 0

@@ -164,10 +164,8 @@ impl Executor {
                 .find_map(|request| self.namespace_reserve_error(request.db, None, now))
                 .or_else(|| self.transaction_limit_error(requests, |key| owns(owner, key), now)),
             Demand::Reserve(request, owner) => {
-                let (db, core) = (
-                    other_db(command_of(request), request.args()).unwrap_or(request.db),
-                    owner.map(|(_, core)| core),
-                );
+                let db = other_db(command_of(request), request.args()).unwrap_or(request.db);
+                let core = owner.map(|(_, core)| core);
                 (self.size_limit_error(command_of(request), request.args(), request.db, now))
                     .or_else(|| self.namespace_reserve_error(db, core, now))
                     .or_else(|| self.key_reserve_error(request, core, |key| owns(owner, key), now))

@@ -245,7 +245,8 @@ impl Waits<'_> {
             return false;
         };
         self.actions.push(Action::ReleasePushes(handle));
-        (search.is_attempting, search.has_attempted) = (false, true);
+        search.is_attempting = false;
+        search.has_attempted = true;
         if is_closing {
             search.ending = Some(UnblockReason::Gone);
         }

@@ -64,7 +64,8 @@ impl Blocked {
             .expect("the first attempt validated the timeout");
         let keys = keys.into_iter().map(Into::into).collect();
         let until = deadline_after(ctx.now.monotonic, ms);
-        let (db, is_time_dependent) = (request.db, streams::claims(request.args()));
+        let db = request.db;
+        let is_time_dependent = streams::claims(request.args());
         let scope = WaitScope::Whole(request, hash, slot);
         self.list.join(Waiter {
             client,
@@ -88,7 +89,8 @@ impl Blocked {
             wait_spec,
             is_time_dependent,
         } = registration;
-        let (client, scope) = (Client { conn_core, handle }, WaitScope::Part);
+        let client = Client { conn_core, handle };
+        let scope = WaitScope::Part;
         self.list.join(Waiter {
             client,
             db,
@@ -108,7 +110,8 @@ impl Blocked {
         db: Db,
         key: &[u8],
     ) -> Retry {
-        let (shard, locks) = (&ctx.executor.shard, &ctx.executor.holds);
+        let shard = &ctx.executor.shard;
+        let locks = &ctx.executor.holds;
         if self.retries >= RETRIES_PER_ITERATION_MAX {
             return Retry::OverBudget;
         }

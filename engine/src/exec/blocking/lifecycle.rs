@@ -111,7 +111,8 @@ impl<K: Kernel> Core<K> {
                 .waiting_sockets
                 .put(self.id, id, self.kernel.descriptor(id));
         }
-        let (placement, now) = (self.placement, self.now.monotonic);
+        let placement = self.placement;
+        let now = self.now.monotonic;
         match to {
             None => self.with_waits(|waits| waits.begin_search(handle, request, placement, now)),
             Some(to) if to != self.id => self.send_request(handle, to, request, hash, slot),
@@ -230,7 +231,9 @@ impl<K: Kernel> Core<K> {
                 &blocked.request.args().iter_from(0).collect::<Vec<_>>(),
             );
             input.extend_from_slice(conn.input.as_slice());
-            (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
+            conn.input = ReadBuffer::of(input);
+            conn.partial = None;
+            conn.input_bytes_wanted = 0;
             conn.input.came_ns = self.iteration_start_ns;
         }
         if blocked.denial.as_deref() == Some(reply) {

@@ -134,7 +134,8 @@ impl<K: Kernel> Core<K> {
 
     /// Reruns the service commands that a change, a timeout or a disconnect has woken.
     pub(crate) fn serve_store_waiters(&mut self) {
-        let (may_write, mut bytes) = (self.may_write_stores(), 0);
+        let may_write = self.may_write_stores();
+        let mut bytes = 0;
         self.blocked
             .stores
             .wake(self.executor.shard.stores(), may_write, self.now.monotonic);

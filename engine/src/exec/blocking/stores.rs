@@ -269,7 +269,9 @@ pub(super) fn append_caller(conn: &Connection, request: Request) -> Request {
 }
 
 fn authorizer(users: &Users, name: &[u8], request: &Request) -> Authorizer {
-    let (user, command, db) = (users.get(name).cloned(), request.command, request.db);
+    let user = users.get(name).cloned();
+    let command = request.command;
+    let db = request.db;
     Box::new(move |key, access| {
         user.as_ref()
             .is_some_and(|user| user.rights.allows_store_key(command, db, key, access))

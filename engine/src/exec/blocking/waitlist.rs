@@ -327,7 +327,8 @@ impl Waitlist {
     /// Records an offer to the client's home core and suspends the queue.
     pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| {
-            (queue.next_waiter, queue.offered) = (number + 1, Some(number))
+            queue.next_waiter = number + 1;
+            queue.offered = Some(number);
         });
     }
 
@@ -400,7 +401,8 @@ impl Waitlist {
 
 impl Queue {
     fn restart(&mut self) {
-        (self.next_waiter, self.is_moving) = (0, true);
+        self.next_waiter = 0;
+        self.is_moving = true;
     }
 }
 

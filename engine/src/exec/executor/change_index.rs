@@ -110,7 +110,8 @@ impl Host for Executor {
             notices,
             ..
         } = self;
-        let (has_begun, mut has_large_values) = (journal.join_group(), None);
+        let has_begun = journal.join_group();
+        let mut has_large_values = None;
         shard.drain_change_log(|shard, logged| match logged {
             Logged::Store(id, partition, changes) => {
                 journal.record_store(id, partition, changes, now)

@@ -123,14 +123,10 @@ impl Executor {
     ) -> StreakEnd {
         debug_assert!(!job.no_touch && self.streak.untimed == 0);
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
-        let (is_logged, evicted_before) = (
-            self.journal.is_on() || self.effects.is_on(),
-            self.shard.counts().evicted,
-        );
-        let (writes, has_consumers) = (
-            MAY_WRITE && command.flags.has(Flags::WRITE),
-            is_logged || self.notices.is_on(),
-        );
+        let is_logged = self.journal.is_on() || self.effects.is_on();
+        let evicted_before = self.shard.counts().evicted;
+        let writes = MAY_WRITE && command.flags.has(Flags::WRITE);
+        let has_consumers = is_logged || self.notices.is_on();
         let may_have_released = self.shard.may_have_released();
         let mut count = 0;
         loop {
@@ -198,7 +194,8 @@ impl Executor {
                 && let Some(next) = streak.advance(self)
             {
                 streak.replied(self, out, from);
-                (job, count) = (next, count + 1);
+                job = next;
+                count += 1;
                 continue;
             }
             if self.depends != Lsn(0)

@@ -60,7 +60,9 @@ fn executor(policy: &str) -> Executor {
 
 /// Runs a command and returns the LSN that its reply waits for.
 fn run(executor: &mut Executor, db: u16, line: &str, now: u64) -> Lsn {
-    let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
+    let mut out = Vec::new();
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
         spans.push(Span {
             start: bytes.len() as u32,
@@ -313,13 +315,11 @@ fn part_tags_every_entry_and_is_logged_even_if_empty() {
 fn synced_part_is_uncommitted_until_a_barrier() {
     let mut executor = executor("periodic:40");
     let cut = |executor: &mut Executor, number| {
-        let (txn, participants) = (
-            TxnId {
-                core: CoreId(1),
-                number,
-            },
-            [CoreId(0), CoreId(1)].as_slice().into(),
-        );
+        let txn = TxnId {
+            core: CoreId(1),
+            number,
+        };
+        let participants = [CoreId(0), CoreId(1)].as_slice().into();
         executor.journal.begin_part(PartTag {
             joint: txn,
             mode: PartMode::Cut,
@@ -372,13 +372,11 @@ fn synced_part_is_uncommitted_until_a_barrier() {
 #[test]
 fn stronger_level_waits_for_uncommitted_parts() {
     let mut executor = executor("periodic:40");
-    let (txn, participants) = (
-        TxnId {
-            core: CoreId(1),
-            number: 1,
-        },
-        [CoreId(0), CoreId(1)].as_slice().into(),
-    );
+    let txn = TxnId {
+        core: CoreId(1),
+        number: 1,
+    };
+    let participants = [CoreId(0), CoreId(1)].as_slice().into();
     executor.journal.begin_part(PartTag {
         joint: txn,
         mode: PartMode::Cut,
@@ -520,13 +518,15 @@ proptest! {
             run(&mut executor, *db, line, now);
         }
         let mut again = shard(2);
-        let (mut last, mut clock) = (Lsn(0), 0);
+        let mut last = Lsn(0);
+        let mut clock = 0;
         while let Some(payload) = executor.journal.take_payload() {
             for entry in entries(&payload.bytes, &header(&payload)) {
                 let (lsn, entry) = entry.expect("a valid entry");
                 prop_assert_eq!(lsn, Lsn(last.0 + 1));
                 prop_assert!(entry.clock_ms >= clock && entry.part.is_none());
-                (last, clock) = (lsn, entry.clock_ms);
+                last = lsn;
+                clock = entry.clock_ms;
                 again.replay(&entry, &|_| true).expect("a valid entry");
             }
         }
@@ -548,13 +548,11 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
     executor.journal.set_barrier_framing(true);
     for number in 0..2 {
         run(&mut executor, 0, "SET a 1", CLOCK);
-        let (txn, participants) = (
-            TxnId {
-                core: CoreId(1),
-                number,
-            },
-            [CoreId(0), CoreId(1)].into(),
-        );
+        let txn = TxnId {
+            core: CoreId(1),
+            number,
+        };
+        let participants = [CoreId(0), CoreId(1)].into();
         executor.journal.begin_part(PartTag {
             joint: txn,
             mode: PartMode::Cut,

@@ -21,7 +21,8 @@ impl Requests {
         shard: &Shard,
     ) -> usize {
         loop {
-            let (input, spans_from) = (&bytes[at..], self.spans.len());
+            let input = &bytes[at..];
+            let spans_from = self.spans.len();
             if !self.head.as_ref().is_some_and(|head| head.starts(input)) {
                 self.head = Head::parse(input);
             }
@@ -31,11 +32,9 @@ impl Requests {
             };
             let args = Args::new(input, &self.spans[spans_from..]);
             let Key { hash, slot, .. } = shard.key(args.get(1));
-            let (key, route, index) = (
-                HashedKey { hash, slot, db },
-                router.route_of(slot),
-                self.requests.len() as u32,
-            );
+            let key = HashedKey { hash, slot, db };
+            let route = router.route_of(slot);
+            let index = self.requests.len() as u32;
             self.requests.push(ParsedRequest {
                 start: at,
                 end: at + length,
@@ -80,7 +79,8 @@ impl Requests {
         else {
             return;
         };
-        let (keys, step) = (&mut self.ahead.keys, usize::from(fused.key_step));
+        let keys = &mut self.ahead.keys;
+        let step = usize::from(fused.key_step);
         keys.push(first);
         for span in self.spans[request.spans.clone()]
             .iter()

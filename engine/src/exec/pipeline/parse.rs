@@ -95,7 +95,8 @@ impl Requests {
         }
         let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
         let requests_end = run.requests.start + requests_max;
-        let (mut at, may_fuse) = (0, conn.is_known());
+        let mut at = 0;
+        let may_fuse = conn.is_known();
         if may_fuse && partial.is_none() {
             at = self.parse_fused(bytes, at, requests_end, conn.db, &router, &executor.shard);
         }
@@ -120,7 +121,8 @@ impl Requests {
                 moves,
             );
         }
-        (run.whole_bytes, run.is_whole) = (at, at == bytes.len());
+        run.whole_bytes = at;
+        run.is_whole = at == bytes.len();
         if partial.is_some() {
             run.partial = partial;
         }
@@ -243,10 +245,8 @@ impl Requests {
             first_key: self.ahead.keys.len() as u32,
             continues_timing_batch: false,
         });
-        let (parsed_request, spans) = (
-            self.requests.last_mut().expect("just pushed"),
-            &self.spans[spans_from..],
-        );
+        let parsed_request = self.requests.last_mut().expect("just pushed");
+        let spans = &self.spans[spans_from..];
         router.route(request, spans, shard, parsed_request);
         if parsed_request.route == Route::Own && parsed_request.key_index != 0 {
             let key = parsed_request.sought_key();
@@ -289,12 +289,15 @@ impl Requests {
             return;
         };
         rest.extend(conn.input.as_slice());
-        (rest.came_ns, conn.input) = (run.came_ns, ReadBuffer::default());
+        rest.came_ns = run.came_ns;
+        conn.input = ReadBuffer::default();
         if !rest.is_empty() {
             conn.input = rest;
         }
         let (bytes, offer) = BufferOffer::prepare(buffer, spans, value_index);
-        (request.end, run.whole_bytes, run.is_whole) = (bytes.len(), bytes.len(), true);
+        request.end = bytes.len();
+        run.whole_bytes = bytes.len();
+        run.is_whole = true;
         run.source = Source::Large(Box::new((bytes, Cell::new(offer))));
     }
 
@@ -398,7 +401,9 @@ impl Run {
         if bytes.first().is_none_or(|first| *first == b'*') {
             return None;
         }
-        let (mut at, mut requests, mut spans) = (0, Vec::new(), Vec::new());
+        let mut at = 0;
+        let mut requests = Vec::new();
+        let mut spans = Vec::new();
         for _ in 0..requests_max {
             match parse(&bytes[at..], limits, &mut spans) {
                 Parsed::Inline {

@@ -198,10 +198,8 @@ mod tests {
             ahead.look(&shard, &request(0, 3000, 10, Route::CrossShard));
             for request in &requests {
                 ahead.look(&shard, request);
-                let (fetched, needed) = (
-                    ahead.keys_fetched.get().min(ahead.keys.len()),
-                    request.first_key as usize + request.spans.len() - 1,
-                );
+                let fetched = ahead.keys_fetched.get().min(ahead.keys.len());
+                let needed = request.first_key as usize + request.spans.len() - 1;
                 assert!(
                     (needed..=needed + 1 + WINDOW_KEYS).contains(&fetched),
                     "request {}: {fetched}",

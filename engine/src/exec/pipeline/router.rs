@@ -243,11 +243,9 @@ impl<'a> Router<'a> {
             return self.route_keyless(command, args, shard, parsed_request);
         };
         let (key, is_repeated) = self.hash(argument(first), shard);
-        (
-            parsed_request.hash,
-            parsed_request.slot,
-            parsed_request.key_index,
-        ) = (key.hash, key.slot, first as u8);
+        parsed_request.hash = key.hash;
+        parsed_request.slot = key.slot;
+        parsed_request.key_index = first as u8;
         parsed_request.has_more_keys = keys.clone().next().is_some();
         self.repeats_key = is_repeated;
         if self.placement.core_count() == 1 && !self.moved {

@@ -31,11 +31,13 @@ impl Requests {
         mut stamp_ns: u64,
     ) {
         let id = run.conn;
-        let (mut blocked, mut was_idle) = (true, false);
+        let mut blocked = true;
+        let mut was_idle = false;
         if let Some(conn) = core.connection(id) {
             conn.queued = false;
             conn.catch_up();
-            (blocked, was_idle) = (conn.stalls.any(), conn.pending.is_empty());
+            blocked = conn.stalls.any();
+            was_idle = conn.pending.is_empty();
         }
         let mut output = std::mem::take(&mut core.reply_buffer);
         let mut next = run.requests.start;
@@ -199,7 +201,8 @@ impl Requests {
     /// Sends an `MGET` to its shards, with the hashes from parsing. Returns `false` if it needs the
     /// general path.
     fn split<K: Kernel>(&self, core: &mut Core<K>, run: &Run, index: usize) -> bool {
-        let (parsed, is_restricted) = (&self.requests[index], core.moves.is_restricted());
+        let parsed = &self.requests[index];
+        let is_restricted = core.moves.is_restricted();
         let Some(conn) = core
             .clients
             .get_mut(run.conn)
@@ -207,12 +210,10 @@ impl Requests {
         else {
             return false;
         };
-        let (command, db, proto, no_touch) = (
-            parsed.command,
-            conn.db,
-            conn.proto,
-            conn.modes.has(Modes::NO_TOUCH),
-        );
+        let command = parsed.command;
+        let db = conn.db;
+        let proto = conn.proto;
+        let no_touch = conn.modes.has(Modes::NO_TOUCH);
         let (mut bytes, mut spans) = self
             .split_request
             .take()
@@ -271,7 +272,8 @@ impl Requests {
     /// Saves the input from request `next` on.
     #[inline(never)]
     fn save_remaining_input<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, next: usize) {
-        let (id, all_ran) = (run.conn, next == run.requests.end);
+        let id = run.conn;
+        let all_ran = next == run.requests.end;
         let from = if all_ran {
             run.whole_bytes
         } else {

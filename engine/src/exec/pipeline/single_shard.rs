@@ -52,7 +52,8 @@ struct Cursor<'a, 'c> {
 impl<'a> Cursor<'a, '_> {
     #[inline(always)]
     fn job(&self, request: &ParsedRequest, key_index: u8) -> Job<'a> {
-        let (args, conn) = (self.parsed.args(self.bytes, request), &*self.conn);
+        let args = self.parsed.args(self.bytes, request);
+        let conn = &*self.conn;
         let key = Key {
             bytes: if key_index == 0 {
                 b""
@@ -89,15 +90,14 @@ impl<'a> Cursor<'a, '_> {
     /// Sends the current request to the core `to`, which may be this one.
     #[inline]
     fn forward<W: Wake>(&mut self, source: &Source, to: CoreId, mesh: &mut Mesh<W>) {
-        let (request, conn) = (self.request, &mut *self.conn);
+        let request = self.request;
+        let conn = &mut *self.conn;
         let handle = ReplyHandle {
             conn: conn.id,
             sequence: conn.reserve_reply(),
         };
-        let (outbox, mut bytes) = (
-            mesh.outbox(to, Channel::Ask),
-            &self.bytes[request.start..request.end],
-        );
+        let outbox = mesh.outbox(to, Channel::Ask);
+        let mut bytes = &self.bytes[request.start..request.end];
         if let Source::Large(large) = source {
             outbox.attach(Attachment {
                 handle,
@@ -143,7 +143,8 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
             return None;
         }
         self.parsed.ahead.look(&executor.shard, next);
-        (self.request, self.following) = (next, following);
+        self.request = next;
+        self.following = following;
         Some(job)
     }
 
@@ -188,7 +189,8 @@ impl Requests {
         else {
             return Pause::Done;
         };
-        let (now, restrictions) = (core.now.wall.0, core.restrictions(conn, !is_one_get));
+        let now = core.now.wall.0;
+        let restrictions = core.restrictions(conn, !is_one_get);
         let Core {
             clients,
             kernel,
@@ -206,7 +208,8 @@ impl Requests {
         };
         executor.noticed = None;
         let may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
-        let (kernel, first) = (&*kernel, *next);
+        let kernel = &*kernel;
+        let first = *next;
         let mut cursor = Cursor {
             parsed: self,
             bytes: run.source.bytes(kernel),
@@ -221,7 +224,8 @@ impl Requests {
         let paused = loop {
             let request = cursor.request;
             self.ahead.look(&executor.shard, request);
-            let (mut route, bytes) = (request.route, cursor.bytes);
+            let mut route = request.route;
+            let bytes = cursor.bytes;
             let args = || self.args(bytes, request);
             if cursor.may_queue || route != Route::Own {
                 cursor.may_queue = true;
@@ -243,14 +247,16 @@ impl Requests {
             if !is_single_shard {
                 break Pause::Split;
             }
-            let (mut disk_is_behind, mut has_shared_value) = (false, false);
+            let mut disk_is_behind = false;
+            let mut has_shared_value = false;
             if let Route::Hop(to) = route {
                 executor.metrics.hops += u64::from(to != *id);
                 cursor.conn.has_queued_locally |= to == *id;
                 cursor.forward(&run.source, to, mesh);
             } else {
                 let job = cursor.job(request, request.key_index);
-                let (mut from, mut is_deferred) = (output.len(), false);
+                let mut from = output.len();
+                let mut is_deferred = false;
                 if let Source::Large(large) = &run.source {
                     executor.shard.offer_buffer(large.1.take());
                 }
@@ -265,7 +271,9 @@ impl Requests {
                         true,
                         (*stamp_ns, || kernel.stamp_ns()),
                     );
-                    (from, *stamp_ns, is_deferred) = (end.from, end.ended_ns, end.is_deferred);
+                    from = end.from;
+                    *stamp_ns = end.ended_ns;
+                    is_deferred = end.is_deferred;
                     match end.value {
                         Some(value)
                             if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() =>
@@ -293,7 +301,8 @@ impl Requests {
                 }
                 let mut until = Lsn(0);
                 if is_deferred {
-                    (cursor.may_queue, cursor.conn.has_queued_locally) = (true, true);
+                    cursor.may_queue = true;
+                    cursor.conn.has_queued_locally = true;
                     cursor.forward(&run.source, *id, mesh);
                 } else if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
                     until = cursor.hold_reply(executor, output, from);
@@ -320,12 +329,14 @@ impl Requests {
             if output.len() >= OUTPUT_BURST_BYTES || has_shared_value {
                 break Pause::Output;
             }
-            (cursor.request, cursor.following) = (request, following);
+            cursor.request = request;
+            cursor.following = following;
         };
         executor.streak.goes_on = false;
         let ran = (*next - first) as u64;
         if ran > 0 {
-            let (conn, command) = (cursor.conn, self.requests[*next - 1].command);
+            let conn = cursor.conn;
+            let command = self.requests[*next - 1].command;
             *stamp_ns = executor.end_timing_batch(command, *stamp_ns, || kernel.stamp_ns());
             conn.totals.commands += ran;
             conn.last_command = Some(command);

@@ -67,7 +67,8 @@ fn run_slice(
         ..
     } = progress;
     scope.db.get_or_insert(request.db);
-    let (run, scope_flags) = (run.take(), scope.flags);
+    let run = run.take();
+    let scope_flags = scope.flags;
     let mut host = ScriptHost {
         server,
         caller: transaction.caller.as_deref(),
@@ -131,7 +132,10 @@ fn run_slice(
         error,
         ..
     } = &mut progress.scope;
-    (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
+    *db = None;
+    *is_killed = false;
+    *has_written = false;
+    *flags = scripts::Flags::default();
     let error = std::mem::take(error);
     replies.error_is_counted =
         !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
@@ -170,7 +174,8 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             .take()
             .unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
         request.fill(words);
-        (request.db, request.proto) = (db, proto);
+        request.db = db;
+        request.proto = proto;
         let from = reply.len();
         let admitted = self.admit(&mut request);
         let command = match admitted.is_err().then(|| resolve(request.args())) {
@@ -448,7 +453,9 @@ impl<S: Server> ScriptHost<'_, S> {
         let Context {
             worker, scripts, ..
         } = self.server.context();
-        let (now, first_us, last_us) = (worker.now, self.now * 1000, &mut scripts.last_time_us);
+        let now = worker.now;
+        let first_us = self.now * 1000;
+        let last_us = &mut scripts.last_time_us;
         let time_us = *self.scope.time_us.get_or_insert_with(|| {
             let iteration_us = if now.wall.0 == self.now {
                 first_us + u64::from(now.wall_us_part)
@@ -467,7 +474,8 @@ impl<S: Server> ScriptHost<'_, S> {
 
     /// Runs the engine commands that scripts may use.
     fn run_engine_command(&mut self, request: &Request, out: &mut Vec<u8>) -> Answer {
-        let (properties, args) = (properties_of(request.command), request.args());
+        let properties = properties_of(request.command);
+        let args = request.args();
         let mut reply = Reply::new(out, request.proto);
         match properties.action {
             _ if properties.has(Attribute::Immediate) => self.server.run_handler(request, out),

@@ -57,11 +57,9 @@ impl<S: Server> ScriptHost<'_, S> {
 
 /// Adds the statistics that a core could not report without its shard.
 fn fill_in_shard(stats: &mut CoreStats, shard: &Shard, now: u64) {
-    (stats.counts, stats.memory, stats.removed_large) = (
-        *shard.counts(),
-        shard.memory(),
-        shard.removed_large_now() as u64,
-    );
+    stats.counts = *shard.counts();
+    stats.memory = shard.memory();
+    stats.removed_large = shard.removed_large_now() as u64;
     stats.changes_unsaved = stats.changes_unsaved.wrapping_add(shard.changes());
     for ((stats, bytes), db) in stats
         .dbs

@@ -146,7 +146,8 @@ impl<K: Kernel> Context<'_, K> {
         records: Records,
         is_selected: fn(&[u8]) -> bool,
     ) -> u64 {
-        let (stored, now) = (self.shard.system_records(), self.now.wall.0);
+        let stored = self.shard.system_records();
+        let now = self.now.wall.0;
         let mut changes = system::difference(stored, records);
         changes.retain(|(name, _)| is_selected(name));
         for (name, value) in &changes {
@@ -158,7 +159,8 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     fn copy_version(&self) -> Version {
-        let (shard, map) = (&*self.shard, self.state.copies.map_changes);
+        let shard = &*self.shard;
+        let map = self.state.copies.map_changes;
         Version {
             term: self.term,
             map,
@@ -187,7 +189,8 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Answers the fetches and barriers that are due.
     pub(crate) fn serve_copies(&mut self) {
-        let (current, now) = (self.copy_version(), self.now.monotonic);
+        let current = self.copy_version();
+        let now = self.now.monotonic;
         let has_expired = |waiter: &Waiter| now.since(waiter.since) >= WAIT_NS;
         let is_due = |fetch: &Waiter| fetch.version != current || has_expired(fetch);
         while let Some(position) = self.state.copies.fetches.iter().position(is_due) {
@@ -237,7 +240,8 @@ impl<K: Kernel> Context<'_, K> {
 
     fn update_since(&self, known: Version, map: ClusterMap) -> Update {
         let version = self.copy_version();
-        let (shard, is_new_term) = (&*self.shard, known.term != version.term);
+        let shard = &*self.shard;
+        let is_new_term = known.term != version.term;
         let records = || {
             shard
                 .system_records()
@@ -268,15 +272,13 @@ impl<K: Kernel> Context<'_, K> {
         own: GroupId,
         update: Update,
     ) -> Result<Action, CallError> {
-        let (
-            Update {
-                map,
-                records,
-                libraries,
-                ..
-            },
-            stored,
-        ) = (update, self.stored_view()?);
+        let Update {
+            map,
+            records,
+            libraries,
+            ..
+        } = update;
+        let stored = self.stored_view()?;
         map.validate().map_err(CallError::Refused)?;
         if term != self.term {
             return Err(CallError::Unavailable("the term has ended".to_owned()));
@@ -325,7 +327,8 @@ impl<K: Kernel> Context<'_, K> {
             .iter()
             .map(|(name, code)| (name.as_slice(), code.as_slice()))
             .collect();
-        let (steps, now) = (self.shard.libraries().steps_to(&wanted), self.now.wall.0);
+        let steps = self.shard.libraries().steps_to(&wanted);
+        let now = self.now.wall.0;
         for (name, code) in &steps {
             self.shard.store_library(name, *code);
             self.journal.store_library(name, *code, now);

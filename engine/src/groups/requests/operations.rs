@@ -79,7 +79,8 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     fn pin(&mut self, partition: u16, group: Option<String>) -> Result<Pins, CallError> {
-        let (map, mut pins) = (self.authoritative_map()?, self.pins()?);
+        let map = self.authoritative_map()?;
+        let mut pins = self.pins()?;
         group
             .iter()
             .try_for_each(|name| pins::target(&map, name).map(drop))
@@ -148,10 +149,8 @@ impl<K: Kernel> Context<'_, K> {
 
     fn replace_group(&mut self, replacement: &Replacement) -> Result<Value, CallError> {
         let mut map = self.authoritative_map()?;
-        let (name, lost) = (
-            &replacement.group,
-            replacement.lost_group(&map).map_err(CallError::Refused)?,
-        );
+        let name = &replacement.group;
+        let lost = replacement.lost_group(&map).map_err(CallError::Refused)?;
         self.confirm_lost(lost, name)?;
         let report = replacement
             .apply(&mut map, lost)

@@ -326,8 +326,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             else {
                 continue;
             };
-            let (before, mut taken, mut outcome, mut has_file_ended) =
-                (output.len(), Vec::new(), None, false);
+            let before = output.len();
+            let mut taken = Vec::new();
+            let mut outcome = None;
+            let mut has_file_ended = false;
             while output.len() + queued_bytes < OUTPUT_BYTES_AHEAD {
                 match &mut replica.step {
                     Step::Keys { .. } if !replica.fragments.is_empty() => {
@@ -414,11 +416,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let now = self.now.monotonic;
         let settings = self.settings;
         let limit = settings.output_limit(ClientClass::Replica);
-        let (soft_ns, silent_ns) = (
-            u64::from(limit.soft_s) * 1_000_000_000,
-            u64::from(settings.replica_timeout_s) * 1_000_000_000,
-        );
-        let (mut dropped, mut keepalives) = (Vec::new(), Vec::new());
+        let soft_ns = u64::from(limit.soft_s) * 1_000_000_000;
+        let silent_ns = u64::from(settings.replica_timeout_s) * 1_000_000_000;
+        let mut dropped = Vec::new();
+        let mut keepalives = Vec::new();
         for replica in &mut self.state.replicas {
             let Some(socket) = self.clients.socket(replica.conn) else {
                 continue;

@@ -341,7 +341,8 @@ impl Coordinator {
                 .flatten();
             if let Some(missing) = missing.filter(|missing| *missing <= self.backlog.bytes as u64) {
                 self.counts.partial += 1;
-                (follower.stage, follower.acked) = (Stage::Online, from);
+                follower.stage = Stage::Online;
+                follower.acked = from;
                 self.followers.push(follower);
                 let chunks = self.backlog.newest(missing as usize);
                 return self.send(
@@ -364,10 +365,12 @@ impl Coordinator {
 
     /// Records a replica's acknowledged offset.
     pub(super) fn on_ack(&mut self, id: ReplicaId, offset: u64) {
-        let (now, end_offset) = (self.now, self.end_offset());
+        let now = self.now;
+        let end_offset = self.end_offset();
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.stage = Stage::Online;
-            (follower.acked, follower.acked_at) = (offset.min(end_offset).max(follower.acked), now);
+            follower.acked = offset.min(end_offset).max(follower.acked);
+            follower.acked_at = now;
         }
         self.answer_waiters();
     }
@@ -550,7 +553,8 @@ impl Coordinator {
         let Some(follower) = self.followers.iter().find(is_next) else {
             return;
         };
-        let (to, keys_only) = (follower.id, follower.keys_only);
+        let to = follower.id;
+        let keys_only = follower.keys_only;
         self.sync_number += 1;
         let preparing = if keys_only { 0 } else { self.core_count };
         self.sync = Some(Sync {
@@ -590,7 +594,8 @@ impl Coordinator {
         };
         follower.stage = Stage::Sending;
         follower.acked_at = self.now;
-        let (walks, libraries) = (!follower.no_keys, !follower.no_libraries);
+        let walks = !follower.no_keys;
+        let libraries = !follower.no_libraries;
         self.send(
             to.home,
             PsyncMessage::Begin {

@@ -419,7 +419,8 @@ impl Effects {
             if !self.may_emit() {
                 return;
             }
-            let (db, key) = (of.0, &*of.1);
+            let db = of.0;
+            let key = &*of.1;
             if rewritten.contains(of) {
                 continue;
             }

@@ -113,7 +113,8 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                 if !self.scan_lock.enter(Scanner::Replica) {
                     break;
                 }
-                let (partition, now) = (full_sync.partitions.start, self.now.wall.0);
+                let partition = full_sync.partitions.start;
+                let now = self.now.wall.0;
                 self.shard.snapshot_begin(PartitionId(partition), now);
                 self.effects.note_scanned(partition);
                 full_sync.is_scanning = true;

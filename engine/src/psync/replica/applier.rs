@@ -281,11 +281,9 @@ mod tests {
     /// replies are unread.
     fn answers(socket: UnixStream, answer: &'static [u8]) -> thread::JoinHandle<usize> {
         thread::spawn(move || {
-            let (mut input, mut output, mut count) = (
-                BufReader::new(socket.try_clone().expect("a socket")),
-                socket,
-                0,
-            );
+            let mut input = BufReader::new(socket.try_clone().expect("a socket"));
+            let mut output = socket;
+            let mut count = 0;
             let mut line = String::new();
             while input.read_line(&mut line).expect("text") > 0 {
                 let words: usize = line

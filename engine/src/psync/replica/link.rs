@@ -75,8 +75,9 @@ struct Link {
 
 impl Link {
     fn run(mut self) {
-        let (mut backoff, mut pause, mut last_logged) =
-            (Backoff::default(), Duration::ZERO, String::new());
+        let mut backoff = Backoff::default();
+        let mut pause = Duration::ZERO;
+        let mut last_logged = String::new();
         while !self.server.is_stopping() {
             let config = self.server.control().next(pause);
             pause = Duration::ZERO;
@@ -91,7 +92,8 @@ impl Link {
                 continue;
             }
             if was_up {
-                (backoff, last_logged) = (Backoff::default(), String::new());
+                backoff = Backoff::default();
+                last_logged = String::new();
             }
             if let Err(error) = followed {
                 self.server
@@ -117,7 +119,8 @@ impl Link {
 
     /// Replicates until the connection breaks or the primary changes.
     fn follow(&mut self, config: &Config) -> Result<(), UpstreamError> {
-        (self.failed_permanently, self.sync_failed) = (false, false);
+        self.failed_permanently = false;
+        self.sync_failed = false;
         if std::mem::replace(&mut self.primary_epoch, config.primary_epoch) != config.primary_epoch
         {
             self.position = None;
@@ -177,8 +180,10 @@ impl Link {
             }
         };
         following.update_report(|report| {
-            (report.stage, report.heard_ms) = (Stage::Connected, now_ms());
-            (report.id, report.offset) = (track.position.id.clone(), track.position.offset);
+            report.stage = Stage::Connected;
+            report.heard_ms = now_ms();
+            report.id = track.position.id.clone();
+            report.offset = track.position.offset;
             report.trouble.clear();
         });
         let mut stream = Stream {
@@ -318,7 +323,8 @@ impl Link {
             }
             let synced_bytes = reader.position().at;
             self.server.control().update_report(|report| {
-                (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms())
+                report.synced_bytes = synced_bytes;
+                report.heard_ms = now_ms();
             });
         }
     }
@@ -357,13 +363,15 @@ impl Link {
             }
             return Err(error);
         }
-        let (mut db, mut processed) = (0, 0u32);
+        let mut db = 0;
+        let mut processed = 0u32;
         loop {
             processed += 1;
             if processed.is_multiple_of(CHECK_EVERY) {
                 let synced_bytes = reader.position().at;
                 following.update_report(|report| {
-                    (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms())
+                    report.synced_bytes = synced_bytes;
+                    report.heard_ms = now_ms();
                 });
                 if !following.is_current(config.number) {
                     return Ok(false);
@@ -438,7 +446,8 @@ impl Link {
             .set_read_timeout(Some(WAIT))
             .map_err(UpstreamError::step("replication socket"))?;
         stream.acknowledge()?;
-        let (mut last_received, mut processed) = (Instant::now(), 0u32);
+        let mut last_received = Instant::now();
+        let mut processed = 0u32;
         loop {
             let mut next = stream.requests.next_here()?;
             if next == Next::Quiet {
@@ -474,11 +483,12 @@ impl Link {
             if stream.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
                 stream.acknowledge()?;
             }
-            let (offset, heard_ms) = (
-                stream.track.position.offset,
-                now_ms() - last_received.elapsed().as_millis() as u64,
-            );
-            following.update_report(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
+            let offset = stream.track.position.offset;
+            let heard_ms = now_ms() - last_received.elapsed().as_millis() as u64;
+            following.update_report(|report| {
+                report.offset = offset;
+                report.heard_ms = heard_ms;
+            });
         }
     }
 }
@@ -518,7 +528,8 @@ struct Stream {
 impl Stream {
     /// Handles the current command.
     fn take(&mut self) -> Result<(), UpstreamError> {
-        let (raw, args) = (self.requests.raw(), self.requests.args());
+        let raw = self.requests.raw();
+        let args = self.requests.args();
         match self.track.take(raw, args, self.requests.at())? {
             Action::Apply(raw) => self.applier.put(args.get(0), &raw),
             Action::Acknowledge => self.acknowledge(),

@@ -168,7 +168,8 @@ impl ReplicaControl {
             state.cut();
         }
         state.primary_epoch += u64::from(settings.origin.is_none());
-        let (number, primary_epoch) = (state.number, state.primary_epoch);
+        let number = state.number;
+        let primary_epoch = state.primary_epoch;
         state.config = settings.origin.clone().map(|origin| Config {
             origin,
             user: settings.origin_user.clone(),
@@ -244,7 +245,8 @@ impl ReplicaControl {
             let _ = release.set(Ok(()));
             return release;
         }
-        let (result, server) = (release.clone(), server.clone());
+        let result = release.clone();
+        let server = server.clone();
         let work = move || drop(result.set(server.control().stop_link()));
         if let Err(error) = thread::Builder::new().name("promote".into()).spawn(work) {
             let _ = release.set(Err(format!("cannot start a thread: {error}")));

@@ -117,7 +117,10 @@ impl OffsetTracker {
         };
         match &mut self.txn_db {
             Some(txn_db) => *txn_db = db,
-            None => (self.position.offset, self.position.db) = (offset, db),
+            None => {
+                self.position.offset = offset;
+                self.position.db = db;
+            }
         }
         Ok(action)
     }
@@ -178,7 +181,8 @@ mod tests {
     fn take(track: &mut OffsetTracker, commands: &[&str]) -> Vec<String> {
         let mut actions = Vec::new();
         for command in commands {
-            let (mut raw, mut spans) = (Vec::new(), Vec::new());
+            let mut raw = Vec::new();
+            let mut spans = Vec::new();
             put_request(
                 &mut raw,
                 &command.split(' ').map(str::as_bytes).collect::<Vec<_>>(),

@@ -14,10 +14,8 @@ use wire::{Proto, Reply};
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Enforces `tracking-table-max-keys` for the whole server, once per iteration.
     pub(crate) fn evict_tracked_keys(&mut self) {
-        let (keys_max, cores) = (
-            self.settings.tracked_keys_max,
-            usize::from(self.placement.core_count()),
-        );
+        let keys_max = self.settings.tracked_keys_max;
+        let cores = usize::from(self.placement.core_count());
         for _ in 0..self
             .tracking
             .claim_excess(&self.interest.tracking.keys, keys_max, cores)
@@ -196,7 +194,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         else {
             return;
         };
-        let (redirect, proto) = (caching.redirect, conn.proto);
+        let redirect = caching.redirect;
+        let proto = conn.proto;
         match redirect {
             Some((_, target)) => {
                 let bytes = bytes_of(&keys);
@@ -256,7 +255,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let Some(conn) = self.clients.get_mut(id) else {
             return;
         };
-        let (proto, class) = (conn.proto, conn.class());
+        let proto = conn.proto;
+        let class = conn.class();
         let mut bytes = Vec::new();
         write(&mut Reply::new(&mut bytes, proto));
         // Backpressure cannot slow down pushes, so a client without an output limit gets the

@@ -136,14 +136,14 @@ fn is_tracked_read(command: &Command) -> bool {
 /// Splits the keys of a transaction's tracked reads into those that a later request in it may
 /// change, and the rest.
 fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<Box<[u8]>>; 2] {
-    let (mut early, mut late) = (Vec::new(), Vec::new());
+    let mut early = Vec::new();
+    let mut late = Vec::new();
     // Iterate in reverse, so that later writes are known in a single pass.
-    let (mut changed, mut is_all_changed) = (HashSet::new(), false);
+    let mut changed = HashSet::new();
+    let mut is_all_changed = false;
     for request in requests.iter().rev() {
-        let (command, args) = (
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args = request.args();
         let keys = || keys_of(command, args).map(|index| args.get(index));
         if counts(command) {
             let mut read: Vec<&[u8]> = keys().collect();

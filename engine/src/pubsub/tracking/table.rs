@@ -259,7 +259,9 @@ impl TrackingTable {
 
     /// Removes all tracked keys.
     pub(super) fn clear(&mut self) {
-        (self.keys, self.order, self.readers) = (HashMap::new(), VecDeque::new(), 0);
+        self.keys = HashMap::new();
+        self.order = VecDeque::new();
+        self.readers = 0;
     }
 
     /// Adds to a client's broadcast prefixes. The earlier ones keep their positions, to which

@@ -81,7 +81,8 @@ impl<K: Kernel> Core<K> {
         if owns_system_records && self.groups.is_in_cluster() {
             let term = self.member.term();
             if self.groups.begin_term(term) {
-                let (shared, settings) = (self.shared.clone(), self.executor.settings.clone());
+                let shared = self.shared.clone();
+                let settings = self.executor.settings.clone();
                 self.raft().spawn(move |network| async move {
                     tasks::run(
                         &network,

@@ -62,11 +62,9 @@ impl<K: Kernel> Core<K> {
         &mut self,
         step: impl FnOnce(&mut Context<'_, K>) -> Option<Slice>,
     ) {
-        let (mut indexes, is_loading, now) = (
-            std::mem::take(&mut self.indexes),
-            self.is_loading(),
-            self.now_ms(),
-        );
+        let mut indexes = std::mem::take(&mut self.indexes);
+        let is_loading = self.is_loading();
+        let now = self.now_ms();
         if !indexes.has_catalog(&self.shared.catalog) {
             let catalog = self.shared.catalog.get();
             self.shared

@@ -74,10 +74,8 @@ impl<K: Kernel> Core<K> {
             sending_bytes,
             ..
         } = self.clients.totals();
-        let (connections, replicas) = (
-            self.clients.table_bytes() + client_bytes,
-            self.replication.waiting_bytes() + replica_bytes,
-        );
+        let connections = self.clients.table_bytes() + client_bytes;
+        let replicas = self.replication.waiting_bytes() + replica_bytes;
         let spill_bytes = self
             .spiller
             .as_ref()
@@ -159,14 +157,16 @@ impl<K: Kernel> Core<K> {
         if !self.transfer.is_available() {
             return;
         }
-        let (now, fixed_bytes) = (self.now_ms(), self.memory.fixed_bytes);
+        let now = self.now_ms();
+        let fixed_bytes = self.memory.fixed_bytes;
         // A replica keeps what its primary keeps, and never evicts.
         let max = if self.member.is_replica(&self.executor.settings) {
             0
         } else {
             self.primary_bytes_max()
         };
-        let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
+        let total = self.publish_memory_usage();
+        let shard = &mut self.executor.shard;
         shard.share_limit(
             &self.shared.ledger,
             usize::from(self.id.0),

@@ -24,13 +24,15 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn run_migration_step(&mut self, id: ConnId, step: Step, reply: &mut Reply<'_>) {
         match step {
             Step::Pack { plan, keys } => {
-                let (owners, holds) = (owners_of(self.placement, keys.iter()), plan.locks_keys());
+                let owners = owners_of(self.placement, keys.iter());
+                let holds = plan.locks_keys();
                 let then: OnGathered<K> = Box::new(move |core, id, responses, reply| {
                     if let Some(why) = failure_in(&responses) {
                         reply.error(why);
                         return core.send_unwatch(watched_of(responses));
                     }
-                    let (mut packed, mut held) = (Vec::new(), Vec::new());
+                    let mut packed = Vec::new();
+                    let mut held = Vec::new();
                     for response in responses {
                         let ShardResponse::Packed(some, others) = response else {
                             unreachable!("a Pack query returns packed keys")
@@ -96,7 +98,8 @@ impl<K: Kernel> Core<K> {
                 self.migrations.push(migration);
                 continue;
             };
-            let (handle, mut answer) = (migration.handle, Vec::new());
+            let handle = migration.handle;
+            let mut answer = Vec::new();
             self.send_unwatch(refused);
             if migration.plan.copies || self.connection(handle.conn).is_none() {
                 self.send_unwatch(std::mem::take(&mut migration.watched));
@@ -118,8 +121,11 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> ShardResponse {
         let now = self.now_ms();
         let (dump, _) = find(b"dump").expect("DUMP is a command");
-        let (mut packed, mut held, mut until) = (Vec::new(), Vec::new(), Lsn(0));
-        let (placement, me) = (self.placement, self.id);
+        let mut packed = Vec::new();
+        let mut held = Vec::new();
+        let mut until = Lsn(0);
+        let placement = self.placement;
+        let me = self.id;
         for (db, key) in keys
             .iter()
             .filter(|(_, key)| placement.core_of(Slot::of(key)) == me)
@@ -199,7 +205,9 @@ impl<K: Kernel> Core<K> {
         let is_mine =
             |watched: &&Watched| self.placement.core_of(Slot::of(&watched.key.1)) == self.id;
         let mine: Vec<Watched> = watched.iter().filter(is_mine).cloned().collect();
-        let (mut stayed, mut refusal, mut until) = (Vec::new(), None, Lsn(0));
+        let mut stayed = Vec::new();
+        let mut refusal = None;
+        let mut until = Lsn(0);
         for watched in &mine {
             // Make the previous deletions visible to the watch check.
             self.run_key_hooks();

@@ -145,7 +145,8 @@ impl<K: Kernel> Core<K> {
         else {
             return;
         };
-        let (max, now) = (self.executor.settings.memory_bytes_max, self.now_ms());
+        let max = self.executor.settings.memory_bytes_max;
+        let now = self.now_ms();
         let mut can_evict =
             self.executor.shard.eviction() != Eviction::NoEviction && import.bytes <= max;
         for _ in 0..EVICTION_SLICES_MAX {

@@ -171,7 +171,9 @@ impl<K: Kernel> Core<K> {
 
     /// Scans the next slice of a namespace and deletes the keys with this prefix.
     pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> ShardResponse {
-        let (now, mut until, mut documents) = (self.now_ms(), Lsn(0), 0);
+        let now = self.now_ms();
+        let mut until = Lsn(0);
+        let mut documents = 0;
         let (mut erased, found) =
             Erased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
         for (key, kind) in found {
@@ -193,10 +195,8 @@ impl<K: Kernel> Core<K> {
 
     /// Erases a slice of a namespace's versioned stores. The response waits for the commit.
     pub(crate) fn erase_stores(&mut self, step: &StoreErasure<'_>) -> ShardResponse {
-        let (mut erasure, mut next) = (
-            Erasure::new(step.prefix, step.may_write_all_keys),
-            Vec::new(),
-        );
+        let mut erasure = Erasure::new(step.prefix, step.may_write_all_keys);
+        let mut next = Vec::new();
         let has_stores = self.executor.shard.stores().bytes_of(step.db.0) > 0;
         if self.may_write_stores() {
             // Blocked watchers must see the previous slice's deletes before this one compacts them.
@@ -217,7 +217,8 @@ impl<K: Kernel> Core<K> {
             erasure.count(Tally::Left, 1);
         }
         if has_stores && next.is_empty() {
-            let (is_member, now) = (self.member.is_member(), self.now_ms());
+            let is_member = self.member.is_member();
+            let now = self.now_ms();
             erase_cold_data(&mut self.executor, step.db, is_member, now);
         }
         StoresErased {

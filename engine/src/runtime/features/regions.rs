@@ -20,10 +20,8 @@ impl<K: Kernel> Core<K> {
         let may_write = self.may_write_stores()
             && !self.groups.awaits_map()
             && !delays_maintenance(self.spiller.as_deref());
-        let (partitions, is_member) = (
-            self.placement.partitions_of(self.id),
-            self.member.is_member(),
-        );
+        let partitions = self.placement.partitions_of(self.id);
+        let is_member = self.member.is_member();
         let mut context = Context {
             worker: &mut self.regions,
             host: &mut self.executor,

@@ -187,10 +187,8 @@ impl<K: Kernel> Core<K> {
                 self.executor.shard.resume_stores();
                 self.with_moves(|moves| moves.reset(true));
                 self.replication.invalidate_backlog();
-                let (configured, group) = (
-                    self.member.startup_settings().clone(),
-                    self.shared.groups.view().map(|view| view.own),
-                );
+                let configured = self.member.startup_settings().clone();
+                let group = self.shared.groups.view().map(|view| view.own);
                 if self.with_system(|system| system.log_rescue_user(&configured, group)) {
                     // The user takes effect before it commits, since this node's configuration
                     // vouches for it.
@@ -465,10 +463,8 @@ impl<K: Kernel> Core<K> {
 }
 
 fn client(conn: &Connection, queued: Vec<Request>) -> Client {
-    let (is_read_only, uses_cluster_port) = (
-        conn.modes.has(Modes::READONLY),
-        conn.modes.has(Modes::CLUSTER_PORT),
-    );
+    let is_read_only = conn.modes.has(Modes::READONLY);
+    let uses_cluster_port = conn.modes.has(Modes::CLUSTER_PORT);
     Client {
         id: conn.id,
         is_read_only,

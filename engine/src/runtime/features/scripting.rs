@@ -53,7 +53,8 @@ impl<K: Kernel> Core<K> {
         &mut self,
         query: &ShardQuery,
     ) -> Option<Vec<ShardResponse>> {
-        let (cores, interest) = (self.placement.cores(), &self.shared.interest);
+        let cores = self.placement.cores();
+        let interest = &self.shared.interest;
         Some(match (query, std::mem::take(&mut self.scripts.query)) {
             (_, ScriptQuery::Sent(responses)) => responses,
             (ShardQuery::Listened { space, pattern }, _) => cores
@@ -81,7 +82,8 @@ impl<K: Kernel> Core<K> {
     /// Changes the libraries on behalf of a client of any core. The reply waits for the commit.
     pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
         assert_eq!(self.id, LIBRARY_CORE, "only the owner changes libraries");
-        let (now, mut bytes) = (self.now_ms(), Vec::new());
+        let now = self.now_ms();
+        let mut bytes = Vec::new();
         if let Err(why) = self
             .executor
             .admit(Demand::part(std::slice::from_ref(request), None), now)

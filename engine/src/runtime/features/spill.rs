@@ -50,10 +50,8 @@ impl<K: Kernel> SpillHost<'_, K> {
         let limit_bytes = Some(executor.settings.memory_bytes_max as usize)
             .filter(|bytes| *bytes > 0)
             .unwrap_or(usize::MAX / 2);
-        let (shard, has_waiters) = (
-            transfer.is_available().then_some(&mut executor.shard),
-            !executor.holds.is_empty(),
-        );
+        let shard = transfer.is_available().then_some(&mut executor.shard);
+        let has_waiters = !executor.holds.is_empty();
         let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
         let cx = Context {
             kernel,

@@ -82,10 +82,8 @@ impl<K: Kernel> Core<K> {
             .clients
             .iter()
             .filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
-        let (clients, users): (Vec<ConnId>, _) = (
-            clients.map(|conn| conn.id).collect(),
-            self.auth.users().clone(),
-        );
+        let clients: Vec<ConnId> = clients.map(|conn| conn.id).collect();
+        let users = self.auth.users().clone();
         for id in clients {
             if self.sessions().protected_mode_rejects(id) {
                 self.close(id);

@@ -190,19 +190,15 @@ impl<K: Kernel> Core<K> {
                     .collect()
             }
         };
-        let (txn, now, pending) = (
-            TxnId {
-                core: self.id,
-                number: self.txn.next_number(),
-            },
-            self.now_ms(),
-            scopes.len(),
-        );
-        let (room, write, patient) = (
-            transaction.may_need_memory(),
-            transaction.writes(),
-            self.blocked.has_attempted(handle),
-        );
+        let txn = TxnId {
+            core: self.id,
+            number: self.txn.next_number(),
+        };
+        let now = self.now_ms();
+        let pending = scopes.len();
+        let room = transaction.may_need_memory();
+        let write = transaction.writes();
+        let patient = self.blocked.has_attempted(handle);
         for (core, extent) in scopes {
             let look = match strategy {
                 // Only a sink's backlog makes a shard examine a flush or swap.
@@ -241,7 +237,6 @@ impl<K: Kernel> Core<K> {
             self.mesh
                 .put(core, Channel::Ask, MeshMessage::Hold(Box::new(lock)));
         }
-        let (locked, excerpts, decision, outcome, events) = Default::default();
         let op = CrossShardOp {
             handle,
             transaction,
@@ -249,11 +244,11 @@ impl<K: Kernel> Core<K> {
             strategy,
             now,
             pending,
-            locked,
-            excerpts,
-            decision,
-            outcome,
-            events,
+            locked: Default::default(),
+            excerpts: Default::default(),
+            decision: Default::default(),
+            outcome: Default::default(),
+            events: Default::default(),
         };
         self.txn.operations.insert(txn.number, op);
     }
@@ -306,7 +301,8 @@ impl<K: Kernel> Core<K> {
 
     /// All participants have answered the lock requests.
     fn execute_locked(&mut self, number: u64, mut op: CrossShardOp) {
-        let (handle, requests) = (op.handle, op.transaction.requests.clone());
+        let handle = op.handle;
+        let requests = op.transaction.requests.clone();
         let may_block = op.is_command
             && COMMANDS_BY_NUMBER[usize::from(requests[0].command)]
                 .patience
@@ -378,7 +374,9 @@ impl<K: Kernel> Core<K> {
             .iter()
             .map(|(_, shard)| shard.clock_ms())
             .fold(op.now.max(self.now_ms()), u64::max);
-        let (conn, transaction, now) = (op.handle.conn, op.transaction.clone(), op.now);
+        let conn = op.handle.conn;
+        let transaction = op.transaction.clone();
+        let now = op.now;
         self.txn.operations.insert(number, op);
         if shards.iter().any(|(core, _)| *core == self.id) {
             self.merge_clock(now);
@@ -447,17 +445,13 @@ impl<K: Kernel> Core<K> {
             self.unlock_all(number, &mut op);
             return self.finish(op);
         }
-        let (txn, now) = (
-            TxnId {
-                core: self.id,
-                number,
-            },
-            op.now,
-        );
-        let (locked, mut works) = (
-            std::mem::take(&mut op.locked),
-            std::mem::take(&mut op.decision.work),
-        );
+        let txn = TxnId {
+            core: self.id,
+            number,
+        };
+        let now = op.now;
+        let locked = std::mem::take(&mut op.locked);
+        let mut works = std::mem::take(&mut op.decision.work);
         let cores: Vec<CoreId> = locked.keys().copied().collect();
         let part = if is_logged {
             self.txn

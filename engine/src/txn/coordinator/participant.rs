@@ -85,7 +85,8 @@ impl<K: Kernel> Core<K> {
         {
             return Some(LockOutcome::NoRoom(RELEASED));
         }
-        let (slots, id) = (self.placement, self.id);
+        let slots = self.placement;
+        let id = self.id;
         let requests = transaction
             .filter(|_| lock.adds)
             .map_or(&[][..], |transaction| &transaction.requests);
@@ -125,7 +126,8 @@ impl<K: Kernel> Core<K> {
             loan: transferred_shard,
             read,
         } = commit;
-        let (merged, was_transferred) = (self.merge_clock(now), transferred_shard.is_some());
+        let merged = self.merge_clock(now);
+        let was_transferred = transferred_shard.is_some();
         // Commands on a transferred shard have already run, at the coordinator's time.
         let now = if was_transferred { now } else { merged };
         let is_tagged = part

@@ -409,10 +409,8 @@ impl<K: Kernel> Core<K> {
             ) {
                 return Pause::Roams;
             }
-            let (before, index) = (
-                counters(&self.executor.metrics, request.command),
-                progress.replies.count(),
-            );
+            let before = counters(&self.executor.metrics, request.command);
+            let index = progress.replies.count();
             if progress.transferred_shards.is_empty() {
                 let Core {
                     executor, kernel, ..

@@ -106,7 +106,8 @@ impl Multi {
         if self.is_open {
             return false;
         }
-        (self.is_open, self.db) = (true, db);
+        self.is_open = true;
+        self.db = db;
         true
     }
 
@@ -186,10 +187,8 @@ impl Clients {
         let Some(conn) = self.get_mut(id).filter(is_queued) else {
             return false;
         };
-        let (has_room, has_quotas) = (
-            executor.admit(Demand::Memory, now).is_ok(),
-            executor.quotas.rule_writes(),
-        );
+        let has_room = executor.admit(Demand::Memory, now).is_ok();
+        let has_quotas = executor.quotas.rule_writes();
         let settings = &executor.settings;
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         // It would run after the transaction's data commands, and so delete documents that were
@@ -208,7 +207,8 @@ impl Clients {
             multi.queried = QueriedPrefixes::default();
         }
         multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<wire::Span>();
-        let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
+        let bytes = multi.queued_bytes;
+        let adds_data = command.flags.has(Flags::DENYOOM);
         let refusal = if !has_room
             && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
         {
@@ -238,7 +238,9 @@ impl Clients {
             (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
         };
         if let Some(error) = refusal {
-            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
+            multi.is_aborted = true;
+            multi.queued = Vec::new();
+            multi.queued_bytes = 0;
             reply.raw(error);
             return true;
         }
@@ -280,7 +282,8 @@ impl Clients {
     pub(crate) fn begin_aborted_multi(&mut self, id: ConnId) {
         let Some(conn) = self.get_mut(id) else { return };
         let multi = conn.multi.get_or_insert_default();
-        (multi.is_open, multi.is_aborted) = (true, true);
+        multi.is_open = true;
+        multi.is_aborted = true;
         conn.modes.set(Modes::MULTI, true);
     }
 

@@ -69,7 +69,8 @@ impl<K: Kernel> Runner<'_, K> {
         granted: bool,
         out: &mut Vec<u8>,
     ) {
-        let (started_ns, rank) = (self.kernel.stamp_ns(), self.txn.next_number());
+        let started_ns = self.kernel.stamp_ns();
+        let rank = self.txn.next_number();
         self.executor.granted = granted;
         self.run_on_shards(request, rank, shards, now, out);
         self.executor.granted = false;
@@ -178,7 +179,8 @@ impl<K: Kernel> Runner<'_, K> {
         shards: &mut [CoreShard],
         now: u64,
     ) -> Decision {
-        let (mut excerpts, mut foreign_cores) = (Vec::new(), Vec::new());
+        let mut excerpts = Vec::new();
+        let mut foreign_cores = Vec::new();
         for (core, keys) in keys_by_core(keys, self.placement) {
             let found = shard_of(shards, core).with(self.executor, |executor| {
                 executor.excerpts(request, &keys, now)
@@ -302,13 +304,11 @@ impl<K: Kernel> Runner<'_, K> {
         out: &mut Vec<u8>,
     ) {
         let action = properties_of(request.command).action;
-        let (txn, count) = (
-            TxnId {
-                core: self.id,
-                number: self.txn.next_number(),
-            },
-            shards.len(),
-        );
+        let txn = TxnId {
+            core: self.id,
+            number: self.txn.next_number(),
+        };
+        let count = shards.len();
         let core_count = usize::from(self.placement.core_count());
         if let [(_, transferred)] = shards
             && core_count > 1

@@ -23,10 +23,8 @@ pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64)
 
 /// The reply's range and the execution time of the frame at offset `at`, if there is one.
 pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Option<(Range<usize>, u64)> {
-    let (header, from) = (
-        u128::from_ne_bytes(*bytes[at..].first_chunk()?),
-        at + HEADER_BYTES,
-    );
+    let header = u128::from_ne_bytes(*bytes[at..].first_chunk()?);
+    let from = at + HEADER_BYTES;
     Some((from..from + header as u64 as usize, (header >> 64) as u64))
 }
 
@@ -104,7 +102,8 @@ impl SplitReplies {
         let subcommands = &plan.subcommands[command.subcommands.clone()];
         self.elements
             .resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
-        let (bytes, elements) = (&self.bytes[..], &mut self.elements[..]);
+        let bytes = &self.bytes[..];
+        let elements = &mut self.elements[..];
         for (sub, range) in subcommands
             .iter()
             .zip(&self.ranges[command.subcommands.clone()])
@@ -138,7 +137,8 @@ impl SplitReplies {
             .iter()
             .zip(&self.ranges[command.subcommands.clone()])
         {
-            let (args, keys) = (plan.args(sub), &plan.keys[sub.keys.clone()]);
+            let args = plan.args(sub);
+            let keys = &plan.keys[sub.keys.clone()];
             let mut at = range.start + header(&self.bytes[range.clone()]).0;
             for (nth, key) in keys.iter().enumerate() {
                 let rest = &self.bytes[at..range.end];
@@ -201,7 +201,8 @@ pub(crate) fn bulk_of(reply: &[u8]) -> &[u8] {
 /// The length of the first line, and the count in it if it is not a null.
 #[inline]
 fn header(reply: &[u8]) -> (usize, Option<usize>) {
-    let (mut at, mut count) = (1, 0usize);
+    let mut at = 1;
+    let mut count = 0usize;
     while reply[at] != b'\r' {
         count = count
             .wrapping_mul(10)

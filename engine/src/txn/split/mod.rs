@@ -172,8 +172,9 @@ impl SplitPlan {
             None
         };
         let request = truncated.as_ref().unwrap_or(request);
-        let (args, keys_from, subcommands_from) =
-            (request.args(), self.keys.len(), self.subcommands.len());
+        let args = request.args();
+        let keys_from = self.keys.len();
+        let subcommands_from = self.subcommands.len();
         let mut unsorted = (hashed, &request.spans[1..]);
         if hashed.is_empty() {
             // A malformed request is not split. The owner of its first key rejects it.
@@ -217,13 +218,12 @@ impl SplitPlan {
         let Some(first_index) = keys_of(spec, args).next() else {
             return false;
         };
-        let (keys, mut next_key) = (&self.keys[keys_from..], keys_from);
+        let keys = &self.keys[keys_from..];
+        let mut next_key = keys_from;
         for orders in self.order.chunk_by(|a, b| a >> 32 == b >> 32) {
-            let (core, group, spans_from) = (
-                CoreId((orders[0] >> 32) as u16),
-                &self.keys[next_key..][..orders.len()],
-                self.spans.len(),
-            );
+            let core = CoreId((orders[0] >> 32) as u16);
+            let group = &self.keys[next_key..][..orders.len()];
+            let spans_from = self.spans.len();
             if group.len() == keys.len() {
                 self.spans.extend_from_slice(&request.spans);
             } else if is_validated || is_splittable(spec) {
@@ -236,10 +236,8 @@ impl SplitPlan {
             } else {
                 return false;
             }
-            let (spans, keys) = (
-                spans_from..self.spans.len(),
-                next_key..next_key + group.len(),
-            );
+            let spans = spans_from..self.spans.len();
+            let keys = next_key..next_key + group.len();
             next_key = keys.end;
             self.subcommands.push(Subcommand {
                 core,
@@ -350,7 +348,9 @@ impl SplitPlan {
         out: &mut Vec<u8>,
         clock: impl Fn() -> u64,
     ) -> Lsn {
-        let (mut until, mut stamp_ns, mut limit) = (Lsn(0), clock(), RepliesLimit::default());
+        let mut until = Lsn(0);
+        let mut stamp_ns = clock();
+        let mut limit = RepliesLimit::default();
         for (sub, command) in self.on(core) {
             let PlannedCommand {
                 number,
@@ -359,7 +359,8 @@ impl SplitPlan {
                 no_touch,
                 ..
             } = *command;
-            let (first, hashed) = (&self.keys[sub.keys.start], &self.hashed[sub.keys.clone()]);
+            let first = &self.keys[sub.keys.start];
+            let hashed = &self.hashed[sub.keys.clone()];
             let key = Key {
                 bytes: self.key_bytes(command, first),
                 hash: hashed[0].hash,
@@ -377,7 +378,8 @@ impl SplitPlan {
             limit.raise(executor.shard.reply_bytes_max(db));
             let run = |executor: &mut Executor| {
                 framed(out, |out| {
-                    let (started_ns, start) = (stamp_ns, out.len());
+                    let started_ns = stamp_ns;
+                    let start = out.len();
                     stamp_ns = match Fused::numbered(number).filter(|fused| {
                         fused.key_step != 0 && !no_touch && executor.may_fuse(fused)
                     }) {

@@ -41,10 +41,8 @@ fn revoking_a_token_closes_only_its_connections() {
     for (seed, revocation) in (1..).zip(revocations) {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut admin = run(&mut world, "ACL SETUSER app on >pw ~* &* +@all");
-        let (token, other) = (
-            new_token(&mut world, &mut admin, "ci"),
-            new_token(&mut world, &mut admin, "cron"),
-        );
+        let token = new_token(&mut world, &mut admin, "ci");
+        let other = new_token(&mut world, &mut admin, "cron");
         let commands = [
             "PING",
             "SUBSCRIBE news",
@@ -101,7 +99,8 @@ fn revocation_ends_gateway_calls_and_sql_sessions() {
     let mut world = with_gateway(Recipe::new(6, 2));
     let mut admin = run(&mut world, "ACL SETUSER app on >pw role=read-write");
     let token = new_token(&mut world, &mut admin, "ci");
-    let (mut blocked, mut shared) = (world.gateway(), world.gateway());
+    let mut blocked = world.gateway();
+    let mut shared = world.gateway();
     for gateway in [&mut blocked, &mut shared] {
         assert_eq!(
             world
@@ -257,10 +256,8 @@ fn tokens_are_redacted_in_every_field() {
     let mut admin = run(&mut world, "ACL SETUSER app on nopass ~a +get +set +client");
     let mut monitor = run(&mut world, "MONITOR");
     for token in [new_token(&mut world, &mut admin, "ci"), jwt("unknown")] {
-        let (mut client, long) = (
-            run(&mut world, "AUTH app x"),
-            format!("{}:{token}", "x".repeat(100)),
-        );
+        let mut client = run(&mut world, "AUTH app x");
+        let long = format!("{}:{token}", "x".repeat(100));
         let mut shown = String::new();
         for command in [
             "AUTH $ x",

@@ -35,7 +35,8 @@ struct Server {
 
 impl Server {
     fn new(mut world: World, limit: Limit) -> Server {
-        let (mut tenant, mut neighbor) = (world.client(), world.client());
+        let mut tenant = world.client();
+        let mut neighbor = world.client();
         world.ask(&mut tenant, "SELECT 1");
         for key in 0..CACHE_KEYS {
             world.ask(&mut neighbor, &format!("SETRANGE cache{key} 10000 x"));
@@ -542,10 +543,8 @@ fn scripts_and_transactions_cannot_outgrow_the_reserve() {
                 (0..200).for_each(|number| _ = server.run(&body.replace('#', &number.to_string())));
                 server.run("EXEC").parts()[199].clone()
             };
-            let (growth, context) = (
-                server.info("used_memory_dataset") - before,
-                format!("{body}; {limit:?}, {cores} cores"),
-            );
+            let growth = server.info("used_memory_dataset") - before;
+            let context = format!("{body}; {limit:?}, {cores} cores");
             assert!(is_oom(&reply), "{context}: {reply}");
             assert!(
                 (MIB..2 * MIB + server.reserve()).contains(&growth),
@@ -799,7 +798,8 @@ fn timeouts_keep_firing_in_bounded_memory() {
     for (limit, cores) in SETUPS {
         let mut server = evicting_server(limit, cores);
         start_pollers(&mut server);
-        let (max, offset) = (server.leave_free(2 * MIB), next_offset(&mut server));
+        let max = server.leave_free(2 * MIB);
+        let offset = next_offset(&mut server);
         server.pass_ms(4100);
         assert!(
             next_offset(&mut server) - offset >= 20 * 20,
@@ -837,10 +837,8 @@ fn only_timers_that_add_data_wait_for_memory() {
         assert!(server.used() <= max + max / 32, "{context}");
 
         // Deferred timers log nothing, and do not hold up those behind them.
-        let (offset, ready) = (
-            next_offset(&mut server),
-            server.field("JOB.STATS q", "ready"),
-        );
+        let offset = next_offset(&mut server);
+        let ready = server.field("JOB.STATS q", "ready");
         server.pass_ms(1500);
         assert_eq!(
             next_offset(&mut server),

@@ -125,10 +125,8 @@ impl Disk {
     pub(super) fn tear(&mut self, handle: &Handle, at: usize, bytes: &[u8]) {
         let sector_bytes = super::ALIGN_BYTES as usize;
         let sectors = bytes.len() / sector_bytes;
-        let (kind, first) = (
-            self.rng.below(4),
-            self.rng.below(sectors as u64 + 1) as usize,
-        );
+        let kind = self.rng.below(4);
+        let first = self.rng.below(sectors as u64 + 1) as usize;
         let now = self.clock;
         for (number, chunk) in bytes.chunks_exact(sector_bytes).enumerate() {
             let arrives = match kind {

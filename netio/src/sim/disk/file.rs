@@ -82,7 +82,8 @@ impl File {
             if starts >= end {
                 break;
             }
-            let (first, last) = (starts.max(from), (starts + SECTOR_BYTES).min(end));
+            let first = starts.max(from);
+            let last = (starts + SECTOR_BYTES).min(end);
             seen[first - from..last - from]
                 .copy_from_slice(&sector.bytes[first - starts..last - starts]);
         }
@@ -158,7 +159,8 @@ impl File {
         self.volatile
             .retain(|_, sector| !sector.dropped || rng.one_in(2));
         for sector in self.volatile.values_mut() {
-            (sector.in_flight, sector.dropped) = (false, false);
+            sector.in_flight = false;
+            sector.dropped = false;
         }
     }
 

@@ -212,7 +212,8 @@ impl SimDisk {
             disk.halted.push(job);
             return None;
         }
-        let (token, outcome) = (job.token, disk.perform(job));
+        let token = job.token;
+        let outcome = disk.perform(job);
         disk.inject_bit_rot();
         Some(Performed { token, outcome })
     }

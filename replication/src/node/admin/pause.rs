@@ -17,7 +17,8 @@ impl Node {
         limit: Duration,
         action: impl Future<Output = T>,
     ) -> Option<T> {
-        let (started, _running) = (now(), timeout(limit, self.admin.running.lock()).await?);
+        let started = now();
+        let _running = timeout(limit, self.admin.running.lock()).await?;
         let leader = Some(Leader { node: self, term }).filter(Leader::is_serving)?;
         self.cores.update_all(|core| core.drains += 1);
         self.cores.send_all(&Event::Drain);

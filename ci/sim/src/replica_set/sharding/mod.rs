@@ -152,7 +152,8 @@ impl Cluster {
 
     /// Adds a node of a group of `size`, and returns its index.
     fn add_node(&mut self, group: u16, size: usize, mix: Mix) -> usize {
-        let (node, world) = (self.groups.len(), &mut self.world);
+        let node = self.groups.len();
+        let world = &mut self.world;
         let mut config = node_config(node, size, 0, &mut world.rng);
         if group > 0 {
             let first = self.groups.iter().take_while(|group| **group == 0).count();
@@ -160,18 +161,17 @@ impl Cluster {
                 .map(peer_address)
                 .map(PeerSource::Address)
                 .collect();
-            (config.discovery.join_only, config.discovery.group) =
-                (true, Some(format!("g{group}")));
+            config.discovery.join_only = true;
+            config.discovery.group = Some(format!("g{group}"));
         }
         if world.is_uniform {
-            (config.timeouts, config.limits, config.node.priority) =
-                (Default::default(), Default::default(), 1);
+            config.timeouts = Default::default();
+            config.limits = Default::default();
+            config.node.priority = 1;
         }
         config.node.client_address = format!("node{node}:6379");
-        let (disk, sessions) = (
-            SimDisk::new(world.rng.bits(), DiskOptions::default()),
-            [mix; 3].map(Session::new),
-        );
+        let disk = SimDisk::new(world.rng.bits(), DiskOptions::default());
+        let sessions = [mix; 3].map(Session::new);
         world.nodes.push(Node {
             config,
             disk,
@@ -233,10 +233,8 @@ impl Cluster {
             self.wait_for("some steps", |cluster| {
                 cluster.totals.iter().sum::<u64>() >= steps || cluster.now_ns() >= until_ns
             })?;
-            let (group, any) = (
-                self.world.rng.below(4) as u16,
-                self.world.rng.below(self.groups.len() as u64) as usize,
-            );
+            let group = self.world.rng.below(4) as u16;
+            let any = self.world.rng.below(self.groups.len() as u64) as usize;
             self.world
                 .inject_any_fault(self.leader(group).map_or(any, |(node, _)| node));
         }
@@ -270,7 +268,9 @@ impl Cluster {
             .collect();
         leader.handle.spawn(move |network| async move {
             let planned = update_map(&network, |map| {
-                (map.planned, map.pending, map.error) = (moves.len() as u32, moves.clone(), None);
+                map.planned = moves.len() as u32;
+                map.pending = moves.clone();
+                map.error = None;
                 if map.epoch == epoch + 1 {
                     Ok(())
                 } else {
@@ -399,7 +399,8 @@ impl Cluster {
         if self.partitions.is_empty() {
             return Ok(());
         }
-        let (now_ns, before) = (self.now_ns(), self.totals);
+        let now_ns = self.now_ns();
+        let before = self.totals;
         for (node, seen) in self.world.nodes.iter().zip(&mut self.seen) {
             for step in STEPS {
                 let count = node

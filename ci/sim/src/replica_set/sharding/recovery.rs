@@ -27,7 +27,8 @@ pub fn run_replacement(
         report,
         |cluster| {
             cluster.start_idle_groups()?;
-            let ([from, to], partitions) = (route, cluster.partitions.clone());
+            let [from, to] = route;
+            let partitions = cluster.partitions.clone();
             cluster.complete_move(from, &partitions)?;
             for tag in workload::TAGS {
                 cluster.retry_on_leader(from, &format!("SET {{{tag}}} kept"), "+OK")?;
@@ -59,7 +60,8 @@ pub fn run_replacement(
 pub fn run_clock_reset(seed: u64, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, "a clock reset", report, |cluster| {
         cluster.start_idle_groups()?;
-        let (partitions, key) = (cluster.partitions.clone(), workload::TAGS[0]);
+        let partitions = cluster.partitions.clone();
+        let key = workload::TAGS[0];
         for error_ms in [HOUR_MS, 0] {
             cluster
                 .members(0)
@@ -112,7 +114,8 @@ impl Cluster {
         line: &str,
         expected: &str,
     ) -> Result<(), String> {
-        let (until_ns, mut reply) = (self.now_ns() + RECOVERY_NS_MAX, None);
+        let until_ns = self.now_ns() + RECOVERY_NS_MAX;
+        let mut reply = None;
         while self.now_ns() < until_ns {
             reply =
                 choose(self).map(|node| self.world.ask(node, line).unwrap_or_else(|error| error));
@@ -161,8 +164,9 @@ impl Cluster {
             .collect();
         let node = self.add_node(group, 1, Mix::Idle);
         let discovery = &mut self.world.nodes[node].config.discovery;
-        (discovery.sources, discovery.join_only, discovery.group) =
-            (seeds, true, Some(name.to_owned()));
+        discovery.sources = seeds;
+        discovery.join_only = true;
+        discovery.group = Some(name.to_owned());
         self.run_for(200 * MS)?;
         let id = self.world.statuses().nth(node).unwrap_or_default().id;
         self.retry_until(
@@ -213,7 +217,8 @@ impl Cluster {
             }
         }
         // The cluster can move partitions again.
-        let (survivor, partitions) = ((victim + 1) % 3, self.partitions.clone());
+        let survivor = (victim + 1) % 3;
+        let partitions = self.partitions.clone();
         self.plan(survivor, &partitions);
         self.wait_for("the new plan", |cluster| {
             cluster.map().is_some_and(|map| map.error.is_none())

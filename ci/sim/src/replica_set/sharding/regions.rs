@@ -47,10 +47,8 @@ pub(in crate::replica_set) fn choose(
     number: u64,
     rng: &mut Rng,
 ) -> (u16, Vec<String>) {
-    let (tag, db) = (
-        TAGS[rng.below(TAGS.len() as u64) as usize],
-        if rng.one_in(3) { EVICTING_DB } else { DB },
-    );
+    let tag = TAGS[rng.below(TAGS.len() as u64) as usize];
+    let db = if rng.one_in(3) { EVICTING_DB } else { DB };
     let [x, y] = [rng.below(3), rng.below(3)].map(|index| format!("key{{{tag}}}{index}"));
     // Such a key is written only once.
     let unique: Vec<_> = history
@@ -116,20 +114,16 @@ impl Cluster {
                     .tags
                     .extend([(REGION_TAG.to_owned(), format!("r{region}"))]);
                 // A link logs a row in every partition, which tiny entries would make slow.
-                (
-                    config.limits.fragment_bytes,
-                    config.limits.snapshot_after_bytes,
-                ) = (32 << 10, 16 * config.limits.snapshot_after_bytes);
+                config.limits.fragment_bytes = 32 << 10;
+                config.limits.snapshot_after_bytes *= 16;
                 if region > 0 {
                     config.discovery.sources = nodes
                         .iter()
                         .map(|node| PeerSource::Address(peer_address(*node)))
                         .collect();
-                    (
-                        config.discovery.join_only,
-                        config.discovery.group,
-                        config.cluster_name,
-                    ) = (false, None, format!("c{region}"));
+                    config.discovery.join_only = false;
+                    config.discovery.group = None;
+                    config.cluster_name = format!("c{region}");
                 }
             }
             self.wait_for("a group", |cluster| {
@@ -169,10 +163,8 @@ impl Cluster {
 
     /// `first` is the size of the first group.
     fn define_region(&mut self, region: usize, first: usize) -> Result<(), String> {
-        let (nodes, group) = (
-            [0..first + 1, first + 1..first + 4, first + 4..first + 5],
-            REGIONS[region][0],
-        );
+        let nodes = [0..first + 1, first + 1..first + 4, first + 4..first + 5];
+        let group = REGIONS[region][0];
         self.command(group, DB, "REGION COUNTER count")?;
         self.command(
             group,
@@ -229,11 +221,9 @@ impl Cluster {
     }
 
     fn disturb_regions(&mut self) -> Result<(), String> {
-        let (count, region, group) = (
-            self.groups.len(),
-            self.world.rng.below(6) as usize,
-            self.world.rng.below(4) as u16,
-        );
+        let count = self.groups.len();
+        let region = self.world.rng.below(6) as usize;
+        let group = self.world.rng.below(4) as u16;
         let routes = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
         let cut = routes.filter(|(from, to)| {
             (self.region_of(*from) == region) != (self.region_of(*to) == region)
@@ -355,10 +345,8 @@ impl Cluster {
                 "{changes} changes are left, or a group has no leader"
             ));
         }
-        let (operations, later_ms) = (
-            self.world.history.operations(),
-            SimOptions::default().wall_start_ms + 3_600_000,
-        );
+        let operations = self.world.history.operations();
+        let later_ms = SimOptions::default().wall_start_ms + 3_600_000;
         let words = operations.iter().flat_map(|op| {
             op.args
                 .iter()

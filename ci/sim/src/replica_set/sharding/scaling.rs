@@ -41,15 +41,14 @@ pub fn measure_cost(
         .filter(|key| PartitionId::of(Slot::of(key.as_bytes())).0 >= 64);
     let mut keys = keys.take(999).cycle();
     let (leader, process) = cluster.leader(0).ok_or("no leader")?;
-    let (mut client, mut requests) = (
-        Client::connect(&process.machine, MAIN.parse().expect("an address")),
-        0,
-    );
+    let mut client = Client::connect(&process.machine, MAIN.parse().expect("an address"));
+    let mut requests = 0;
 
     on_start();
     cluster.world.measured_nodes = GROUP_SIZE;
     cluster.world.network.writes.take();
-    let (start_ns, pipelines_per_second) = (cluster.now_ns(), requests_per_second / PIPELINE_DEPTH);
+    let start_ns = cluster.now_ns();
+    let pipelines_per_second = requests_per_second / PIPELINE_DEPTH;
     for sent in 1..=SECONDS * pipelines_per_second {
         for (index, key) in (0..PIPELINE_DEPTH).zip(&mut keys) {
             client.send(&if index % 10 == 0 {

@@ -18,10 +18,8 @@ pub(in crate::replica_set) fn choose(
     rng.shuffle(&mut tags);
     let [x, y, z] = [(tags[0], n % 2), (tags[0], 1 - n % 2), (tags[1], n % 2)]
         .map(|(tag, index)| format!("{{{tag}}}{index}"));
-    let ([list, other_list], db) = (
-        tags.map(|tag| format!("{{{tag}}}list")),
-        u16::from(rng.one_in(8)),
-    );
+    let [list, other_list] = tags.map(|tag| format!("{{{tag}}}list"));
+    let db = u16::from(rng.one_in(8));
     let atomic = |kind: &str, last: &str| {
         (
             db,

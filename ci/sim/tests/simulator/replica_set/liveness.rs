@@ -9,11 +9,9 @@ use simulation::replica_set::liveness::{Case, run};
 
 /// By default, each case runs with one seed of its own.
 fn check(cases: &[Case]) {
-    let (first, count, mut report) = (
-        number("COREWHEEL_SIM_SEED", 1),
-        number("COREWHEEL_SIM_SEEDS", 1),
-        Report::default(),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 1);
+    let count = number("COREWHEEL_SIM_SEEDS", 1);
+    let mut report = Report::default();
     let seeds = first..first + count.max(cases.len() as u64);
     let failures =
         seeds.filter_map(|seed| run(seed, cases[seed as usize % cases.len()], &mut report).err());

@@ -21,11 +21,9 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn histories_are_linearizable_and_replicas_converge() {
-    let (first, count, mut report) = (
-        number("COREWHEEL_SIM_SEED", 1),
-        number("COREWHEEL_SIM_SEEDS", 8),
-        Report::default(),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 1);
+    let count = number("COREWHEEL_SIM_SEEDS", 8);
+    let mut report = Report::default();
     let failures = (first..first + count)
         .filter_map(|seed| run(seed, Scenario::Random, None, &mut report).err());
     let failed = failures
@@ -57,11 +55,9 @@ fn a_full_log_does_not_split_a_script() {
 
 #[test]
 fn digests_are_equal_under_load() {
-    let (first, count, mut report) = (
-        number("COREWHEEL_SIM_SEED", 1),
-        number("COREWHEEL_SIM_SEEDS", 40).div_ceil(10),
-        Report::default(),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 1);
+    let count = number("COREWHEEL_SIM_SEEDS", 40).div_ceil(10);
+    let mut report = Report::default();
     (first..first + count).for_each(|seed| run_verifications(seed, &mut report).unwrap());
     assert!(report.replies > 50 * count, "the seeds exercise too little");
 }

@@ -6,11 +6,9 @@ use simulation::replica_set::sharding::run_regions;
 
 #[test]
 fn three_regions_converge() {
-    let (first, count, mut report) = (
-        number("COREWHEEL_SIM_SEED", 1),
-        number("COREWHEEL_SIM_SEEDS", 1),
-        Report::default(),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 1);
+    let count = number("COREWHEEL_SIM_SEEDS", 1);
+    let mut report = Report::default();
     let failures = (first..first + count).filter_map(|seed| run_regions(seed, &mut report).err());
     let failed = failures
         .take(FAILURES_MAX)

@@ -10,11 +10,9 @@ use simulation::replica_set::sharding::{
 use std::process::Command;
 
 fn check(default_count: u64, faults_of: impl Fn(u64) -> Faults) {
-    let (first, count, mut report) = (
-        number("COREWHEEL_SIM_SEED", 4),
-        number("COREWHEEL_SIM_SEEDS", default_count),
-        Report::default(),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 4);
+    let count = number("COREWHEEL_SIM_SEEDS", default_count);
+    let mut report = Report::default();
     let failures =
         (first..first + count).filter_map(|seed| run(seed, faults_of(seed), &mut report).err());
     let failed = failures
@@ -53,16 +51,12 @@ fn a_blocking_pop_does_not_time_out_behind_a_slow_offer() {
 #[test]
 fn a_group_that_is_lost_during_a_move_is_replaced() {
     let routes = [[0, 1], [1, 0], [1, 2], [2, 1], [2, 0], [0, 2]];
-    let (first, count) = (
-        number("COREWHEEL_SIM_SEED", 0),
-        number("COREWHEEL_SIM_SEEDS", 18).div_ceil(3),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 0);
+    let count = number("COREWHEEL_SIM_SEEDS", 18).div_ceil(3);
     let failures = (first..first + count).filter_map(|seed| {
-        let (route, victim, step) = (
-            routes[seed as usize % 6],
-            (seed / 6 % 3) as u16,
-            STEPS[(seed / 18 + seed + 3) as usize % 8],
-        );
+        let route = routes[seed as usize % 6];
+        let victim = (seed / 6 % 3) as u16;
+        let step = STEPS[(seed / 18 + seed + 3) as usize % 8];
         run_replacement(seed, route, victim, step, &mut Report::default()).err()
     });
     assert_eq!(
@@ -76,10 +70,8 @@ fn a_group_that_is_lost_during_a_move_is_replaced() {
 
 #[test]
 fn a_clock_reset_lets_partitions_move_again() {
-    let (first, count) = (
-        number("COREWHEEL_SIM_SEED", 1),
-        number("COREWHEEL_SIM_SEEDS", 1).div_ceil(20),
-    );
+    let first = number("COREWHEEL_SIM_SEED", 1);
+    let count = number("COREWHEEL_SIM_SEEDS", 1).div_ceil(20);
     (first..first + count).for_each(|seed| run_clock_reset(seed, &mut Report::default()).unwrap());
 }
 
@@ -124,10 +116,8 @@ fn requests_send_nothing_to_other_groups() {
             assert!(control.wait().unwrap().success());
         }
     };
-    let (groups, rate) = (
-        number("COREWHEEL_SIM_GROUPS", 2),
-        number("COREWHEEL_SIM_RATE", 400),
-    );
+    let groups = number("COREWHEEL_SIM_GROUPS", 2);
+    let rate = number("COREWHEEL_SIM_RATE", 400);
     let cost = measure_cost(groups as u16, rate, start_counting).unwrap();
     println!("{cost:?}");
     assert!(

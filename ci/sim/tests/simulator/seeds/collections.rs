@@ -8,8 +8,10 @@ use simulation::{Recipe, World};
 /// The model's replies and final state match those of a server without faults.
 #[test]
 fn model_matches_the_server() {
-    let (mut world, mut rng, mut state, mut next_value) =
-        (World::new(Recipe::new(1, 2)), Rng::new(1), State::new(), 0);
+    let mut world = World::new(Recipe::new(1, 2));
+    let mut rng = Rng::new(1);
+    let mut state = State::new();
+    let mut next_value = 0;
     let mut client = world.client();
     for _ in 0..2000 {
         let args = generate(&mut rng, &mut next_value);

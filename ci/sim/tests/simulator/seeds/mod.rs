@@ -206,7 +206,8 @@ fn histories_are_linearizable(
             );
         }
         let mut history = Vec::new();
-        let (mut step, mut sent) = (0, 0);
+        let mut step = 0;
+        let mut sent = 0;
         while history.len() < OPERATIONS {
             for (client, db, in_flight) in &mut clients {
                 step += 1;

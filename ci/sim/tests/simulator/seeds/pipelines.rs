@@ -89,7 +89,8 @@ impl Call {
 /// Searches for a serial order of the connections' calls whose final state satisfies
 /// `is_recovered`.
 fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> bool {
-    let (mut stack, mut visited) = (vec![([0; CLIENTS], State::new())], HashSet::new());
+    let mut stack = vec![([0; CLIENTS], State::new())];
+    let mut visited = HashSet::new();
     while let Some((done, state)) = stack.pop() {
         assert!(
             visited.len() < STATES_MAX,
@@ -144,8 +145,9 @@ fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
 fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Vec<Call>> {
     let mut clients: Vec<(Client, Vec<Call>)> =
         (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
-    let (requests, mut steps_left, mut sent) =
-        (10 + rng.below(REQUESTS_MAX - 10), rng.below(30), 0);
+    let requests = 10 + rng.below(REQUESTS_MAX - 10);
+    let mut steps_left = rng.below(30);
+    let mut sent = 0;
     for step in 0..50_000 {
         for (client, calls) in &mut clients {
             client.pump();
@@ -205,7 +207,9 @@ fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Ve
 /// Runs one history. The error describes it if no serial order explains it.
 fn run(seed: u64, mix: Mix) -> Result<(), String> {
     let mut rng = Rng::new(seed ^ 0x91BE);
-    let (cores, is_relaxed, is_logged) = (2 + rng.below(3) as u16, rng.one_in(4), !rng.one_in(5));
+    let cores = 2 + rng.below(3) as u16;
+    let is_relaxed = rng.one_in(4);
+    let is_logged = !rng.one_in(5);
     let network = SimOptions {
         delay_ns: 1_000..=20_000,
         ..SimOptions::default()

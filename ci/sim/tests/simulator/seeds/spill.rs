@@ -57,10 +57,8 @@ impl Run {
         let mut world = World::new(recipe);
         world.recover();
         let clients = (0..CLIENTS).map(|_| world.client()).collect();
-        let (cores, room_bytes) = (
-            world.cores.len() as u16,
-            DATA_BYTES + if durability == "none" { 0 } else { WAL_BYTES },
-        );
+        let cores = world.cores.len() as u16;
+        let room_bytes = DATA_BYTES + if durability == "none" { 0 } else { WAL_BYTES };
         let mut run = Run {
             world,
             rng: Rng::new(seed),
@@ -115,11 +113,9 @@ impl Run {
         for _ in 0..count {
             let mut requests = Vec::new();
             for _ in 0..8 * CLIENTS {
-                let (key, mark, len) = (
-                    self.rng.below(KEYS),
-                    self.rng.bits().to_le_bytes(),
-                    32 + self.rng.below(1500) as usize,
-                );
+                let key = self.rng.below(KEYS);
+                let mark = self.rng.bits().to_le_bytes();
+                let len = 32 + self.rng.below(1500) as usize;
                 requests.push(match self.rng.below(16) {
                     0..=7 => (key, Request::Set(mark.repeat(len))),
                     8 => (key, Request::Append(mark.to_vec())),
@@ -143,10 +139,8 @@ impl Run {
 
     fn exchange(&mut self, requests: Vec<(u64, Request)>) {
         for (key, request) in &requests {
-            let (client, name) = (
-                &mut self.clients[*key as usize % CLIENTS],
-                key.to_string().into_bytes(),
-            );
+            let client = &mut self.clients[*key as usize % CLIENTS];
+            let name = key.to_string().into_bytes();
             match request {
                 Request::Get => client.send_words(&[b"GET", &name]),
                 Request::Set(value) => client.send_words(&[b"SET", &name, value]),
@@ -492,7 +486,8 @@ fn expiry_during_a_read(seed: u64) {
         )
     });
     world.recover();
-    let (mut reader, mut writer) = (world.client(), world.client());
+    let mut reader = world.client();
+    let mut writer = world.client();
     world.ask(&mut writer, "SET a old PX 300");
     world.pass(Duration::from_millis(150));
     world.net.disk(0).set_options(DiskOptions {

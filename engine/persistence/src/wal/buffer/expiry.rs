@@ -104,16 +104,19 @@ impl WalBuffer {
 
     /// Forgets the timestamps logged so far, after a replica set's clock was reset.
     pub fn rewind_clock(&mut self) {
-        (self.clock_ms, self.expiry) = (0, Expiry::default());
+        self.clock_ms = 0;
+        self.expiry = Expiry::default();
     }
 
     /// Appends a `Tick` unless the WAL's clock has reached `now`. It belongs to no cross-shard
     /// command and is not a write.
     pub fn log_clock(&mut self, now: u64) {
         if self.on && now > self.clock_ms {
-            let (part, appended) = (self.part.take(), self.appended);
+            let part = self.part.take();
+            let appended = self.appended;
             self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
-            (self.part, self.appended) = (part, appended);
+            self.part = part;
+            self.appended = appended;
         }
     }
 }

@@ -102,7 +102,8 @@ impl WalBuffer {
             .map(|transcript| transcript.is_replicated)
         {
             transcripts.iter_mut().for_each(|transcript| {
-                (transcript.refuses, transcript.is_replicated) = (true, is_replicated)
+                transcript.refuses = true;
+                transcript.is_replicated = is_replicated;
             });
         }
     }
@@ -140,12 +141,10 @@ impl WalBuffer {
                 since,
                 ..
             } = transcript.filling;
-            (
-                filling.count,
-                filling.first,
-                filling.clock_ms,
-                filling.since,
-            ) = (count_before, first, clock_ms, since);
+            filling.count = count_before;
+            filling.first = first;
+            filling.clock_ms = clock_ms;
+            filling.since = since;
         }
         transcript
     }
@@ -193,7 +192,8 @@ impl WalBuffer {
             clock_ms,
             ..
         } = transcript.filling;
-        let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);
+        let mut keys = Vec::<DbKey>::new();
+        let mut is_everything = false;
         let mut spans = Vec::new();
         for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
             let (_, entry) = entry.expect("this process encoded the entry");

@@ -290,13 +290,15 @@ impl WalBuffer {
 
     /// Refuses writes while this node does not lead its replica set.
     pub(crate) fn set_follower(&mut self, is_follower: bool) {
-        (self.refuses, self.is_replicated) = (is_follower, true);
+        self.refuses = is_follower;
+        self.is_replicated = true;
     }
 
     /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no
     /// space.
     pub fn set_raft_log_full(&mut self, is_full: bool) {
-        (self.refuses, self.is_replicated) = (is_full, !is_full);
+        self.refuses = is_full;
+        self.is_replicated = !is_full;
     }
 
     /// The error reply while [`WalBuffer::refuses_all`].
@@ -427,7 +429,9 @@ impl WalBuffer {
 
     #[inline(never)]
     fn record_keys(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
-        let (command, args, first) = (change.command, change.args, change.key.partition());
+        let command = change.command;
+        let args = change.args;
+        let first = change.key.partition();
         if !self.mixed
             && self.part.is_none()
             && self.group.is_none()
@@ -535,7 +539,8 @@ impl WalBuffer {
             .chunk_by(|(one, _), (other, _)| one == other)
             .peekable();
         while let Some(own) = groups.next() {
-            let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut spans = Vec::new();
             for arg in
                 std::iter::once(0).chain(own.iter().flat_map(|(_, index)| *index..index + step))
             {
@@ -721,7 +726,9 @@ impl WalBuffer {
         self.ticked = self.now;
         let filling = &mut self.filling;
         if filling.count == 0 {
-            (filling.first, filling.clock_ms, filling.since) = (self.last, self.clock_ms, self.now);
+            filling.first = self.last;
+            filling.clock_ms = self.clock_ms;
+            filling.since = self.now;
             self.ages.push_back((self.last, self.now));
         }
         filling.count += 1;

@@ -124,7 +124,8 @@ impl WalBuffer {
     /// part in this WAL.
     pub fn draw_line(&mut self) -> Option<Lsn> {
         self.align_frame();
-        let (number, taken) = (self.cuts.last_barrier.0 + 1, self.taken());
+        let number = self.cuts.last_barrier.0 + 1;
+        let taken = self.taken();
         let cuts = &mut self.cuts;
         cuts.last_barrier = (number, self.last);
         if let Some(framing) = &mut cuts.framing {

@@ -16,16 +16,15 @@ const SCENARIOS: [(usize, &[&str]); 6] = [
 
 impl Client {
     pub(super) fn place_orders(&mut self) -> Result<(), Error> {
-        let (mut batch, mut count) = (Vec::new(), 1);
+        let mut batch = Vec::new();
+        let mut count = 1;
         request(
             &mut batch,
             &["SM.DEFINE", "order", "1", terminal::machine::EXAMPLE],
         );
         for number in 1..=ORDERS {
-            let (id, (total, events)) = (
-                format!("order-{number}"),
-                SCENARIOS[number % SCENARIOS.len()],
-            );
+            let id = format!("order-{number}");
+            let (total, events) = SCENARIOS[number % SCENARIOS.len()];
             request(
                 &mut batch,
                 &[

@@ -113,14 +113,12 @@ impl Demo {
             .zip(&peers)
             .zip(netio::placement::allowed_cpus()?.iter().cycle())
         {
-            let (port, http_port) = (
-                reserve(if options.port == 0 {
-                    0
-                } else {
-                    options.port.saturating_add(index)
-                })?,
-                reserve(0)?,
-            );
+            let port = reserve(if options.port == 0 {
+                0
+            } else {
+                options.port.saturating_add(index)
+            })?;
+            let http_port = reserve(0)?;
             let group = index / options.nodes;
             let discovery = if group == 0 {
                 "--peers".to_owned()
@@ -244,10 +242,8 @@ impl Demo {
             ..
         } in &self.nodes
         {
-            let (group, pid) = (
-                self.label(" ", *group),
-                process.as_ref().map_or(0, Child::id),
-            );
+            let group = self.label(" ", *group);
+            let pid = process.as_ref().map_or(0, Child::id);
             println!("  port {port}  http://127.0.0.1:{http_port}{listeners}{group}  pid {pid}");
         }
         let Node {

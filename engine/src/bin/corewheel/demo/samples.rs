@@ -46,10 +46,8 @@ pub(super) fn load_tables(http_port: u16) {
 }
 
 fn post_tables(http_port: u16) -> io::Result<String> {
-    let (body, mut response) = (
-        serde_json::json!({ "query": include_str!("samples.sql") }).to_string(),
-        String::new(),
-    );
+    let body = serde_json::json!({ "query": include_str!("samples.sql") }).to_string();
+    let mut response = String::new();
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, http_port))?;
     write!(
         stream,

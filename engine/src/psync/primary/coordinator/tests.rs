@@ -62,7 +62,8 @@ fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
 
 /// Returns a summary of the control messages, and replica 1's stream.
 fn drain(coordinator: &mut Coordinator) -> (String, String) {
-    let (mut words, mut stream) = (Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut stream = Vec::new();
     for core in 0..coordinator.core_count {
         while let Some(message) = coordinator.next(CoreId(core)) {
             match message {

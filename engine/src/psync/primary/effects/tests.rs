@@ -56,7 +56,9 @@ fn executor() -> Executor {
 
 /// Runs a command line in a database, `after_ms` after [`NOW`].
 fn run(executor: &mut Executor, db: u16, line: &str, after_ms: u64) {
-    let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
+    let mut out = Vec::new();
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
         spans.push(Span {
             start: bytes.len() as u32,

@@ -143,7 +143,8 @@ impl<K: Kernel> Core<K> {
         };
         let transaction = running.transaction.clone();
         let multi = conn.multi.get_or_insert_default();
-        (multi.running, multi.scripts.owner) = (Some(running), owner);
+        multi.running = Some(running);
+        multi.scripts.owner = owner;
         self.clients.stall(id, Stalls::JOINT);
         match ran {
             Some(Ran::Partly(suspended)) => self.txn.keep_suspended(
@@ -386,7 +387,8 @@ impl<K: Kernel> Core<K> {
 /// Inside a transaction, `WAIT` and `WAITAOF` must not block. Sets their timeout to 1 ms, so that
 /// they report the current state.
 fn without_blocking(request: Request) -> Request {
-    let (args, last) = (request.args(), request.args().len() - 1);
+    let args = request.args();
+    let last = request.args().len() - 1;
     let waits = properties_of(request.command).action == Action::Wait;
     if !waits || number::parse_i64(args.get(last)).is_none_or(|ms| ms < 0) {
         return request;

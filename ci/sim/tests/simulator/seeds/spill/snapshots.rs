@@ -109,7 +109,8 @@ fn adopted_segments_are_compacted_within_the_limits() {
 fn a_power_loss_during_a_snapshot_loses_nothing() {
     for seed in seeds() {
         let mut run = Run::filled(seed, "batch");
-        let (disk, before) = (run.world.net.disk(0), run.world.net.disk(0).requests());
+        let disk = run.world.net.disk(0);
+        let before = run.world.net.disk(0).requests();
         run.save();
         let requests = disk.requests() - before;
         for _ in 0..5 {
