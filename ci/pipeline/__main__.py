@@ -62,8 +62,9 @@ def enter(root: Path, logs: Path) -> None:
     """Sets the directory and the environment of all jobs."""
     os.chdir(root)
     os.environ.update(CARGO_TARGET_DIR=str(root / "target"), PYTHONPATH=str(root / "ci"), PYTHONUNBUFFERED="1", CI_LOGS=str(logs))
-    # With this variable, the test of the generated pages would rewrite them instead of failing.
+    # With these variables, the tests of the generated pages and of the query files would rewrite them instead of failing.
     os.environ.pop("UPDATE_REFERENCES", None)
+    os.environ.pop("UPDATE_QUERIES", None)
     # A server would take this one for a misspelled setting, and refuse to start.
     os.environ.pop("COREWHEEL_CI_CACHE", None)
 
