@@ -9,7 +9,7 @@ use sql_planner::objects::{Groups, Object, counted};
 use sql_planner::schema::{Oid, Schema, Table};
 
 use super::Catalog;
-use crate::stored::{object_references, references, type_reference};
+use super::stored::{object_references, references, type_reference};
 
 /// Something that is true of a schema, relation or other object.
 #[derive(Clone, PartialEq, Eq, Hash)]

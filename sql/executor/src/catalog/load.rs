@@ -10,10 +10,10 @@ use sql_storage::{Transaction, View};
 use sql_types::Result;
 
 use super::log::RecordId;
+use super::stored::{self, Relations};
 use super::{Catalog, PUBLIC_SCHEMA};
-use crate::QueryEngine;
-use crate::layout::{self, record};
-use crate::stored::{self, Relations};
+use crate::evaluation::instance::QueryEngine;
+use crate::foundation::layout::{self, record};
 
 /// `None` stands for a record that does not exist.
 type Records = BTreeMap<RecordId, Option<Bytes>>;

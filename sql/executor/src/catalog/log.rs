@@ -14,7 +14,7 @@ use sql_planner::schema::Oid;
 use sql_storage::{LockMode, LockWait, Transaction, View};
 use sql_types::Result;
 
-use crate::layout::{self, CATALOG, CATALOG_LOG, record};
+use crate::foundation::layout::{self, CATALOG, CATALOG_LOG, record};
 
 /// Older entries are deleted.
 const ENTRIES_MAX: u64 = 1024;

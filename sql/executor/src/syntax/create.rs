@@ -12,7 +12,7 @@ use super::{
     QueryDefinition, Reference, RelationDefinition, Rule, TableDefinition, TableElement, UniqueKey,
     ValueSource, indexes, reject,
 };
-use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
+use crate::evaluation::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 
 pub(super) fn relation(
     name: &ast::RangeVar,
@@ -109,7 +109,7 @@ pub(super) fn table_as(
     if_not_exists: bool,
 ) -> Result<Ddl> {
     let continuous = into.options.extract_if(.., |option| {
-        is_view && option.defname == crate::dml::continuous::OPTION
+        is_view && option.defname == crate::statements::dml::continuous::OPTION
     });
     let view_options = continuous
         .map(|option| {

@@ -9,7 +9,7 @@ use super::{
     Ddl, IndexCommand, IndexDefinition, IndexShape, KeyDefinition, Name, ReindexTarget,
     column_reference, reject,
 };
-use crate::settings::parse_bool;
+use crate::foundation::settings::parse_bool;
 
 /// Each method with its storage parameters.
 const METHODS: [(&str, &[&str]); 6] = [

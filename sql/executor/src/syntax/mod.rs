@@ -121,7 +121,7 @@ impl From<&ast::RoleSpec> for Role {
     fn from(role: &ast::RoleSpec) -> Self {
         match role.roletype.as_str() {
             "ROLESPEC_CSTRING" => Self::Named(role.rolename.clone()),
-            "ROLESPEC_PUBLIC" => Self::Named(crate::privileges::PUBLIC.to_owned()),
+            "ROLESPEC_PUBLIC" => Self::Named(crate::evaluation::privileges::PUBLIC.to_owned()),
             "ROLESPEC_SESSION_USER" => Self::Session,
             _ => Self::Current,
         }

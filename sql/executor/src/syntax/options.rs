@@ -5,7 +5,7 @@ use sql_syntax::ast::{DefElem, Node, Value};
 use sql_types::{Error, Result};
 
 use super::{Name, SequenceOption, reject};
-use crate::settings::parse_bool;
+use crate::foundation::settings::parse_bool;
 
 /// A word, string or number as text.
 pub(crate) fn text(value: &Node) -> Result<String> {

@@ -1,0 +1,250 @@
+//! Routes rows to partitions. A partitioned table stores nothing, and each partition is a table
+//! that may order its columns differently.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
+use sql_planner::schema::{Oid, Table};
+use sql_planner::{Comparison, Expr};
+use sql_types::{Datum, Result, partition_hash};
+
+use super::Catalog;
+use super::rules::{Rules, bind_key, format_values};
+use crate::evaluation::Context;
+use crate::statements::outcome::Row;
+
+/// The direct partitions of one table.
+pub(crate) struct Partitions {
+    pub(crate) key: Vec<Expr>,
+    strategy: Strategy,
+    /// In the order of their bounds.
+    all: Vec<(Oid, PartitionBound)>,
+    listed: BTreeMap<Datum, Oid>,
+    default: Option<Oid>,
+}
+
+impl Partitions {
+    pub(crate) fn compile(catalog: &Catalog, table: &Table) -> Result<Option<Self>> {
+        let objects = catalog.objects();
+        let Some((strategy, keys)) = &objects.options(table.oid).partitioning else {
+            return Ok(None);
+        };
+        let bounds = objects
+            .partitions(table.oid)
+            .filter_map(|oid| Some((oid, objects.options(oid).partition_of.clone()?.1)));
+        let (default, mut all): (Vec<_>, Vec<_>) =
+            bounds.partition(|(_, bound)| matches!(bound, PartitionBound::Default));
+        all.sort_by_cached_key(|(_, bound)| match bound {
+            PartitionBound::Range([lower, _]) => lower.clone(),
+            PartitionBound::List(values) => {
+                Vec::from_iter(values.iter().min().cloned().map(RangeLimit::Value))
+            }
+            PartitionBound::Hash { modulus, remainder } => [modulus, remainder]
+                .map(|part| RangeLimit::Value(Constant(Datum::Int(*part as i64))))
+                .to_vec(),
+            PartitionBound::Default => Vec::new(),
+        });
+        let values = all.iter().flat_map(|(oid, bound)| {
+            if let PartitionBound::List(values) = bound {
+                &values[..]
+            } else {
+                &[]
+            }
+            .iter()
+            .map(|value| (value.0.clone(), *oid))
+        });
+        let key = keys
+            .iter()
+            .map(|key| bind_key(catalog, table, key))
+            .collect::<Result<_>>()?;
+        Ok(Some(Self {
+            key,
+            strategy: *strategy,
+            listed: values.collect(),
+            default: default.first().map(|(oid, _)| *oid),
+            all,
+        }))
+    }
+
+    fn find(&self, key: &[Datum]) -> Option<Oid> {
+        let found = match self.strategy {
+            Strategy::List => self.listed.get(&key[0]).copied(),
+            Strategy::Range if key.iter().any(Datum::is_null) => None,
+            Strategy::Range => {
+                let key: Vec<_> = key
+                    .iter()
+                    .map(|value| RangeLimit::Value(Constant(value.clone())))
+                    .collect();
+                let position = self.all.partition_point(
+                    |(_, bound)| matches!(bound, PartitionBound::Range([_, upper]) if *upper <= key)
+                );
+                self.all
+                    .get(position)
+                    .filter(|(_, bound)| {
+                        matches!(
+                            bound, PartitionBound::Range([lower, _]) if *lower <= key
+                        )
+                    })
+                    .map(|(oid, _)| *oid)
+            }
+            Strategy::Hash => {
+                let hash = partition_hash(key);
+                self.all
+                    .iter()
+                    .find(|(_, bound)| {
+                        matches!(
+                            bound,
+                            PartitionBound::Hash { modulus, remainder }
+                                if hash % modulus == *remainder
+                        )
+                    })
+                    .map(|(oid, _)| *oid)
+            }
+        };
+        found.or(self.default)
+    }
+
+    pub(crate) fn bounds(&self) -> impl Iterator<Item = (Oid, &PartitionBound)> {
+        self.all
+            .iter()
+            .map(|(oid, bound)| (*oid, bound))
+            .chain(self.default.map(|oid| (oid, &PartitionBound::Default)))
+    }
+
+    fn key_of(&self, context: &Context, row: &[Datum]) -> Result<Row> {
+        self.key
+            .iter()
+            .map(|part| part.eval(row, &context.eval()))
+            .collect()
+    }
+
+    /// The partitions that may have rows whose first key part compares in each of these ways with
+    /// one of the values.
+    pub(crate) fn candidates(&self, conditions: &[(Comparison, Vec<Datum>)]) -> Vec<Oid> {
+        if let ([_], Some((_, values))) = (
+            &self.key[..],
+            conditions
+                .iter()
+                .find(|(how, values)| *how == Comparison::Eq && values.len() == 1),
+        ) {
+            return self.find(values).into_iter().collect();
+        }
+        let may_hold =
+            |oid: Oid, bound: &PartitionBound, comparison: Comparison, value: &Datum| match bound {
+                _ if comparison == Comparison::Eq && self.key.len() == 1 => {
+                    self.find(std::slice::from_ref(value)) == Some(oid)
+                }
+                PartitionBound::List(values) => {
+                    values.iter().any(|own| comparison.holds(own.0.cmp(value)))
+                }
+                PartitionBound::Range([lower, upper]) => {
+                    let value = RangeLimit::Value(Constant(value.clone()));
+                    let (reaches_down, reaches_up) = (
+                        lower[0] <= value,
+                        value < upper[0] || (value == upper[0] && upper.len() > 1),
+                    );
+                    match comparison {
+                        Comparison::Lt => lower[0] < value,
+                        Comparison::LtEq => reaches_down,
+                        Comparison::Eq => reaches_down && reaches_up,
+                        _ => reaches_up,
+                    }
+                }
+                _ => true,
+            };
+        let kept = self.bounds().filter(|(oid, bound)| {
+            conditions.iter().all(|(comparison, values)| {
+                values
+                    .iter()
+                    .any(|value| may_hold(*oid, bound, *comparison, value))
+            })
+        });
+        kept.map(|(oid, _)| oid).collect()
+    }
+}
+
+/// The position in one table of a column of another, or of its key.
+pub(crate) fn position_in(to: &Table, from: &Table, position: usize) -> usize {
+    from.columns
+        .get(position)
+        .and_then(|column| to.column(&column.name))
+        .unwrap_or(to.key_position())
+}
+
+pub(crate) fn is_aligned(a: &Table, b: &Table) -> bool {
+    std::ptr::eq(a, b)
+        || a.columns
+            .iter()
+            .map(|column| &column.name)
+            .eq(b.columns.iter().map(|column| &column.name))
+}
+
+/// Reorders a row and its key for a table of the same family. Values after the key stay.
+pub(crate) fn convert(mut row: Row, from: &Table, to: &Table) -> Row {
+    if is_aligned(from, to) {
+        return row;
+    }
+    let rest = row.split_off(from.key_position());
+    let values = to.columns.iter().map(|column| {
+        from.column(&column.name)
+            .map(|position| std::mem::take(&mut row[position]))
+            .into()
+    });
+    values.chain(rest).collect()
+}
+
+/// Makes an expression over one table's row read that of another of its family.
+pub(crate) fn translate(mut expr: Expr, from: &Table, to: &Table) -> Expr {
+    expr.substitute(&|position, ty| Some(Expr::column(position_in(to, from, position), ty)));
+    expr
+}
+
+impl Context {
+    /// The table that must store a row of this one, and the row in its order.
+    pub(crate) fn route(&self, mut rules: Arc<Rules>, mut row: Row) -> Result<(Arc<Rules>, Row)> {
+        while let Some(partitions) = &rules.partitions {
+            let key = partitions.key_of(self, &row)?;
+            let Some(oid) = partitions.find(&key) else {
+                let error = error!(
+                    CHECK_VIOLATION,
+                    "no partition of relation \"{}\" found for row", rules.table.name
+                );
+                let values = format_values(
+                    self,
+                    key.iter().zip(partitions.key.iter().map(|part| part.ty)),
+                );
+                return Err(self.violation(
+                    error,
+                    &rules.table,
+                    format!("Partition key of the failing row contains ({values})."),
+                ));
+            };
+            let partition = self.catalog().rules(oid)?;
+            (row, rules) = (convert(row, &rules.table, &partition.table), partition);
+        }
+        Ok((rules, row))
+    }
+
+    /// Whether a row meets the bounds of its table and of that table's ancestors.
+    pub(crate) fn is_within_bounds(&self, rules: &Rules, row: &[Datum]) -> Result<bool> {
+        let Some(parent) = rules
+            .parent
+            .map(|oid| self.catalog().rules(oid))
+            .transpose()?
+        else {
+            return Ok(true);
+        };
+        let row = convert(row.to_vec(), &rules.table, &parent.table);
+        let found = parent
+            .partitions
+            .as_ref()
+            .map(|partitions| {
+                partitions
+                    .key_of(self, &row)
+                    .map(|key| partitions.find(&key))
+            })
+            .transpose()?;
+        Ok(found.flatten() == Some(rules.table.oid) && self.is_within_bounds(&parent, &row)?)
+    }
+}

@@ -1,0 +1,349 @@
+//! An index in bound form, and the entries that it has for a row.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use sql_planner::binder::bind_stored;
+use sql_planner::definition::{self, Style};
+use sql_planner::objects::IndexOptions;
+use sql_planner::schema::{Index, IndexKey, IndexValue, Table};
+use sql_planner::{Expr, ExprKind};
+use sql_types::index::OperatorClass;
+use sql_types::{Datum, Error, Result, encoding};
+
+use super::{CONDITION, format_values};
+use crate::catalog::Catalog;
+use crate::evaluation::Context;
+use crate::foundation::layout;
+
+pub(crate) struct BoundIndex {
+    pub(crate) definition: Index,
+    pub(crate) keys: Vec<Expr>,
+    pub(crate) predicate: Option<Expr>,
+    pub(crate) options: IndexOptions,
+    /// By key part. Empty for a B-tree.
+    pub(crate) classes: Vec<OperatorClass>,
+    /// The columns whose values are stored in the entries of a B-tree with `INCLUDE`.
+    pub(crate) covered: BTreeSet<usize>,
+}
+
+pub(crate) fn bind_key(catalog: &Catalog, table: &Table, key: &IndexKey) -> Result<Expr> {
+    match &key.value {
+        IndexValue::Column(position) => {
+            Ok(Expr::column(*position, table.columns[*position].ty.base()))
+        }
+        IndexValue::Expression(text) => bind_stored(text, table, None, catalog),
+    }
+}
+
+/// A row's key in one index.
+#[derive(PartialEq)]
+pub(crate) struct IndexEntry {
+    /// For an index of terms, the key of the row.
+    pub(crate) key: Bytes,
+    /// Whether another row could have the same key, which would violate the index.
+    pub(crate) unique: bool,
+    /// For an index of terms, the values that have them.
+    pub(crate) values: Vec<Datum>,
+}
+
+impl BoundIndex {
+    pub(crate) fn new(
+        catalog: &Catalog,
+        table: &Table,
+        index: &Index,
+        options: IndexOptions,
+    ) -> Result<Self> {
+        let keys: Vec<_> = index
+            .keys
+            .iter()
+            .map(|key| bind_key(catalog, table, key))
+            .collect::<Result<_>>()?;
+        let class = |method, part: usize| {
+            OperatorClass::resolve(
+                method,
+                index.keys[part].operator_class.as_deref(),
+                keys[part].ty,
+            )
+        };
+        let classes = options
+            .method
+            .iter()
+            .flat_map(|method| (0..keys.len()).map(|part| Ok(class(method.as_str(), part)?.0)));
+        let classes: Vec<_> = classes.collect::<Result<_>>()?;
+        let is_covering = classes.is_empty() && !index.primary && !options.included.is_empty();
+        let covered = options
+            .included
+            .iter()
+            .copied()
+            .chain(index.keys.iter().filter_map(IndexKey::column))
+            .filter(|_| is_covering)
+            .collect();
+        if let Some(key) = keys
+            .iter()
+            .find(|key| classes.is_empty() && !key.ty.is_ordered())
+        {
+            bail!(
+                UNDEFINED_OBJECT,
+                "data type {} has no default operator class for access method \"btree\"",
+                key.ty
+            );
+        }
+        let predicate = index
+            .predicate
+            .as_ref()
+            .map(|text| bind_stored(text, table, CONDITION, catalog))
+            .transpose()?;
+        Ok(Self {
+            definition: index.clone(),
+            keys,
+            predicate,
+            options,
+            classes,
+            covered,
+        })
+    }
+
+    /// Whether its entries take a short time to compute and check.
+    pub(super) fn is_plain(&self) -> bool {
+        self.classes.iter().all(|class| class.is_scalar()) && !self.is_exclusion()
+    }
+
+    pub(crate) fn is_exclusion(&self) -> bool {
+        !self.options.exclusion.is_empty()
+    }
+
+    /// Whether it rejects equal keys, at once or later.
+    pub(crate) fn is_key(&self) -> bool {
+        self.definition.unique || (self.options.deferral.is_some() && !self.is_exclusion())
+    }
+
+    /// Whether its constraint is checked after the rows have been written.
+    pub(crate) fn is_checked_later(&self) -> bool {
+        self.options.deferral.is_some() || self.is_exclusion()
+    }
+
+    /// By position, the columns from which its entries are made.
+    pub(crate) fn wanted_columns(&self, table: &Table) -> Vec<bool> {
+        let read: BTreeSet<_> = self.expressions().flat_map(Expr::columns).collect();
+        (0..=table.key_position())
+            .map(|position| read.contains(&position) || self.covered.contains(&position))
+            .collect()
+    }
+
+    /// Whether every row that meets the conditions has an entry.
+    pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
+        let is_implied = |required| conjuncts.iter().any(|conjunct| implies(conjunct, required));
+        !self.options.is_invalid
+            && self
+                .predicate
+                .iter()
+                .flat_map(Expr::conjuncts)
+                .all(is_implied)
+    }
+
+    /// Whether a key part is stored in descending order, and whether its NULLs come first.
+    pub(crate) fn stored_order(&self, part: usize) -> (bool, bool) {
+        stored_order(&self.definition, &self.options, part)
+    }
+
+    pub(crate) fn push_key(&self, key: &mut Vec<u8>, part: usize, value: &Datum) {
+        let (descending, nulls_first) = self.stored_order(part);
+        encoding::encode_key(value, descending, nulls_first, key);
+    }
+
+    /// Encodes the key parts from `first` on.
+    pub(crate) fn encode<'a>(
+        &self,
+        first: usize,
+        values: impl IntoIterator<Item = &'a Datum>,
+    ) -> Vec<u8> {
+        let mut key = Vec::new();
+        (first..)
+            .zip(values)
+            .for_each(|(part, value)| self.push_key(&mut key, part, value));
+        key
+    }
+
+    /// What the keys of all entries with these values start with.
+    pub(crate) fn prefix(&self, values: &[Datum]) -> Vec<u8> {
+        index_key(&self.definition, &self.options, values)
+    }
+
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.keys.iter().chain(&self.predicate)
+    }
+
+    /// The entry for a row stored at `row_key`, unless the predicate excludes it.
+    pub(crate) fn entry(
+        &self,
+        context: &Context,
+        row: &[Datum],
+        row_key: &Bytes,
+    ) -> Result<Option<IndexEntry>> {
+        if self.definition.primary {
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: true,
+                values: Vec::new(),
+            }));
+        }
+        let Some(values) = self.values_if_included(context, row)? else {
+            return Ok(None);
+        };
+        if self.has_terms() {
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: false,
+                values,
+            }));
+        }
+        let unique = self.definition.unique && self.can_conflict(&values);
+        let mut key = self.prefix(&values);
+        if !unique {
+            key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
+        }
+        Ok(Some(IndexEntry {
+            key: key.into(),
+            unique,
+            values: Vec::new(),
+        }))
+    }
+
+    /// The value of a row's entry in a B-tree.
+    pub(crate) fn entry_value(&self, table: &Table, row: &[Datum], row_key: &Bytes) -> Bytes {
+        self.covering_value(table, row, row_key)
+            .unwrap_or_else(|| row_key.slice(layout::PREFIX_BYTES..))
+    }
+
+    /// The same, if it has more than the row's key.
+    pub(crate) fn covering_value(
+        &self,
+        table: &Table,
+        row: &[Datum],
+        row_key: &[u8],
+    ) -> Option<Bytes> {
+        let kept = |position| {
+            if self.covered.contains(&position) {
+                row[position].clone()
+            } else {
+                Datum::Null
+            }
+        };
+        layout::covering_entry(
+            table,
+            row_key,
+            &Vec::from_iter((0..=*self.covered.last()?).map(kept)),
+        )
+    }
+
+    pub(crate) fn duplicate_error(&self, context: &Context, table: &Table, row: &[Datum]) -> Error {
+        let (name, key) = (
+            &self.definition.name,
+            self.describe_key(
+                context,
+                table,
+                &self.values(context, row).unwrap_or_default(),
+            ),
+        );
+        let error = error!(
+            UNIQUE_VIOLATION,
+            "duplicate key value violates unique constraint \"{name}\""
+        )
+        .with_constraint(name);
+        context.violation(error, table, format!("Key {key} already exists."))
+    }
+
+    /// `(a, b)=(1, 2)`
+    pub(crate) fn describe_key(
+        &self,
+        context: &Context,
+        table: &Table,
+        values: &[Datum],
+    ) -> String {
+        let labels = self.definition.keys.iter().map(|key| match &key.value {
+            IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
+            IndexValue::Expression(text) => definition::to_sql(
+                text,
+                table,
+                &Style {
+                    catalog: context,
+                    class_name: &|oid| {
+                        Some(sql_types::quote_ident(
+                            &context.catalog().objects().get(oid)?.name,
+                        ))
+                    },
+                    is_pretty: true,
+                },
+            ),
+        });
+        let values = format_values(
+            context,
+            values.iter().zip(self.keys.iter().map(|key| key.ty)),
+        );
+        format!("({})=({values})", labels.collect::<Vec<_>>().join(", "))
+    }
+
+    /// `None` if the predicate excludes the row.
+    pub(crate) fn values_if_included(
+        &self,
+        context: &Context,
+        row: &[Datum],
+    ) -> Result<Option<Vec<Datum>>> {
+        self.includes(context, row)?
+            .then(|| self.values(context, row))
+            .transpose()
+    }
+
+    pub(crate) fn includes(&self, context: &Context, row: &[Datum]) -> Result<bool> {
+        self.predicate.as_ref().map_or(Ok(true), |predicate| {
+            predicate.is_true(row, &context.eval())
+        })
+    }
+
+    pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {
+        self.options.nulls_not_distinct || !values.iter().any(Datum::is_null)
+    }
+
+    pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
+        self.keys
+            .iter()
+            .map(|key| key.eval(row, &context.eval()))
+            .collect()
+    }
+}
+
+fn stored_order(index: &Index, options: &IndexOptions, part: usize) -> (bool, bool) {
+    if options.is_directed {
+        (index.keys[part].descending, index.keys[part].nulls_first)
+    } else {
+        (false, false)
+    }
+}
+
+/// The key of a unique B-tree's entry for these values.
+pub(crate) fn index_key<'a>(
+    index: &Index,
+    options: &IndexOptions,
+    values: impl IntoIterator<Item = &'a Datum>,
+) -> Vec<u8> {
+    let mut key = layout::key(index.storage, []);
+    for (part, value) in values.into_iter().enumerate() {
+        let (descending, nulls_first) = stored_order(index, options, part);
+        encoding::encode_key(value, descending, nulls_first, &mut key);
+    }
+    key
+}
+
+/// A condition implies itself, and that the operands of a comparison are not NULL.
+fn implies(condition: &Expr, required: &Expr) -> bool {
+    let operands = match condition.kind {
+        ExprKind::Compare(_) => &condition.args[..],
+        ExprKind::CompareAny(_) => &condition.args[..1],
+        _ => &[],
+    };
+    condition == required
+        || matches!((&required.kind, &required.args[..]), (ExprKind::Not, [test])
+            if test.kind == ExprKind::IsNull
+                && operands.iter().any(|operand| operand.uncast() == test.args[0].uncast()))
+}

@@ -1,0 +1,428 @@
+//! A table's stored expressions in bound form: defaults, checks and index keys.
+
+mod index;
+mod terms;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sql_planner::binder::bind_stored;
+use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, UserKind};
+
+pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key, index_key};
+use super::Catalog;
+use super::partitions::Partitions;
+use crate::evaluation::Context;
+use crate::evaluation::query::access::ScanMethods;
+use crate::statements::dml::{BoundTrigger, Link};
+
+pub(crate) const CONDITION: Option<(Type, i32)> = Some((Type::Bool, NO_TYPMOD));
+
+/// What reading and writing a table needs, cached per catalog.
+pub(crate) struct Rules {
+    pub(crate) table: Arc<Table>,
+    /// In the order of `table.indexes`.
+    pub(crate) indexes: Vec<BoundIndex>,
+    /// By column position.
+    pub(crate) defaults: Vec<Option<ColumnDefault>>,
+    /// Several defaults may use one sequence, so they must be evaluated row by row.
+    pub(crate) defaults_interact: bool,
+    /// The table's own foreign keys.
+    pub(crate) outgoing: Vec<Arc<Link>>,
+    /// The foreign keys that reference it.
+    pub(crate) incoming: Vec<Arc<Link>>,
+    pub(crate) partitions: Option<Partitions>,
+    /// The table of which this is a partition.
+    pub(crate) parent: Option<Oid>,
+    /// Its own, and the row triggers of its ancestors, sorted by name.
+    pub(crate) triggers: Vec<BoundTrigger>,
+    /// Whether a trigger of the table or of a partition runs before each row is written, and must
+    /// see the rows before it.
+    pub(crate) is_row_wise: bool,
+    /// Whether a check calls a volatile routine, which must see the rows before the one that it
+    /// checks.
+    pub(crate) checks_see_rows: bool,
+    pub(crate) skips_foreign_keys: bool,
+    /// Whether its partition key and those of its ancestors are plain columns.
+    has_column_keys: bool,
+    pub(crate) scan_methods: ScanMethods,
+    /// The columns whose values must meet the constraints of a domain.
+    constrained: Vec<usize>,
+    generated: Vec<(usize, Expr)>,
+    checks: Vec<(String, Expr)>,
+}
+
+pub(crate) enum ColumnDefault {
+    /// A plain `nextval`, whose values can be fetched in bulk.
+    Sequence(Arc<Table>),
+    Expression(Expr),
+}
+
+/// The constraints of a domain, without those of the type under it.
+pub(crate) struct Domain {
+    not_null: bool,
+    checks: Vec<(String, Expr)>,
+}
+
+impl Domain {
+    pub(crate) fn compile(catalog: &Catalog, oid: Oid) -> Result<Self> {
+        let table = catalog
+            .objects()
+            .get(oid)
+            .and_then(|object| object.domain())
+            .ok_or_else(|| error!(UNDEFINED_OBJECT, "domain {oid} does not exist"))?;
+        Ok(Self {
+            not_null: table.columns[0].not_null,
+            checks: bind_checks(catalog, table)?,
+        })
+    }
+}
+
+/// Sorted by name, the order in which PostgreSQL checks them.
+fn bind_checks(catalog: &Catalog, table: &Table) -> Result<Vec<(String, Expr)>> {
+    let mut checks = Vec::new();
+    for constraint in &table.constraints {
+        if let ConstraintKind::Check(text) = &constraint.kind {
+            checks.push((
+                constraint.name.clone(),
+                bind_stored(text, table, CONDITION, catalog)?,
+            ));
+        }
+    }
+    checks.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(checks)
+}
+
+impl Rules {
+    pub(crate) fn compile(catalog: &Catalog, table: Arc<Table>) -> Result<Self> {
+        let (mut generated, options) = (Vec::new(), catalog.objects().options(table.oid));
+        for (position, column) in table.visible_columns() {
+            if let Some(text) = &column.generated {
+                generated.push((
+                    position,
+                    bind_stored(text, &table, Some((column.ty, column.typmod)), catalog)?,
+                ));
+            }
+        }
+        let defaults: Vec<_> = table
+            .columns
+            .iter()
+            .map(|column| bind_default(catalog, &table, column))
+            .collect::<Result<_>>()?;
+        let mut sequences = HashSet::new();
+        let defaults_interact = defaults.iter().flatten().any(|default| match default {
+            ColumnDefault::Sequence(sequence) => !sequences.insert(sequence.oid),
+            ColumnDefault::Expression(expr) => uses_sequence(expr),
+        });
+        // The partitions of a referencing table have copies of its foreign keys.
+        let incoming = catalog
+            .references_into(table.oid)
+            .into_iter()
+            .filter(|(child, ..)| !catalog.objects().is_partitioned(child.oid))
+            .map(|(child, constraint, _)| Link::new(catalog, child, constraint));
+        let checks = bind_checks(catalog, &table)?;
+        let partitionings = catalog
+            .objects()
+            .ancestors(table.oid)
+            .filter_map(|oid| catalog.objects().options(oid).partitioning.as_ref());
+        Ok(Self {
+            indexes: table
+                .indexes
+                .iter()
+                .map(|index| {
+                    BoundIndex::new(
+                        catalog,
+                        &table,
+                        index,
+                        catalog.objects().index_options(table.oid, index.oid),
+                    )
+                })
+                .collect::<Result<_>>()?,
+            defaults,
+            defaults_interact,
+            outgoing: table
+                .foreign_keys()
+                .map(|(constraint, _)| Link::new(catalog, &table, constraint))
+                .collect::<Result<_>>()?,
+            incoming: incoming.collect::<Result<_>>()?,
+            partitions: Partitions::compile(catalog, &table)?,
+            parent: options.partition_of.as_ref().map(|(parent, _)| *parent),
+            triggers: BoundTrigger::compile_all(catalog, &table)?,
+            is_row_wise: BoundTrigger::any_before_row(catalog, table.oid),
+            checks_see_rows: checks
+                .iter()
+                .any(|(_, condition)| condition.side_effects().routines),
+            skips_foreign_keys: options.skips_foreign_keys,
+            has_column_keys: partitionings
+                .flat_map(|(_, keys)| keys)
+                .all(|key| key.column().is_some()),
+            scan_methods: catalog.scan_methods,
+            constrained: table
+                .visible_columns()
+                .filter(|(_, column)| column.ty.has_domain())
+                .map(|(position, _)| position)
+                .collect(),
+            generated,
+            checks,
+            table,
+        })
+    }
+
+    /// Whether writing a row evaluates nothing but [`Self::expressions`].
+    pub(crate) fn is_plain(&self) -> bool {
+        self.has_simple_writes() && self.partitions.is_none() && self.parent.is_none()
+    }
+
+    /// The same, but it may have partitions or be one.
+    pub(crate) fn has_simple_writes(&self) -> bool {
+        self.triggers.is_empty()
+            && self.has_column_keys
+            && self.constrained.is_empty()
+            && self.indexes.iter().all(BoundIndex::is_plain)
+    }
+
+    /// Whether the default of a column calls a volatile routine, which must see the rows before its
+    /// own.
+    pub(crate) fn default_sees_rows(&self, position: usize) -> bool {
+        matches!(
+            &self.defaults[position],
+            Some(ColumnDefault::Expression(expr)) if expr.side_effects().routines
+        )
+    }
+
+    /// Whether each new row must be written before the next gets its defaults. The columns in
+    /// `given` need none.
+    pub(crate) fn inserts_row_by_row(&self, given: &[usize]) -> bool {
+        let mut positions = 0..self.defaults.len();
+        self.is_row_wise
+            || self.checks_see_rows
+            || positions
+                .any(|position| self.default_sees_rows(position) && !given.contains(&position))
+    }
+
+    /// The defaults, generated values, checks and index keys.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let defaults = self.defaults.iter().filter_map(|default| {
+            if let Some(ColumnDefault::Expression(expr)) = default {
+                Some(expr)
+            } else {
+                None
+            }
+        });
+        let named = self
+            .generated
+            .iter()
+            .map(|(_, expr)| expr)
+            .chain(self.checks.iter().map(|(_, expr)| expr));
+        defaults
+            .chain(named)
+            .chain(self.indexes.iter().flat_map(BoundIndex::expressions))
+    }
+
+    pub(crate) fn compute_generated(&self, context: &Context, row: &mut [Datum]) -> Result<()> {
+        for (position, expr) in &self.generated {
+            row[*position] = expr.eval(row, &context.eval())?;
+        }
+        Ok(())
+    }
+
+    /// Computes one column, if it is generated.
+    pub(crate) fn compute_column(
+        &self,
+        context: &Context,
+        row: &mut [Datum],
+        position: usize,
+    ) -> Result<()> {
+        if let Some((_, expr)) = self.generated.iter().find(|(own, _)| *own == position) {
+            row[position] = expr.eval(row, &context.eval())?;
+        }
+        Ok(())
+    }
+
+    /// Enforces everything but keys on a new version of a row.
+    pub(crate) fn check(&self, context: &Context, row: &[Datum]) -> Result<()> {
+        self.check_domains(context, row)?;
+        self.check_constraints(context, row, |_| true)?;
+        self.check_bounds(context, row)
+    }
+
+    pub(crate) fn check_domains(&self, context: &Context, row: &[Datum]) -> Result<()> {
+        self.constrained.iter().try_for_each(|position| {
+            context.check_domains(self.table.columns[*position].ty, &row[*position])
+        })
+    }
+
+    /// Enforces `NOT NULL`, and the `CHECK` constraints whose names are `selected`.
+    pub(crate) fn check_constraints(
+        &self,
+        context: &Context,
+        row: &[Datum],
+        selected: impl Fn(&str) -> bool,
+    ) -> Result<()> {
+        let table = &*self.table;
+        let reject = |error| Err(self.rejection(context, row, error));
+        let relation = &table.name;
+        for (Column { name, not_null, .. }, value) in table.columns.iter().zip(row) {
+            if *not_null && value.is_null() {
+                let error = error!(
+                    NOT_NULL_VIOLATION,
+                    "null value in column \"{name}\" of relation \"{relation}\" violates not-null \
+                     constraint"
+                );
+                return reject(error.with_column(name));
+            }
+        }
+        for (name, condition) in &self.checks {
+            if selected(name) && condition.eval(row, &context.eval())?.as_bool() == Some(false) {
+                let error = error!(
+                    CHECK_VIOLATION,
+                    "new row for relation \"{relation}\" violates check constraint \"{name}\""
+                );
+                return reject(error.with_constraint(name));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_bounds(&self, context: &Context, row: &[Datum]) -> Result<()> {
+        if context.is_within_bounds(self, row)? {
+            return Ok(());
+        }
+        let error = error!(
+            CHECK_VIOLATION,
+            "new row for relation \"{}\" violates partition constraint", self.table.name
+        );
+        Err(self.rejection(context, row, error))
+    }
+
+    fn rejection(&self, context: &Context, row: &[Datum], error: Error) -> Error {
+        let values = format_values(
+            context,
+            self.table
+                .visible_columns()
+                .map(|(position, column)| (&row[position], column.ty)),
+        );
+        context.violation(
+            error,
+            &self.table,
+            format!("Failing row contains ({values})."),
+        )
+    }
+}
+
+impl Context {
+    /// Enforces the constraints of every domain within a value of this type.
+    pub(crate) fn check_domains(&self, ty: Type, value: &Datum) -> Result<()> {
+        match ty {
+            _ if !ty.has_domain() => Ok(()),
+            Type::Array(element) => value
+                .as_array()
+                .into_iter()
+                .flatten()
+                .try_for_each(|item| self.check_domains(*element, item)),
+            Type::User(user) if let UserKind::Domain(inner, _) = user.kind => {
+                let domain = self
+                    .check_domains(inner, value)
+                    .and_then(|()| self.catalog().domain(user.oid))?;
+                ensure!(
+                    !(domain.not_null && value.is_null()),
+                    NOT_NULL_VIOLATION,
+                    "domain {ty} does not allow null values"
+                );
+                for (name, condition) in &domain.checks {
+                    if condition
+                        .eval(std::slice::from_ref(value), &self.eval())?
+                        .as_bool()
+                        == Some(false)
+                    {
+                        return Err(error!(
+                            CHECK_VIOLATION,
+                            "value for domain {ty} violates check constraint \"{name}\""
+                        )
+                        .with_constraint(name));
+                    }
+                }
+                Ok(())
+            }
+            _ => ty
+                .attributes()
+                .into_iter()
+                .flatten()
+                .zip(value.fields())
+                .try_for_each(|(attribute, field)| self.check_domains(attribute.ty, &field.value)),
+        }
+    }
+
+    /// Attributes an error to a table. The detail reveals stored values, so it needs the right to
+    /// read every row.
+    pub(crate) fn violation(&self, error: Error, table: &Table, detail: String) -> Error {
+        let error = error.with_schema(&table.schema).with_table(&table.name);
+        if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select)
+            && !self.is_restricted(self.user(), table)
+        {
+            error.with_detail(detail)
+        } else {
+            error
+        }
+    }
+}
+
+pub(crate) fn uses_sequence(expr: &Expr) -> bool {
+    let is_sequence_function = |name| matches!(name, "nextval" | "currval" | "lastval" | "setval");
+    expr.descendants().any(
+        |node| matches!(&node.kind, ExprKind::Call(function) if is_sequence_function(function.name))
+    )
+}
+
+fn bind_default(
+    catalog: &Catalog,
+    table: &Table,
+    column: &Column,
+) -> Result<Option<ColumnDefault>> {
+    let of_domain = || {
+        catalog.objects().get(column.ty.oid())?.domain()?.columns[0]
+            .default
+            .as_ref()
+    };
+    let Some(text) = column.default.as_ref().or_else(of_domain) else {
+        return Ok(None);
+    };
+    let expr = bind_stored(text, table, Some((column.ty, column.typmod)), catalog)?;
+    let call = if matches!(expr.kind, ExprKind::Cast { .. }) {
+        &expr.args[0]
+    } else {
+        &expr
+    };
+    let sequence = match (&call.kind, &call.args[..]) {
+        (ExprKind::Call(function), [name])
+            if function.name == "nextval" && column.ty.is_integer() =>
+        {
+            name.as_literal().and_then(Datum::as_int)
+        }
+        _ => None,
+    };
+    Ok(Some(
+        sequence
+            .and_then(|oid| catalog.table(oid as Oid))
+            .cloned()
+            .map_or(ColumnDefault::Expression(expr), ColumnDefault::Sequence),
+    ))
+}
+
+pub(crate) fn format_values<'a>(
+    context: &Context,
+    values: impl Iterator<Item = (&'a Datum, Type)>,
+) -> String {
+    values
+        .map(|(value, ty)| {
+            if value.is_null() {
+                "null".to_owned()
+            } else {
+                value.to_text(ty, context)
+            }
+        })
+        .collect::<Vec<_>>()
+        .join(", ")
+}

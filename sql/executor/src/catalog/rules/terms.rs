@@ -1,0 +1,109 @@
+//! The entries of an index other than a B-tree. Each key part has its own, so a search can use any
+//! of the parts.
+//!
+//! An index with scalar parts and a range, network or geometric part, as in a typical exclusion
+//! constraint, has that part's term a second time under the hash of the scalars. A search for both
+//! then reads only the entries of that group.
+
+use std::collections::BTreeSet;
+
+use sql_types::index::{Term, hash_term};
+use sql_types::{Datum, Result};
+
+use super::{BoundIndex, IndexEntry};
+use crate::evaluation::Context;
+use crate::foundation::layout;
+
+/// These follow the storage identifier, like the number of a key part.
+const GROUPED: u8 = 0x40;
+/// Never stored.
+const EXCLUSION_LOCK: u8 = 0xFF;
+
+impl BoundIndex {
+    pub(crate) fn has_terms(&self) -> bool {
+        !self.classes.is_empty()
+    }
+
+    pub(crate) fn scalar_parts(&self) -> impl Iterator<Item = usize> {
+        (0..self.classes.len()).filter(|part| self.classes[*part].is_scalar())
+    }
+
+    pub(crate) fn grouped_part(&self) -> Option<usize> {
+        self.scalar_parts()
+            .next()
+            .and(self.classes.iter().position(|class| class.is_sparse()))
+    }
+
+    pub(crate) fn part_prefix(&self, part: usize) -> Vec<u8> {
+        self.tagged(part as u8, &[])
+    }
+
+    pub(crate) fn group_prefix<'a>(&self, scalars: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+        self.tagged(GROUPED, &hash_term(scalars))
+    }
+
+    /// What the locks of an exclusion constraint start with, for these values of its equal parts.
+    pub(crate) fn lock_prefix<'a>(&self, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+        self.tagged(EXCLUSION_LOCK, &hash_term(values))
+    }
+
+    fn tagged(&self, tag: u8, rest: &[u8]) -> Vec<u8> {
+        let mut key = layout::key(self.definition.storage, []);
+        key.push(tag);
+        key.extend_from_slice(rest);
+        key
+    }
+
+    /// Replaces the entries of one version of a row with those of another. Returns how many the new
+    /// one has.
+    pub(crate) fn write_terms(
+        &self,
+        context: &Context,
+        old: Option<&IndexEntry>,
+        new: Option<&IndexEntry>,
+    ) -> Result<usize> {
+        let [before, after] = [old, new]
+            .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
+        let (before, after, has_moved) = (
+            before?,
+            after?,
+            old.map(|old| &old.key) != new.map(|new| &new.key),
+        );
+        let [old, new] = [old, new].map(|entry| {
+            entry
+                .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))
+                .unwrap_or_default()
+        });
+        for term in before
+            .iter()
+            .filter(|term| has_moved || !after.contains(*term))
+        {
+            context
+                .transaction()
+                .delete([term, &old[..]].concat().into())?;
+        }
+        for term in after
+            .iter()
+            .filter(|term| has_moved || !before.contains(*term))
+        {
+            context
+                .transaction()
+                .put([term, &new[..]].concat().into(), new.clone())?;
+        }
+        Ok(after.len())
+    }
+
+    /// The keys of the entries for these values, without the row's key.
+    pub(crate) fn terms(&self, values: &[Datum]) -> Result<BTreeSet<Term>> {
+        let mut all = Vec::new();
+        for (part, value) in values.iter().enumerate() {
+            let terms = self.classes[part].terms(value, self.keys[part].ty.base())?;
+            let group = (self.grouped_part() == Some(part))
+                .then(|| self.group_prefix(self.scalar_parts().map(|part| &values[part])));
+            for prefix in [self.part_prefix(part)].into_iter().chain(group) {
+                all.extend(terms.iter().map(|term| [&prefix[..], term].concat()));
+            }
+        }
+        Ok(all.into_iter().collect())
+    }
+}

@@ -1,0 +1,362 @@
+//! The stored record of a relation.
+//!
+//! Its fields hold plain SQL, which every release reads. The [definitions](sql_planner::definition)
+//! follow in the field `bound`, in the order of [`definitions`]. A record that an older release
+//! wrote lacks that field, and is bound when it is loaded.
+//! From the second format on, `missing` has the values of columns in the rows that were stored
+//! before they were added.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use sql_planner::binder::{Place, define_scalar, define_view};
+use sql_planner::definition::{self, Style};
+use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
+use sql_planner::schema::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
+use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
+
+use super::Catalog;
+use super::rules::CONDITION;
+use crate::evaluation::instance::QueryEngine;
+use crate::foundation::layout;
+
+/// The type that the value of an expression is assigned to.
+type Target = Option<(Type, i32)>;
+
+#[derive(Serialize)]
+struct Record<'a> {
+    #[serde(flatten)]
+    plain: &'a Table,
+    bound: Vec<String>,
+    /// Column positions, each with a value in the row encoding as hexadecimal digits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<(usize, &'a str)>,
+}
+
+#[derive(Deserialize)]
+struct Additions {
+    #[serde(default)]
+    bound: Vec<String>,
+    #[serde(default)]
+    missing: Vec<(usize, String)>,
+}
+
+/// Every expression of a relation, and its query.
+pub(crate) fn definitions(table: &mut Table) -> Vec<(&mut String, Target)> {
+    let mut found = Vec::new();
+    for column in &mut table.columns {
+        found.extend(
+            column
+                .default
+                .iter_mut()
+                .chain(&mut column.generated)
+                .map(|text| (text, Some((column.ty, column.typmod)))),
+        );
+    }
+    for index in &mut table.indexes {
+        let keys = index.keys.iter_mut().filter_map(|key| {
+            if let IndexValue::Expression(text) = &mut key.value {
+                Some(text)
+            } else {
+                None
+            }
+        });
+        found.extend(
+            keys.map(|text| (text, None))
+                .chain(index.predicate.iter_mut().map(|text| (text, CONDITION))),
+        );
+    }
+    for constraint in &mut table.constraints {
+        if let ConstraintKind::Check(text) = &mut constraint.kind {
+            found.push((text, CONDITION));
+        }
+    }
+    if let TableKind::View(view) | TableKind::MaterializedView(view) = &mut table.kind {
+        found.push((&mut view.query, None));
+    }
+    found
+}
+
+/// The objects that the columns and definitions of a relation name.
+pub fn references(table: &Table) -> BTreeSet<Oid> {
+    let types = table
+        .visible_columns()
+        .filter_map(|(_, column)| type_reference(column.ty));
+    definitions(&mut table.clone())
+        .into_iter()
+        .flat_map(|(text, _)| definition::references(text).into_keys())
+        .chain(types)
+        .collect()
+}
+
+/// The type or relation that defines a type, unless it is built in.
+pub(crate) fn type_reference(ty: Type) -> Option<Oid> {
+    ty.user_type()
+        .map(|user| user.oid)
+        .or(ty.is_extension().then(|| ty.element().unwrap_or(ty).oid()))
+}
+
+/// The stored expressions of an object.
+pub(crate) fn object_definitions(object: &Object) -> Vec<&String> {
+    match &object.definition {
+        Definition::Routine(routine) => routine
+            .parameters
+            .iter()
+            .flat_map(|parameter| &parameter.default)
+            .collect(),
+        Definition::Trigger(trigger) => trigger.condition.iter().collect(),
+        Definition::Policy(policy) => policy.using.iter().chain(&policy.with_check).collect(),
+        Definition::Options(options) => {
+            let keys = options.partitioning.iter().flat_map(|(_, keys)| keys);
+            keys.filter_map(|key| {
+                if let IndexValue::Expression(text) = &key.value {
+                    Some(text)
+                } else {
+                    None
+                }
+            })
+            .collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// What an object needs besides its schema and its relation.
+pub fn object_references(object: &Object) -> BTreeSet<Oid> {
+    let callees = match &object.definition {
+        Definition::Composite(table) | Definition::Domain(table, _) => return references(table),
+        Definition::Routine(routine) if let RoutineKind::Aggregate(aggregate) = &routine.kind => {
+            [&aggregate.step]
+                .into_iter()
+                .chain(&aggregate.finish)
+                .collect()
+        }
+        Definition::Trigger(trigger) => vec![&trigger.function],
+        _ => Vec::new(),
+    };
+    let callees = callees.into_iter().filter_map(|callee| {
+        if let Callee::Routine(oid) = callee {
+            Some(*oid)
+        } else {
+            None
+        }
+    });
+    let named = object_definitions(object)
+        .into_iter()
+        .flat_map(|text| definition::references(text).into_keys());
+    named
+        .chain(callees)
+        .chain(object.types().into_iter().filter_map(type_reference))
+        .collect()
+}
+
+pub(crate) fn decode(record: &[u8]) -> Result<Table> {
+    let (mut table, Additions { bound, missing }): (Table, _) = (
+        layout::decode_record(record)?,
+        layout::decode_record(record)?,
+    );
+    definitions(&mut table)
+        .into_iter()
+        .zip(bound)
+        .for_each(|((text, _), bound)| *text = bound);
+    for (position, encoded) in missing {
+        let is_valid = table.columns.get_mut(position).is_some_and(|column| {
+            column.set_encoded_missing_value(Some(&encoded));
+            column.missing_value().is_some()
+        });
+        ensure!(
+            is_valid,
+            DATA_CORRUPTED,
+            "invalid value for column {position} in the record of \"{}\"",
+            table.name
+        );
+    }
+    Ok(table)
+}
+
+/// User and system relations, outside any session.
+pub(crate) struct Relations<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) engine: &'a dyn QueryEngine,
+}
+
+impl Relations<'_> {
+    pub(crate) fn by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.catalog
+            .table(oid)
+            .cloned()
+            .or_else(|| self.engine.system_table_by_oid(oid))
+    }
+
+    /// The relation that a name in the plain query of a view meant, with the names that it had.
+    pub(crate) fn in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>> {
+        let Some(source) = view
+            .view()?
+            .sources
+            .iter()
+            .find(|source| source.schema.as_deref() == schema && source.name == name)
+        else {
+            let system = |default| self.engine.system_table(schema.unwrap_or(default), name);
+            return system("pg_catalog").or_else(|| system("information_schema"));
+        };
+        let mut table = Table::clone(self.catalog.table(source.oid)?);
+        table.name.clone_from(&source.name);
+        table.schema = source.schema.clone().unwrap_or(table.schema);
+        for (position, column) in table.columns.iter_mut().enumerate() {
+            match source.columns.get(position) {
+                Some(Some(name)) => (column.name, column.dropped) = (name.clone(), false),
+                _ => column.dropped = true,
+            }
+        }
+        Some(Arc::new(table))
+    }
+
+    /// Builds the record. For a view it also lists what the names in the plain query mean.
+    pub(crate) fn encode(&self, table: &mut Table) -> Result<Bytes> {
+        if let TableKind::View(view) | TableKind::MaterializedView(view) = &mut table.kind
+            && definition::is_bound(&view.query)
+        {
+            view.sources = self.sources(definition::references(&view.query));
+        }
+        // Older releases find the users of a sequence by this spelling.
+        let class_name = |oid| {
+            let relation = self.by_oid(oid)?;
+            let is_bare = relation.schema == "public" && table.view().is_none();
+            Some(
+                if is_bare {
+                    String::new()
+                } else {
+                    quote_ident(&relation.schema) + "."
+                } + &quote_ident(&relation.name),
+            )
+        };
+        let (style, mut plain) = (
+            Style {
+                catalog: &PlainNames {
+                    relations: self,
+                    owner: table,
+                },
+                class_name: &class_name,
+                is_pretty: true,
+            },
+            table.clone(),
+        );
+        let texts = definitions(&mut plain)
+            .into_iter()
+            .map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
+        let bound = texts.collect();
+        plain
+            .columns
+            .iter_mut()
+            .for_each(|column| column.set_encoded_missing_value(None));
+        let missing = table
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(position, column)| Some((position, column.encoded_missing_value()?)));
+        layout::encode_record(&Record {
+            plain: &plain,
+            bound,
+            missing: missing.collect(),
+        })
+    }
+
+    fn sources(&self, references: BTreeMap<Oid, BTreeSet<usize>>) -> Vec<ViewSource> {
+        let sources = references.into_iter().filter_map(|(oid, used_columns)| {
+            let table = self.catalog.table(oid)?;
+            let columns = table
+                .columns
+                .iter()
+                .map(|column| (!column.dropped).then(|| column.name.clone()))
+                .collect();
+            Some(ViewSource {
+                schema: Some(table.schema.clone()),
+                name: table.name.clone(),
+                oid,
+                columns,
+                used_columns,
+            })
+        });
+        sources.collect()
+    }
+
+    /// Binds the plain SQL of a relation, if it has any. Text that cannot be bound stays, so that
+    /// it fails only the statements that need it.
+    pub(crate) fn upgrade(&self, old: &Table) -> Option<Table> {
+        let (mut table, resolver) = (
+            old.clone(),
+            PlainNames {
+                relations: self,
+                owner: old,
+            },
+        );
+        let mut texts = Some(definitions(&mut table))
+            .filter(|texts| !texts.iter().all(|(text, _)| definition::is_bound(text)))?;
+        if let Some((text, _)) = texts.pop_if(|_| old.view().is_some())
+            && let Ok((bound, _)) = sql_syntax::parse_query(text)
+                .and_then(|query| define_view(&query, &resolver, &resolver))
+        {
+            *text = bound;
+        }
+        for (text, target) in texts {
+            if let Ok((bound, _)) = sql_syntax::parse_expr(text)
+                .and_then(|expr| define_scalar(&expr, old, target, Place::Row, &resolver))
+            {
+                *text = bound;
+            }
+        }
+        Some(table)
+    }
+}
+
+/// Resolves the names in the plain SQL of one relation.
+struct PlainNames<'a> {
+    relations: &'a Relations<'a>,
+    owner: &'a Table,
+}
+
+impl sql_planner::Catalog for PlainNames<'_> {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
+        self.relations.in_view(self.owner, schema, name)
+    }
+
+    fn relation_in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>> {
+        self.relations.in_view(view, schema, name)
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.relations.by_oid(oid)
+    }
+
+    fn objects(&self) -> &Objects {
+        self.relations.catalog.objects()
+    }
+}
+
+impl Env for PlainNames<'_> {
+    fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
+        let ("regclassin", [Datum::Text(text)]) = (name, args) else {
+            return Err(Error::unsupported(name));
+        };
+        let found = match &parse_qualified_name(text)?[..] {
+            [name] => self.relations.catalog.table_named("public", name),
+            [schema, name] => self.relations.catalog.table_named(schema, name),
+            _ => None,
+        };
+        found
+            .map(|table| table.oid.into())
+            .ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{text}\" does not exist"))
+    }
+}

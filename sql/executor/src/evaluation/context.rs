@@ -1,0 +1,461 @@
+//! Everything that one execution of a statement reads: its transaction, catalog, parameters and
+//! session.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use sql_planner::binder::Variables;
+use sql_planner::objects::{Object, Objects};
+use sql_planner::schema::{Database, Oid, Privilege, Table};
+use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
+use sql_storage::{Transaction, User};
+use sql_types::{Datum, Error, Function, Result};
+
+use super::Scope;
+use super::explain::Meter;
+use super::query::on_demand::OnDemand;
+use super::scope::SessionState;
+use crate::catalog::Catalog;
+use crate::catalog::stored::Relations;
+use crate::foundation::settings::Values;
+use crate::statements::dml::{AfterEvents, Compound};
+use crate::statements::outcome::Row;
+use crate::syntax::Name;
+
+/// Stands for the session's own temporary schema, whose name is this and a number.
+pub(crate) const TEMPORARY_SCHEMA: &str = "pg_temp";
+const RESTART_MESSAGE: &str =
+    "could not serialize access because what the statement uses kept changing";
+
+/// The environment in which a statement is bound and evaluated.
+pub struct Context {
+    pub(crate) scope: Scope,
+    pub(crate) settings: Arc<Values>,
+    pub(crate) subqueries: SubqueryCache,
+    /// Set if the statement has data-modifying `WITH` queries.
+    pub(crate) compound: OnceLock<Compound>,
+    /// The `AFTER` triggers that fire when the statement ends.
+    pub(crate) after: Mutex<AfterEvents>,
+    /// Whether a routine or trigger that can write has run.
+    pub(crate) has_nested: AtomicBool,
+    /// Whether a foreign key's action is changing rows.
+    pub(crate) is_cascading: AtomicBool,
+    /// Set for `EXPLAIN ANALYZE`.
+    pub(crate) meter: OnceLock<Meter>,
+    /// Alive while the statement runs on demand.
+    pub(crate) on_demand: Mutex<Weak<OnDemand>>,
+    system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
+    parameters: Vec<Datum>,
+    this: Weak<Self>,
+}
+
+impl Context {
+    pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
+        let settings = scope.session.settings();
+        let subqueries = SubqueryCache::new(scope.memory.clone());
+        Arc::new_cyclic(|this| Self {
+            scope,
+            settings,
+            subqueries,
+            compound: OnceLock::new(),
+            after: Mutex::default(),
+            has_nested: AtomicBool::new(false),
+            is_cascading: AtomicBool::new(false),
+            meter: OnceLock::new(),
+            on_demand: Mutex::default(),
+            system_rows: Mutex::default(),
+            parameters,
+            this: this.clone(),
+        })
+    }
+
+    /// In PostgreSQL, a foreign key's action is itself a trigger.
+    pub(crate) fn trigger_depth(&self) -> u16 {
+        self.scope.depth.1 + u16::from(self.is_cascading.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn relations(&self) -> Relations<'_> {
+        Relations {
+            catalog: self.catalog(),
+            engine: &*self.session().instance.engine,
+        }
+    }
+
+    pub(crate) fn shared(&self) -> Arc<Self> {
+        self.this
+            .upgrade()
+            .expect("a context only exists inside an Arc")
+    }
+
+    pub(crate) fn transaction(&self) -> &Transaction {
+        &self.scope.transaction
+    }
+
+    pub(crate) fn session(&self) -> &SessionState {
+        &self.scope.session
+    }
+
+    /// The values of the statement's parameters.
+    pub fn parameters(&self) -> &[Datum] {
+        &self.parameters
+    }
+
+    /// The definitions that the statement sees.
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.scope.catalog
+    }
+
+    /// The catalog from which to make access paths, which then obey `enable_seqscan` and similar
+    /// settings.
+    pub(crate) fn planning_catalog(&self) -> Arc<Catalog> {
+        self.catalog().with_scan_methods(self.settings.scan_methods)
+    }
+
+    /// The role whose privileges apply.
+    pub fn user(&self) -> &str {
+        &self.settings.identity.role
+    }
+
+    /// Whether the user bypasses privilege checks.
+    pub fn is_superuser(&self) -> bool {
+        self.settings.identity.is_superuser
+    }
+
+    /// Every run-time parameter with its value.
+    pub fn settings(&self) -> Vec<(String, String)> {
+        self.settings
+            .all()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
+    }
+
+    /// The statement's memory use and limit.
+    pub fn memory(&self) -> &Memory {
+        &self.scope.memory
+    }
+
+    /// The rows of a system table, which a statement computes only once.
+    #[doc(hidden)]
+    pub async fn system_rows(
+        &self,
+        table: Oid,
+        compute: impl Future<Output = Result<Vec<Row>>>,
+    ) -> Result<Arc<[Row]>> {
+        if let Some(rows) = crate::foundation::lock(&self.system_rows).get(&table) {
+            return Ok(rows.clone());
+        }
+        let rows: Arc<[Row]> = compute.await?.into();
+        crate::foundation::lock(&self.system_rows).insert(table, rows.clone());
+        Ok(rows)
+    }
+
+    /// The server's databases.
+    pub async fn databases(&self) -> Result<Vec<Database>> {
+        let mut databases = self.session().instance.databases().await?;
+        // Only the catalog knows the number in the name of the role that has replaced a deleted
+        // owner.
+        if let Some(own) = databases
+            .iter_mut()
+            .find(|database| database.oid == self.catalog().database().oid)
+            && self.catalog().database_owner() != self.catalog().database().owner
+        {
+            self.catalog().database_owner().clone_into(&mut own.owner);
+        }
+        Ok(databases)
+    }
+
+    /// The server's users.
+    pub async fn users(&self) -> Result<Vec<User>> {
+        self.session().instance.storage.users().await
+    }
+
+    /// Fails if the statement was cancelled or has timed out.
+    pub fn check_interrupt(&self) -> Result<()> {
+        self.scope.interrupt.check()
+    }
+
+    /// Whether the statement belongs to a cursor or portal that is read a few rows at a time.
+    #[doc(hidden)]
+    pub fn is_suspendable(&self) -> bool {
+        self.scope.interrupt.is_resumed
+    }
+
+    /// The schemas of the search path that exist and that the user may use.
+    pub fn search_path(&self) -> Vec<String> {
+        self.searched_schemas(None)
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The schemas in which to look for a name with this qualifier.
+    pub(crate) fn searched_schemas<'a>(&'a self, qualifier: Option<&'a str>) -> Vec<&'a str> {
+        let expand = |name: &'a str| match (name, self.temporary_schema()) {
+            (TEMPORARY_SCHEMA, Some(own)) => own,
+            _ => name,
+        };
+        if let Some(schema) = qualifier {
+            return vec![expand(schema)];
+        }
+        let path = self.settings.search_path.iter().map(|name| {
+            if name == "$user" {
+                self.user()
+            } else {
+                expand(name)
+            }
+        });
+        let temporary = self.temporary_schema().filter(|_| {
+            !self
+                .settings
+                .search_path
+                .iter()
+                .any(|name| name == TEMPORARY_SCHEMA)
+        });
+        temporary
+            .into_iter()
+            .chain(path)
+            .filter(|name| {
+                is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok()
+            })
+            .collect()
+    }
+
+    /// The schemas of the search path without the implicit ones. New objects go to the first.
+    pub(crate) fn listed_schemas(&self) -> Vec<&str> {
+        let mut schemas = self.searched_schemas(None);
+        schemas.retain(|name| {
+            !is_temporary_schema(name)
+                || self
+                    .settings
+                    .search_path
+                    .iter()
+                    .any(|name| name == TEMPORARY_SCHEMA)
+        });
+        schemas
+    }
+
+    pub(crate) fn temporary_schema(&self) -> Option<&str> {
+        self.session()
+            .temporary_schema
+            .get()
+            .map(|schema| schema.name.as_str())
+    }
+
+    /// Looks up a user or system relation.
+    pub fn resolve(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
+        let mut schemas = self.searched_schemas(schema);
+        if schema.is_none() && !schemas.contains(&"pg_catalog") {
+            schemas.insert(0, "pg_catalog");
+        }
+        schemas.into_iter().find_map(|schema| {
+            self.catalog()
+                .table_named(schema, name)
+                .cloned()
+                .or_else(|| self.system_table(schema, name))
+        })
+    }
+
+    /// Fails if a user schema exists and the user may not look up names in it.
+    pub fn check_schema_usage(&self, name: &str) -> Result<()> {
+        self.catalog().schema(name).map_or(Ok(()), |_| {
+            self.require_schema(name, Privilege::Usage).map(drop)
+        })
+    }
+
+    /// Looks up the user relation that a utility statement names.
+    pub(crate) fn require_relation(&self, name: &Name) -> Result<Arc<Table>> {
+        if let Some(schema) = name
+            .schema
+            .as_ref()
+            .filter(|schema| *schema != TEMPORARY_SCHEMA)
+        {
+            self.require_schema(schema, Privilege::Usage)?;
+        }
+        let table = self.resolve(name.schema.as_deref(), &name.name);
+        let table =
+            table.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))?;
+        ensure!(
+            !is_system_schema(&table.schema),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied: \"{name}\" is a system catalog"
+        );
+        Ok(table)
+    }
+
+    pub(crate) fn require_level_6(&self, feature: &str) -> Result<()> {
+        if self.session().database.store.is_level_6() {
+            return Ok(());
+        }
+        let error = error!(
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "{feature} needs feature level 6"
+        );
+        Err(error.with_hint("Upgrade every node, then run `corewheel cluster finalize-upgrade`."))
+    }
+
+    /// What the scalar evaluator needs.
+    pub fn eval(&self) -> sql_planner::Context<'_> {
+        sql_planner::Context {
+            env: self,
+            parameters: &self.parameters,
+        }
+    }
+
+    pub(crate) async fn value(&self, expr: &Expr, row: &[Datum]) -> Result<Datum> {
+        if expr.needs_io() {
+            Box::pin(expr.eval_io(row, &self.eval(), self)).await
+        } else {
+            expr.eval(row, &self.eval())
+        }
+    }
+
+    pub(crate) async fn values(&self, exprs: &[Expr], row: &[Datum]) -> Result<Row> {
+        let mut values = Vec::with_capacity(exprs.len());
+        for expr in exprs {
+            values.push(self.value(expr, row).await?);
+        }
+        Ok(values)
+    }
+
+    pub(crate) async fn passes(&self, filter: Option<&Expr>, row: &[Datum]) -> Result<bool> {
+        let Some(filter) = filter else {
+            return Ok(true);
+        };
+        if !matches!(filter.kind, ExprKind::And) {
+            return Ok(self.value(filter, row).await?.as_bool() == Some(true));
+        }
+        // No condition may see a row that a policy before it has not passed.
+        for condition in filter.conjuncts() {
+            if self.value(condition, row).await?.as_bool() != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs I/O from synchronous code, on a thread that serves no other session.
+    pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.scope.interrupt.wait(work)
+    }
+
+    pub(crate) fn budget(&self) -> Budget {
+        self.memory().budget()
+    }
+}
+
+impl sql_planner::Catalog for Context {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
+        self.resolve(schema, name)
+    }
+
+    fn relation_in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>> {
+        self.relations().in_view(view, schema, name)
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.relations().by_oid(oid)
+    }
+
+    fn check_interrupt(&self) -> Result<()> {
+        self.scope.interrupt.check()
+    }
+
+    fn objects(&self) -> &Objects {
+        self.catalog().objects()
+    }
+
+    fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
+        if let Some(name) = qualifier
+            .filter(|name| !is_system_schema(name) && !matches!(*name, TEMPORARY_SCHEMA | "pg_oid"))
+        {
+            self.require_schema(name, Privilege::Usage)?;
+        }
+        Ok(self
+            .searched_schemas(qualifier)
+            .into_iter()
+            .map(str::to_owned)
+            .collect())
+    }
+
+    fn policies(
+        &self,
+        table: &Table,
+        through_view: Option<&Table>,
+    ) -> Result<Option<Vec<Arc<Object>>>> {
+        let role = through_view.map_or(self.user(), |view| &view.owner);
+        if !self.is_restricted(role, table) {
+            return Ok(None);
+        }
+        ensure!(
+            self.settings.row_security,
+            INSUFFICIENT_PRIVILEGE,
+            "query would be affected by row-level security policy for table \"{}\"",
+            table.name
+        );
+        let applies = |object: &&Arc<Object>| {
+            object
+                .policy()
+                .is_some_and(|policy| policy.roles.iter().any(|named| self.inherits(role, named)))
+        };
+        Ok(Some(
+            self.catalog()
+                .objects()
+                .of_relation(table.oid)
+                .filter(applies)
+                .cloned()
+                .collect(),
+        ))
+    }
+
+    fn check_storable(&self, function: &Function) -> Result<()> {
+        if function.needs_level_6() {
+            self.require_level_6(&format!("storing this call of {}", function.name))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn variables(&self) -> Option<&dyn Variables> {
+        self.scope
+            .bindings
+            .as_deref()
+            .map(|bindings| bindings as &dyn Variables)
+    }
+}
+
+pub(crate) fn is_temporary_schema(name: &str) -> bool {
+    name.starts_with(TEMPORARY_SCHEMA)
+}
+
+pub(crate) fn is_system_schema(name: &str) -> bool {
+    matches!(name, "pg_catalog" | "information_schema")
+}
+
+/// Asks the session to undo the statement and run it on a new snapshot. Its locks stay held, so the
+/// retry makes progress.
+pub(crate) fn restart() -> Error {
+    error!(SERIALIZATION_FAILURE, "{RESTART_MESSAGE}")
+}
+
+pub(crate) fn is_restart(error: &Error) -> bool {
+    error.message == RESTART_MESSAGE
+}
+
+/// Turns a request for a restart into a plain error, for a query of which some rows have been used
+/// already.
+pub(crate) fn without_restart(error: Error) -> Error {
+    if is_restart(&error) || sql_storage::is_stale_catalog(&error) {
+        error!(
+            SERIALIZATION_FAILURE,
+            "could not serialize access due to a concurrent change while rows were being fetched"
+        )
+    } else {
+        error
+    }
+}

@@ -1,0 +1,246 @@
+//! Compares the ways to find rows: a scan, one index, or a union of index searches for the
+//! alternatives of an `OR`.
+
+use std::collections::BTreeMap;
+
+use sql_planner::{Expr, ExprKind, SortKey};
+use sql_storage::View;
+use sql_types::Result;
+
+use super::Keys;
+use super::btree::BtreeSearch;
+use super::selectivity::DEFAULT_SELECTIVITY;
+use super::terms::TermSearch;
+use crate::catalog::rules::Rules;
+use crate::evaluation::Context;
+
+/// The cost of reading a row through a secondary index, relative to scanning it.
+const INDEX_FETCH_COST: f64 = 3.0;
+/// The same for an index of terms, whose rows are checked again.
+const TERM_FETCH_COST: f64 = 3.5;
+/// How many levels of `OR` within `AND` are searched.
+const UNION_DEPTH_MAX: usize = 3;
+/// The most plain conjuncts that are tried with each alternative of an `OR`.
+const SHARED_CONJUNCTS_MAX: usize = 32;
+
+/// The settings `enable_seqscan`, `enable_indexscan` and `enable_bitmapscan`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct ScanMethods {
+    pub(crate) sequential: bool,
+    /// One B-tree, possibly for its order.
+    pub(crate) index: bool,
+    /// Any indexes, without an order.
+    pub(crate) bitmap: bool,
+}
+
+impl ScanMethods {
+    pub(crate) const ALL: Self = Self {
+        sequential: true,
+        index: true,
+        bitmap: true,
+    };
+}
+
+pub(super) struct Choice {
+    /// A row matches if any of them finds it. Without any, the table is scanned.
+    pub(super) searches: Vec<IndexSearch>,
+    /// The conjuncts that narrow the keys, each with whether the keys imply it.
+    pub(super) used: BTreeMap<usize, bool>,
+    /// Set if the index yields the requested order; true if it must be read backward.
+    pub(super) backward: Option<bool>,
+    /// A full scan costs 1.
+    cost: f64,
+}
+
+pub(super) struct IndexSearch {
+    /// The position of the index.
+    pub(super) index: usize,
+    pub(super) method: Method,
+}
+
+pub(super) enum Method {
+    Btree(BtreeSearch),
+    Terms(TermSearch),
+}
+
+/// What the rows of one table are wanted for.
+#[derive(Clone, Copy)]
+pub(super) struct Demand<'a> {
+    pub(super) rules: &'a Rules,
+    pub(super) order: &'a [SortKey],
+    /// Whether only the first rows are needed.
+    pub(super) limited: bool,
+}
+
+impl Demand<'_> {
+    pub(super) fn choose(self, conjuncts: &[&Expr]) -> Choice {
+        let scan = Choice::scan(if self.rules.scan_methods.sequential {
+            1.0
+        } else {
+            f64::INFINITY
+        });
+        if self.rules.partitions.is_some() {
+            scan
+        } else {
+            self.improve(scan, conjuncts, 0)
+        }
+    }
+
+    /// Uses one index if it helps at all.
+    pub(super) fn choose_index(self, position: usize, conjuncts: &[&Expr]) -> Choice {
+        self.search(position, conjuncts)
+            .unwrap_or(Choice::scan(1.0))
+    }
+
+    fn improve(self, mut best: Choice, conjuncts: &[&Expr], depth: usize) -> Choice {
+        for candidate in
+            (0..self.rules.indexes.len()).filter_map(|position| self.search(position, conjuncts))
+        {
+            if candidate.cost < best.cost {
+                best = candidate;
+            }
+        }
+        let may_unite = self.rules.scan_methods.bitmap && depth < UNION_DEPTH_MAX;
+        for position in (0..conjuncts.len())
+            .filter(|position| may_unite && conjuncts[*position].kind == ExprKind::Or)
+        {
+            best = self
+                .union(conjuncts, position, best.cost, depth)
+                .unwrap_or(best);
+        }
+        best
+    }
+
+    fn search(self, position: usize, conjuncts: &[&Expr]) -> Option<Choice> {
+        let (table, index, methods) = (
+            &*self.rules.table,
+            &self.rules.indexes[position],
+            self.rules.scan_methods,
+        );
+        if !index.covers(conjuncts) || !(methods.index || methods.bitmap) {
+            return None;
+        }
+        let partial = if index.predicate.is_some() {
+            DEFAULT_SELECTIVITY
+        } else {
+            1.0
+        };
+        if index.has_terms() {
+            let method = TermSearch::new(table, index, conjuncts);
+            let (used, cost) = (
+                BTreeMap::from_iter(method.conjuncts()),
+                method.selectivity() * partial * TERM_FETCH_COST,
+            );
+            let searches = vec![IndexSearch {
+                index: position,
+                method: Method::Terms(method),
+            }];
+            return (methods.bitmap && !used.is_empty()).then_some(Choice {
+                searches,
+                used,
+                backward: None,
+                cost,
+            });
+        }
+        let method = BtreeSearch::new(index, conjuncts);
+        let (used, backward) = (
+            BTreeMap::from_iter(method.conjuncts()),
+            method
+                .direction(table, index, self.order)
+                .filter(|_| methods.index),
+        );
+        let fetch = if index.definition.primary {
+            1.0
+        } else {
+            INDEX_FETCH_COST
+        };
+        let order = match (backward, self.limited) {
+            (None, _) if used.is_empty() && index.predicate.is_none() => return None,
+            (None, _) => 1.0,
+            (Some(_), false) => 0.9,
+            (Some(_), true) => 0.1,
+        };
+        let cost = method.selectivity(table, index) * partial * fetch * order;
+        Some(Choice {
+            searches: vec![IndexSearch {
+                index: position,
+                method: Method::Btree(method),
+            }],
+            used,
+            backward,
+            cost,
+        })
+    }
+
+    /// Searches for each alternative of one conjunct together with the plain conjuncts, if that
+    /// costs less than `cost_max`.
+    fn union(
+        self,
+        conjuncts: &[&Expr],
+        position: usize,
+        cost_max: f64,
+        depth: usize,
+    ) -> Option<Choice> {
+        let plain: Vec<_> = conjuncts
+            .iter()
+            .copied()
+            .filter(|conjunct| conjunct.kind != ExprKind::Or)
+            .take(SHARED_CONJUNCTS_MAX)
+            .collect();
+        let (mut union, mut is_implied) = (Choice::scan(0.0), true);
+        for alternative in alternatives(conjuncts[position]) {
+            let all = [plain.clone(), alternative.conjuncts()].concat();
+            let branch = Self { order: &[], ..self }.improve(
+                Choice::scan(cost_max - union.cost),
+                &all,
+                depth + 1,
+            );
+            if branch.searches.is_empty() {
+                return None;
+            }
+            is_implied &= (plain.len()..all.len()).all(|own| branch.used.get(&own) == Some(&true));
+            union.searches.extend(branch.searches);
+            union.cost += branch.cost;
+        }
+        union.used.insert(position, is_implied);
+        Some(union).filter(|union| !union.searches.is_empty())
+    }
+}
+
+fn alternatives(expr: &Expr) -> Vec<&Expr> {
+    if expr.kind == ExprKind::Or {
+        expr.args.iter().flat_map(alternatives).collect()
+    } else {
+        vec![expr]
+    }
+}
+
+impl Choice {
+    fn scan(cost: f64) -> Self {
+        Self {
+            searches: Vec::new(),
+            used: BTreeMap::new(),
+            backward: None,
+            cost,
+        }
+    }
+}
+
+impl IndexSearch {
+    pub(super) async fn keys(&self, context: &Context, rules: &Rules, view: View) -> Result<Keys> {
+        match &self.method {
+            Method::Btree(search) => search.keys(context, &rules.indexes[self.index]).await,
+            Method::Terms(search) => {
+                Box::pin(search.keys(context, &rules.table, &rules.indexes[self.index], view)).await
+            }
+        }
+    }
+
+    /// The key parts that are searched by equality.
+    pub(super) fn equal_parts(&self) -> Vec<usize> {
+        match &self.method {
+            Method::Btree(search) => search.equal_parts(),
+            Method::Terms(search) => search.equal_parts(),
+        }
+    }
+}

@@ -1,0 +1,386 @@
+//! Index selection.
+//!
+//! An access path is chosen once per plan, without parameter values. Each execution evaluates its
+//! operands to keys or key ranges.
+
+mod btree;
+mod choice;
+mod condition;
+mod selectivity;
+mod terms;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use sql_planner::schema::{Oid, Table};
+use sql_planner::{Comparison, Expr, ExprKind, SortKey};
+use sql_storage::{KeyRange, View};
+use sql_types::{Datum, Result, Type};
+
+pub(crate) use self::choice::ScanMethods;
+use self::choice::{Choice, Demand, Method};
+use self::condition::{Condition, Form, RowComparison};
+use crate::catalog::partitions::{position_in, translate};
+use crate::catalog::rules::{BoundIndex, Rules};
+use crate::evaluation::Context;
+use crate::foundation::offload::leave_io_thread;
+use crate::foundation::{layout, lock};
+
+/// The most keys and ranges of a union. Beyond it, the table is scanned.
+const UNION_KEYS_MAX: usize = 1 << 20;
+const CACHED_PARTITIONS_MAX: usize = 256;
+
+/// How to find the rows of one table that pass a filter.
+pub(crate) struct AccessPath {
+    pub(crate) rules: Arc<Rules>,
+    pub(crate) filter: Option<Expr>,
+    /// The part of the filter that the keys do not imply.
+    pub(crate) residual: Option<Expr>,
+    /// By position, the columns to decode.
+    pub(crate) wanted: Vec<bool>,
+    /// Enough unless the keys are not exact.
+    pub(crate) needs: Needs,
+    choice: Choice,
+    /// The paths through the partitions that executions have chosen.
+    partitions: Mutex<BTreeMap<Oid, Arc<AccessPath>>>,
+}
+
+/// What is needed of each row that a secondary index finds.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Needs {
+    Key,
+    /// Only the columns that the entries cover.
+    Entry,
+    Row,
+}
+
+/// The keys that one execution reads, in scan order. Each belongs to the table or to one of its
+/// indexes.
+pub(crate) enum Keys {
+    Points(Vec<Bytes>),
+    /// `exact` is false if the ranges do not imply all the index conditions.
+    Ranges {
+        ranges: Vec<KeyRange>,
+        exact: bool,
+    },
+}
+
+impl Keys {
+    const NONE: Self = Self::Points(Vec::new());
+}
+
+impl AccessPath {
+    pub(crate) fn new(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        columns: impl IntoIterator<Item = usize>,
+    ) -> Self {
+        Self::ordered(rules, filter, columns.into_iter().collect(), &[], false)
+    }
+
+    /// Prefers an index that yields `order`, strongly so if only the first rows are needed.
+    pub(crate) fn ordered(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        columns: BTreeSet<usize>,
+        order: &[SortKey],
+        limited: bool,
+    ) -> Self {
+        let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
+        let choice = Demand {
+            rules: &rules,
+            order,
+            limited,
+        }
+        .choose(&conjuncts);
+        Self::with_choice(rules, filter, columns, choice)
+    }
+
+    /// Finds the keys of the rows with one index, or else with a scan.
+    pub(crate) fn through(rules: Arc<Rules>, index: usize, filter: Expr) -> Self {
+        let choice = Demand {
+            rules: &rules,
+            order: &[],
+            limited: false,
+        }
+        .choose_index(index, &filter.conjuncts());
+        Self::with_choice(
+            rules.clone(),
+            Some(filter),
+            [rules.table.key_position()].into(),
+            choice,
+        )
+    }
+
+    fn with_choice(
+        rules: Arc<Rules>,
+        filter: Option<Expr>,
+        mut columns: BTreeSet<usize>,
+        choice: Choice,
+    ) -> Self {
+        let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
+        let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
+        let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
+        let mut read: BTreeSet<_> = rest
+            .iter()
+            .flat_map(Expr::columns)
+            .chain(columns.iter().copied())
+            .collect();
+        read.remove(&rules.table.key_position());
+        let needs = match &choice.searches[..] {
+            _ if read.is_empty() => Needs::Key,
+            [search] if read.is_subset(&rules.indexes[search.index].covered) => Needs::Entry,
+            _ => Needs::Row,
+        };
+        columns.extend(filter.iter().flat_map(Expr::columns));
+        let wanted = (0..=rules.table.key_position())
+            .map(|position| columns.contains(&position))
+            .collect();
+        Self {
+            residual: (!rest.is_empty()).then(|| Expr::and(rest)),
+            rules,
+            filter,
+            wanted,
+            needs,
+            choice,
+            partitions: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        &self.rules.table
+    }
+
+    fn conjuncts(&self) -> Vec<&Expr> {
+        self.filter
+            .as_ref()
+            .map(Expr::conjuncts)
+            .unwrap_or_default()
+    }
+
+    fn indexes(&self) -> impl Iterator<Item = &BoundIndex> {
+        self.choice
+            .searches
+            .iter()
+            .map(|search| &self.rules.indexes[search.index])
+    }
+
+    /// Whether it reads any index, which may be the primary key.
+    pub(crate) fn uses_index(&self) -> bool {
+        !self.choice.searches.is_empty()
+    }
+
+    /// The conjuncts that narrow the keys. Those that the keys do not imply are in the residual
+    /// filter too.
+    pub(crate) fn index_conditions(&self) -> Vec<Expr> {
+        let conjuncts = self.conjuncts();
+        let used = self.choice.used.keys().map(|position| conjuncts[*position]);
+        used.map(|conjunct| {
+            RowComparison::new(conjunct).map_or_else(|| conjunct.clone(), |row| row.to_expr())
+        })
+        .collect()
+    }
+
+    pub(crate) fn is_secondary(&self) -> bool {
+        self.indexes().any(|index| !index.definition.primary)
+    }
+
+    /// Whether several of its keys can lead to one row.
+    pub(crate) fn may_repeat(&self) -> bool {
+        self.choice.searches.len() > 1 || self.indexes().any(BoundIndex::has_terms)
+    }
+
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.choice.backward.is_some()
+    }
+
+    pub(crate) fn is_backward(&self) -> bool {
+        self.choice.backward == Some(true)
+    }
+
+    /// Whether the filter only names the row's primary key.
+    pub(crate) fn is_primary_key_lookup(&self) -> bool {
+        let [search] = &self.choice.searches[..] else {
+            return false;
+        };
+        let index = &self.rules.indexes[search.index];
+        index.definition.primary
+            && self.residual.is_none()
+            && matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
+    }
+
+    /// Whether every index is searched by equality on one of these columns.
+    pub(crate) fn searches_any(&self, columns: &[usize]) -> bool {
+        self.uses_index()
+            && self
+                .choice
+                .searches
+                .iter()
+                .zip(self.indexes())
+                .all(|(search, index)| {
+                    search.equal_parts().into_iter().any(|part| {
+                        index.definition.keys[part]
+                            .column()
+                            .is_some_and(|column| columns.contains(&column))
+                    })
+                })
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let names = Vec::from_iter(BTreeSet::from_iter(
+            self.indexes().map(|index| index.definition.name.as_str()),
+        ))
+        .join(", ");
+        let (table, only) = (
+            &self.table().name,
+            if self.needs == Needs::Entry {
+                " Only"
+            } else {
+                ""
+            },
+        );
+        let direction = if self.is_backward() { " Backward" } else { "" };
+        match () {
+            () if self.may_repeat() => format!("Bitmap Index Scan using {names} on {table}"),
+            () if self.uses_index() => {
+                format!("Index{only} Scan{direction} using {names} on {table}")
+            }
+            () if self.rules.partitions.is_some() => format!("Append on {table}"),
+            () => format!("Seq Scan on {table}"),
+        }
+    }
+
+    /// The paths through the partitions that may have matching rows.
+    pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
+        let Some(partitions) = &self.rules.partitions else {
+            return Ok(Vec::new());
+        };
+        let found: Vec<_> = Condition::all(&partitions.key[0], &self.conjuncts())
+            .filter(|found| !matches!(found.form, Form::Null | Form::Pattern))
+            .collect();
+        let mut conditions = Vec::new();
+        for condition @ Condition {
+            comparison, form, ..
+        } in found
+        {
+            let value = condition.value(context).await?;
+            conditions.push((
+                comparison,
+                if form == Form::List {
+                    value.as_array().unwrap_or_default().to_vec()
+                } else {
+                    vec![value]
+                },
+            ));
+        }
+        let candidates = partitions.candidates(&conditions);
+        if let [only] = candidates[..]
+            && let Some(path) = lock(&self.partitions).get(&only)
+        {
+            return Ok(vec![path.clone()]);
+        }
+        leave_io_thread().await;
+        let catalog = context.planning_catalog();
+        let paths = candidates.into_iter().map(|oid| {
+            let rules = catalog.rules(oid)?;
+            let filter = self
+                .filter
+                .clone()
+                .map(|filter| translate(filter, self.table(), &rules.table));
+            let columns: Vec<_> = (0..self.wanted.len())
+                .filter(|position| self.wanted[*position])
+                .map(|position| position_in(&rules.table, self.table(), position))
+                .collect();
+            Ok(Arc::new(Self::new(rules, filter, columns)))
+        });
+        let (paths, mut cached) = (paths.collect::<Result<Vec<_>>>()?, lock(&self.partitions));
+        if let ([only], ..CACHED_PARTITIONS_MAX) = (&paths[..], cached.len()) {
+            cached.insert(only.table().oid, only.clone());
+        }
+        Ok(paths)
+    }
+
+    /// This path, or that through the only partition that it reads, if it is a lookup by primary
+    /// key.
+    pub(crate) async fn point_lookup(
+        self: &Arc<Self>,
+        context: &Context,
+    ) -> Result<Option<Arc<Self>>> {
+        let mut path = self.clone();
+        while path.rules.partitions.is_some() {
+            let Ok([only]) = <[_; 1]>::try_from(Box::pin(path.partitions(context)).await?) else {
+                return Ok(None);
+            };
+            path = only;
+        }
+        Ok(path.is_primary_key_lookup().then_some(path))
+    }
+
+    /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole
+    /// statement.
+    pub(crate) async fn keys(&self, context: &Context) -> Result<Keys> {
+        self.keys_in(context, View::Statement).await
+    }
+
+    /// The keys may leave out ranges that are empty in `view`.
+    pub(crate) async fn keys_in(&self, context: &Context, view: View) -> Result<Keys> {
+        let mut keys = match &self.choice.searches[..] {
+            [] => Keys::Ranges {
+                ranges: vec![layout::range(self.table().storage)],
+                exact: true,
+            },
+            [search] => search.keys(context, &self.rules, view).await?,
+            _ => Box::pin(self.union_keys(context, view)).await?,
+        };
+        match &mut keys {
+            _ if !self.is_backward() => {}
+            Keys::Points(points) => points.reverse(),
+            Keys::Ranges { ranges, .. } => ranges.reverse(),
+        }
+        Ok(keys)
+    }
+
+    async fn union_keys(&self, context: &Context, view: View) -> Result<Keys> {
+        let (mut points, mut ranges, mut is_exact) = (BTreeSet::new(), BTreeSet::new(), true);
+        for search in &self.choice.searches {
+            context.check_interrupt()?;
+            match search.keys(context, &self.rules, view).await? {
+                Keys::Points(own) => points.extend(own),
+                Keys::Ranges { ranges: own, exact } => {
+                    ranges.extend(own);
+                    is_exact &= exact;
+                }
+            }
+            if points.len() + ranges.len() > UNION_KEYS_MAX {
+                return Ok(Keys::Ranges {
+                    ranges: vec![layout::range(self.table().storage)],
+                    exact: false,
+                });
+            }
+        }
+        if ranges.is_empty() {
+            return Ok(Keys::Points(points.into_iter().collect()));
+        }
+        ranges.extend(points.iter().map(|point| KeyRange::prefix(point)));
+        Ok(Keys::Ranges {
+            ranges: ranges.into_iter().collect(),
+            exact: is_exact,
+        })
+    }
+}
+
+/// The condition `column = ANY (values)`.
+pub(crate) fn column_in(table: &Table, position: usize, values: Vec<Datum>) -> Expr {
+    let ty = table.columns[position].ty.base();
+    let list = Expr::new(
+        ExprKind::Literal(values.into()),
+        Vec::new(),
+        ty.array().unwrap_or(ty),
+    );
+    Expr::new(
+        ExprKind::CompareAny(Comparison::Eq),
+        vec![Expr::column(position, ty), list],
+        Type::Bool,
+    )
+}

@@ -1,0 +1,387 @@
+//! Reading the rows of one table.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sql_planner::schema::TableKind;
+use sql_planner::{Budget, Expr};
+use sql_storage::{KeyRange, ScanOptions, View};
+use sql_types::{Datum, Result};
+
+use super::access::{AccessPath, Keys, Needs};
+use crate::catalog::partitions::convert;
+use crate::catalog::rules::Rules;
+use crate::evaluation::Context;
+use crate::evaluation::explain::Stage;
+use crate::evaluation::usage::ScanReport;
+use crate::foundation::layout;
+use crate::foundation::offload::leave_io_thread;
+use crate::foundation::short::SHORT_READ_BYTES;
+use crate::statements::outcome::Row;
+
+/// The number of rows that are fetched, locked or written together.
+pub(crate) const BATCH_ROWS: usize = 1024;
+/// A scan ends its batch early at this size.
+const BATCH_BYTES: usize = 1 << 20;
+/// How many key ranges are opened in one round trip, and the size of their first pages.
+const PARALLEL_RANGES: usize = 64;
+/// A statement that reads more rows leaves the I/O thread.
+const SHORT_SCAN_ROWS: usize = 128;
+
+type Page = Vec<(Bytes, Bytes)>;
+
+/// One execution of an access path.
+pub(crate) struct Cursor {
+    path: Arc<AccessPath>,
+    view: View,
+    first_page: usize,
+    started: bool,
+    rows_read: usize,
+    bytes_read: usize,
+    /// Whether the keys imply the index conditions, which leaves only the residual filter.
+    exact: bool,
+    points: VecDeque<Bytes>,
+    ranges: VecDeque<KeyRange>,
+    /// Ranges being read, each with its first page until that is consumed.
+    open: VecDeque<(Option<Page>, sql_storage::Scan)>,
+    /// Entries read from a secondary index whose rows have not been fetched.
+    entries: VecDeque<(Bytes, Bytes)>,
+    /// The keys of the rows found so far, if the path can find one twice.
+    seen: Option<(HashSet<Bytes>, Budget)>,
+    /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
+    untested: VecDeque<Row>,
+    /// The partitions that are left to read.
+    partitions: VecDeque<Cursor>,
+    report: ScanReport,
+}
+
+impl Cursor {
+    /// `expected_rows` sizes the first request.
+    pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
+        let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
+        let (points, ranges, open, entries, seen, partitions, report) = Default::default();
+        Self {
+            path,
+            view,
+            first_page,
+            started: false,
+            rows_read: 0,
+            bytes_read: 0,
+            exact: true,
+            points,
+            ranges,
+            open,
+            entries,
+            seen,
+            untested: VecDeque::new(),
+            partitions,
+            report,
+        }
+    }
+
+    /// Reads the newest version of every row that the table itself stores.
+    pub(crate) fn whole_table(rules: Arc<Rules>) -> Self {
+        let columns = 0..=rules.table.key_position();
+        Self {
+            started: rules.partitions.is_some(),
+            ..Self::new(
+                Arc::new(AccessPath::new(rules, None, columns)),
+                View::Latest,
+                None,
+            )
+        }
+    }
+
+    /// The next rows that pass the filter, possibly none, or `None` at the end.
+    pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        let rows = if self.path.rules.partitions.is_some() {
+            self.next_of_partitions(context).await
+        } else {
+            self.next_own(context).await
+        }?;
+        context.count_rows(&*self.path, Stage::Scan, rows.as_ref().map_or(0, Vec::len));
+        Ok(rows)
+    }
+
+    async fn next_own(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        if !self.untested.is_empty() {
+            return Box::pin(self.test_until_match(context)).await.map(Some);
+        }
+        let Some(mut rows) = self.next_unfiltered(context).await? else {
+            return Ok(None);
+        };
+        if self.filter().is_some_and(Expr::is_row_wise) {
+            self.untested = rows.into();
+            return Box::pin(self.test_until_match(context)).await.map(Some);
+        }
+        let rows_read = rows.len();
+        if let Some(filter) = self.filter() {
+            let needs_io = filter.needs_io();
+            for row in std::mem::take(&mut rows) {
+                if if needs_io {
+                    context.passes(Some(filter), &row).await?
+                } else {
+                    filter.is_true(&row, &context.eval())?
+                } {
+                    rows.push(row);
+                }
+            }
+        }
+        self.count(context, rows_read, rows.len());
+        Ok(Some(rows))
+    }
+
+    /// What the keys leave to be tested.
+    fn filter(&self) -> Option<&Expr> {
+        if self.exact {
+            self.path.residual.as_ref()
+        } else {
+            self.path.filter.as_ref()
+        }
+    }
+
+    /// The first of the untested rows that passes the filter, if any does.
+    async fn test_until_match(&mut self, context: &Context) -> Result<Vec<Row>> {
+        while let Some(row) = self.untested.pop_front() {
+            let filter = self.filter();
+            let passes = context.passes(filter, &row).await?;
+            self.count(context, 1, passes.into());
+            if passes {
+                return Ok(vec![row]);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// For index advice. A caller of [`Self::next_unfiltered`] reports how many of its rows it
+    /// needed.
+    pub(crate) fn count(&mut self, context: &Context, rows_read: usize, rows_returned: usize) {
+        self.report
+            .add(context, &self.path, rows_read, rows_returned);
+    }
+
+    fn next_of_partitions<'a>(
+        &'a mut self,
+        context: &'a Context,
+    ) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
+        Box::pin(async move {
+            if !std::mem::replace(&mut self.started, true) {
+                let paths = self.path.partitions(context).await?;
+                self.partitions = paths
+                    .into_iter()
+                    .map(|path| Self::new(path, self.view, Some(self.first_page)))
+                    .collect();
+            }
+            while let Some(cursor) = self.partitions.front_mut() {
+                let rows = cursor.next(context).await?;
+                context.count_rows(
+                    &*self.path,
+                    Stage::Partition(cursor.path.table().oid),
+                    rows.as_ref().map_or(0, Vec::len),
+                );
+                if let Some(rows) = rows {
+                    return Ok(Some(
+                        rows.into_iter()
+                            .map(|row| convert(row, cursor.path.table(), self.path.table()))
+                            .collect(),
+                    ));
+                }
+                self.partitions.pop_front();
+            }
+            Ok(None)
+        })
+    }
+
+    /// The next rows within the key ranges.
+    pub(crate) async fn next_unfiltered(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        if !std::mem::replace(&mut self.started, true) {
+            let table = self.path.table();
+            match &table.kind {
+                TableKind::Sequence(_) => {
+                    let (value, is_called) = Box::pin(context.sequence_state(table)).await?;
+                    return Ok(Some(vec![vec![
+                        value.into(),
+                        Datum::Int(0),
+                        is_called.into(),
+                        Datum::Null,
+                    ]]));
+                }
+                TableKind::MaterializedView(view)
+                    if !view.populated && matches!(self.view, View::Statement) =>
+                {
+                    bail!(
+                        OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "materialized view \"{}\" has not been populated",
+                        table.name
+                    )
+                }
+                _ => match self.path.keys_in(context, self.view).await? {
+                    Keys::Points(keys) => self.points = keys.into(),
+                    Keys::Ranges { ranges, exact } => {
+                        (self.ranges, self.exact) = (ranges.into(), exact)
+                    }
+                },
+            }
+        }
+        let is_indirect = self.path.is_secondary() || self.path.may_repeat();
+        let page = if is_indirect {
+            Box::pin(self.next_indexed_rows(context)).await?
+        } else {
+            self.next_page(context).await?
+        };
+        self.rows_read += page.as_ref().map_or(0, Vec::len);
+        self.bytes_read += page
+            .iter()
+            .flatten()
+            .map(|(_, value)| value.len())
+            .sum::<usize>();
+        if self.rows_read > SHORT_SCAN_ROWS || self.bytes_read > SHORT_READ_BYTES {
+            leave_io_thread().await;
+            context.check_interrupt()?;
+        }
+        let decode = |(key, value): &(Bytes, Bytes)| {
+            layout::decode_row(self.path.table(), key, value, |position| {
+                self.path.wanted[position]
+            })
+        };
+        page.map(|page| page.iter().map(decode).collect())
+            .transpose()
+    }
+
+    async fn next_indexed_rows(&mut self, context: &Context) -> Result<Option<Page>> {
+        if self.entries.is_empty() {
+            let Some(page) = self.next_page(context).await? else {
+                return Ok(None);
+            };
+            self.entries = page.into();
+        }
+        let entries: Page = self
+            .entries
+            .drain(..self.entries.len().min(BATCH_ROWS))
+            .collect();
+        let (table, mut rows, mut keys) = (
+            self.path.table(),
+            Page::new(),
+            Vec::with_capacity(entries.len()),
+        );
+        // The rows that are fetched come last, so either all are or none.
+        let is_covered = self.exact
+            && match self.path.needs {
+                Needs::Entry => entries
+                    .iter()
+                    .all(|(_, value)| !layout::covered_columns(value).is_empty()),
+                needs => needs == Needs::Key,
+            };
+        for (key, value) in entries {
+            let is_row = key.starts_with(&table.storage.to_be_bytes());
+            let key = if is_row {
+                key
+            } else {
+                layout::referenced_key(table, &value)
+            };
+            if self.path.may_repeat() {
+                let (seen, budget) = self
+                    .seen
+                    .get_or_insert_with(|| (HashSet::new(), context.budget()));
+                if !seen.insert(Bytes::copy_from_slice(&key)) {
+                    continue;
+                }
+                budget.charge_bytes(key.len() + 2 * size_of::<Bytes>())?;
+            }
+            match () {
+                () if is_row => rows.push((key, value)),
+                () if is_covered => {
+                    rows.push((key, value.slice_ref(layout::covered_columns(&value))))
+                }
+                () => keys.push(key),
+            }
+        }
+        rows.extend(fetch(context, keys, self.view).await?);
+        Ok(Some(rows))
+    }
+
+    async fn next_page(&mut self, context: &Context) -> Result<Option<Page>> {
+        if !self.points.is_empty() {
+            let keys = self
+                .points
+                .drain(..self.points.len().min(BATCH_ROWS))
+                .collect();
+            fetch(context, keys, self.view).await.map(Some)
+        } else if self.open.is_empty() && self.ranges.is_empty() {
+            Ok(None)
+        } else {
+            Box::pin(self.next_range_page(context)).await.map(Some)
+        }
+    }
+
+    async fn next_range_page(&mut self, context: &Context) -> Result<Page> {
+        context.check_interrupt()?;
+        tokio::task::consume_budget().await;
+        if self.open.is_empty() {
+            let first_page =
+                if self.first_page == 0 && (self.ranges.len() > 1 || self.path.uses_index()) {
+                    PARALLEL_RANGES
+                } else {
+                    self.first_page
+                };
+            let opening = self
+                .ranges
+                .drain(..self.ranges.len().min(PARALLEL_RANGES))
+                .map(|range| {
+                    let mut scan = context.transaction().scan(
+                        range,
+                        ScanOptions {
+                            view: self.view,
+                            reverse: self.path.is_backward(),
+                            first_page,
+                        },
+                    );
+                    async move { scan.next_page().await.map(|page| (page, scan)) }
+                });
+            self.open = futures::future::try_join_all(opening.collect::<Vec<_>>())
+                .await?
+                .into();
+        }
+        let (mut page, mut bytes) = (Page::new(), 0);
+        while page.len()
+            < if self.first_page > 0 {
+                self.first_page
+            } else {
+                BATCH_ROWS
+            }
+            && bytes < BATCH_BYTES
+            && let Some((first, scan)) = self.open.front_mut()
+        {
+            match if first.is_some() {
+                first.take()
+            } else {
+                scan.next_page().await?
+            } {
+                Some(entries) => page.extend(
+                    entries
+                        .into_iter()
+                        .inspect(|(_, value)| bytes += value.len()),
+                ),
+                None => _ = self.open.pop_front(),
+            }
+        }
+        Ok(page)
+    }
+}
+
+async fn fetch(context: &Context, keys: Vec<Bytes>, view: View) -> Result<Page> {
+    let values = context.transaction().get(&keys, view).await?;
+    Ok(keys
+        .into_iter()
+        .zip(values)
+        .filter_map(|(key, value)| Some((key, value?)))
+        .collect())
+}
+
+pub(crate) fn project(row: &[Datum], positions: &[usize]) -> Row {
+    positions
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect()
+}

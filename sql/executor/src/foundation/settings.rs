@@ -1,0 +1,683 @@
+//! Run-time parameters: `SET`, `SHOW` and their validation.
+//!
+//! A value that would change behaviour in a way that is not implemented is rejected, never ignored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sql_storage::{Isolation, User};
+use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
+
+use crate::evaluation::query::access::ScanMethods;
+
+/// The PostgreSQL version whose behaviour is implemented.
+pub(crate) const SERVER_VERSION: &str = "15.0";
+const SETTINGS_MAX: usize = 1000;
+const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// The parameters whose changes are reported to the client.
+pub(crate) const REPORTED: &[&str] = &[
+    "application_name",
+    "client_encoding",
+    "DateStyle",
+    "default_transaction_read_only",
+    "in_hot_standby",
+    "integer_datetimes",
+    "IntervalStyle",
+    "is_superuser",
+    "server_encoding",
+    "server_version",
+    "session_authorization",
+    "standard_conforming_strings",
+    "TimeZone",
+];
+
+#[derive(Clone, Copy)]
+enum Kind {
+    ReadOnly,
+    Text,
+    Bool,
+    Duration,
+    Fraction,
+    Choice(&'static [&'static str]),
+    /// PostgreSQL has other values, which are not supported.
+    Only(&'static [&'static str]),
+    /// Only the default is supported, with these other spellings.
+    Fixed(&'static [&'static str]),
+}
+
+const ISOLATION: Kind = Kind::Choice(&[
+    "read uncommitted",
+    "read committed",
+    "repeatable read",
+    "serializable",
+]);
+const MESSAGE_LEVEL: Kind = Kind::Choice(&[
+    "debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error",
+]);
+
+const DEFINITIONS: &[(&str, &str, Kind)] = &[
+    ("application_name", "", Kind::Text),
+    ("array_nulls", "on", Kind::Fixed(&["true"])),
+    ("block_size", "8192", Kind::ReadOnly),
+    ("bytea_output", "hex", Kind::Choice(&["hex", "escape"])),
+    ("check_function_bodies", "on", Kind::Bool),
+    (
+        "client_encoding",
+        "UTF8",
+        Kind::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"]),
+    ),
+    ("client_min_messages", "notice", MESSAGE_LEVEL),
+    ("corewheel.allow_non_atomic_commits", "off", Kind::Bool),
+    ("corewheel.read_failed_views", "off", Kind::Bool),
+    ("corewheel.spread_tables", "off", Kind::Bool),
+    ("corewheel.stores", "16", Kind::Text),
+    (
+        "DateStyle",
+        "ISO, MDY",
+        Kind::Fixed(&["iso", "mdy", "iso,mdy", "iso, us"]),
+    ),
+    ("default_table_access_method", "heap", Kind::Fixed(&[])),
+    ("default_tablespace", "", Kind::Fixed(&[])),
+    (
+        "default_text_search_config",
+        "pg_catalog.english",
+        Kind::Only(&[
+            "english",
+            "simple",
+            "pg_catalog.english",
+            "pg_catalog.simple",
+        ]),
+    ),
+    ("default_with_oids", "off", Kind::Fixed(&["false"])),
+    ("default_transaction_deferrable", "off", Kind::Bool),
+    ("default_transaction_isolation", "read committed", ISOLATION),
+    ("default_transaction_read_only", "off", Kind::Bool),
+    ("enable_bitmapscan", "on", Kind::Bool),
+    ("enable_indexscan", "on", Kind::Bool),
+    ("enable_seqscan", "on", Kind::Bool),
+    ("enable_matview_matching", "on", Kind::Bool),
+    ("escape_string_warning", "on", Kind::Bool),
+    ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
+    ("idle_in_transaction_session_timeout", "0", Kind::Duration),
+    ("idle_session_timeout", "0", Kind::Fixed(&[])),
+    ("in_hot_standby", "off", Kind::ReadOnly),
+    ("integer_datetimes", "on", Kind::ReadOnly),
+    (
+        "IntervalStyle",
+        "postgres",
+        Kind::Only(&["postgres", "iso_8601"]),
+    ),
+    ("is_superuser", "off", Kind::ReadOnly),
+    ("jit", "off", Kind::Bool),
+    ("lc_collate", "C", Kind::ReadOnly),
+    ("lc_ctype", "C", Kind::ReadOnly),
+    ("lc_messages", "C", Kind::Fixed(&[])),
+    ("lc_monetary", "C", Kind::Fixed(&[])),
+    ("lc_numeric", "C", Kind::Fixed(&[])),
+    ("lc_time", "C", Kind::Fixed(&[])),
+    ("lock_timeout", "0", Kind::Duration),
+    ("max_identifier_length", "63", Kind::ReadOnly),
+    ("max_index_keys", "32", Kind::ReadOnly),
+    ("max_prepared_transactions", "0", Kind::ReadOnly),
+    ("password_encryption", "scram-sha-256", Kind::Fixed(&[])),
+    ("pg_trgm.similarity_threshold", "0.3", Kind::Fraction),
+    (
+        "pg_trgm.strict_word_similarity_threshold",
+        "0.5",
+        Kind::Fraction,
+    ),
+    ("pg_trgm.word_similarity_threshold", "0.6", Kind::Fraction),
+    ("role", "none", Kind::ReadOnly),
+    ("row_security", "on", Kind::Bool),
+    ("search_path", "\"$user\", public", Kind::Text),
+    ("server_encoding", "UTF8", Kind::ReadOnly),
+    ("server_version", SERVER_VERSION, Kind::ReadOnly),
+    ("server_version_num", "150000", Kind::ReadOnly),
+    ("session_authorization", "", Kind::ReadOnly),
+    (
+        "session_replication_role",
+        "origin",
+        Kind::Choice(&["origin", "replica", "local"]),
+    ),
+    ("standard_conforming_strings", "on", Kind::Fixed(&["true"])),
+    ("statement_timeout", "0", Kind::Duration),
+    (
+        "synchronous_commit",
+        "on",
+        Kind::Choice(&["on", "off", "local", "remote_write", "remote_apply"]),
+    ),
+    ("TimeZone", "UTC", Kind::Text),
+    ("transaction_deferrable", "off", Kind::Bool),
+    ("transaction_isolation", "read committed", ISOLATION),
+    ("transaction_read_only", "off", Kind::Bool),
+    ("transaction_timeout", "0", Kind::Fixed(&[])),
+    ("xmloption", "content", Kind::Fixed(&[])),
+];
+
+/// These tune the planner and its memory, or PostgreSQL's. They never change a result, so any value
+/// is accepted.
+const HINTS: &[(&str, &str)] = &[
+    ("constraint_exclusion", "partition"),
+    ("cursor_tuple_fraction", "0.1"),
+    ("debug_distribute_plans", "off"),
+    ("debug_serialize_plans", "off"),
+    ("effective_cache_size", "4GB"),
+    ("enable_cardinality_feedback", "on"),
+    ("enable_columnar_cache", "on"),
+    ("enable_decorrelation", "on"),
+    ("enable_distributed_queries", "on"),
+    ("enable_hashagg", "on"),
+    ("enable_hashjoin", "on"),
+    ("enable_incremental_sort", "on"),
+    ("enable_indexonlyscan", "on"),
+    ("enable_material", "on"),
+    ("enable_memoize", "on"),
+    ("enable_mergejoin", "on"),
+    ("enable_nestloop", "on"),
+    ("enable_partition_pruning", "on"),
+    ("enable_sort", "on"),
+    ("enable_vectorization", "on"),
+    ("from_collapse_limit", "8"),
+    ("geqo", "on"),
+    ("geqo_threshold", "12"),
+    ("hash_mem_multiplier", "2"),
+    ("join_collapse_limit", "8"),
+    ("maintenance_work_mem", "64MB"),
+    ("max_parallel_workers_per_gather", "8"),
+    ("min_columnar_table_rows", "256"),
+    ("min_distributed_rows", "10000"),
+    ("min_parallel_table_rows", "100000"),
+    ("plan_cache_mode", "auto"),
+    ("random_page_cost", "4"),
+    ("synchronize_seqscans", "on"),
+    ("temp_buffers", "8MB"),
+    ("temp_file_limit", "-1"),
+    ("work_mem", "256MB"),
+];
+
+/// Whose privileges apply.
+#[derive(Clone, Default)]
+pub(crate) struct Identity {
+    /// `session_user`.
+    pub(crate) session: Arc<str>,
+    /// `current_user`.
+    pub(crate) role: Arc<str>,
+    pub(crate) is_superuser: bool,
+    pub(crate) origin: Origin,
+}
+
+/// Why an identity applies.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Origin {
+    #[default]
+    Session,
+    /// The owner's code is running, and must not take the role of its caller.
+    Owner,
+    /// The server is cleaning up with every privilege, so no user's code may run.
+    Server,
+}
+
+const TIME_UNITS: &[(&str, u64)] = &[
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("min", 60_000),
+    ("s", 1000),
+    ("ms", 1),
+    ("", 1),
+];
+
+/// Every parameter as text, and the frequently read ones in parsed form.
+#[derive(Clone)]
+pub(crate) struct Values {
+    text: BTreeMap<Arc<str>, Arc<str>>,
+    pub(crate) search_path: Arc<[String]>,
+    pub(crate) time_zone: TimeZone,
+    pub(crate) statement_timeout: Option<Duration>,
+    pub(crate) lock_timeout: Option<Duration>,
+    pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) isolation: Isolation,
+    pub(crate) read_only: bool,
+    pub(crate) row_security: bool,
+    pub(crate) is_replica: bool,
+    pub(crate) allows_non_atomic_commits: bool,
+    pub(crate) scan_methods: ScanMethods,
+    pub(crate) style: OutputStyle,
+    pub(crate) identity: Identity,
+}
+
+impl Values {
+    pub(crate) fn get(&self, name: &str) -> Result<&str> {
+        self.text
+            .get(canonical_name(name).as_str())
+            .map(AsRef::as_ref)
+            .ok_or_else(|| unrecognized(name))
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.text.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    fn store_identity(&mut self, identity: Identity) -> Result<()> {
+        self.store("session_authorization", &identity.session)?;
+        self.store(
+            "role",
+            if identity.role == identity.session {
+                "none"
+            } else {
+                &identity.role
+            },
+        )?;
+        self.store("is_superuser", format_bool(identity.is_superuser))?;
+        self.identity = identity;
+        Ok(())
+    }
+
+    fn store(&mut self, name: &str, value: &str) -> Result<()> {
+        let timeout = || {
+            parse_milliseconds(value)
+                .filter(|&ms| ms > 0)
+                .map(Duration::from_millis)
+        };
+        let mut text = value.into();
+        match name {
+            "search_path" => {
+                self.search_path = split_identifiers(value, ',')
+                    .ok_or_else(|| invalid(name, value))?
+                    .into()
+            }
+            "TimeZone" => {
+                self.time_zone = TimeZone::parse(value)?;
+                text = self.time_zone.to_string().into();
+            }
+            "statement_timeout" => self.statement_timeout = timeout(),
+            "lock_timeout" => self.lock_timeout = timeout(),
+            "idle_in_transaction_session_timeout" => self.idle_timeout = timeout(),
+            "transaction_read_only" => self.read_only = value == "on",
+            "row_security" => self.row_security = value == "on",
+            "session_replication_role" => self.is_replica = value == "replica",
+            "corewheel.allow_non_atomic_commits" => self.allows_non_atomic_commits = value == "on",
+            "enable_seqscan" => self.scan_methods.sequential = value == "on",
+            "enable_indexscan" => self.scan_methods.index = value == "on",
+            "enable_bitmapscan" => self.scan_methods.bitmap = value == "on",
+            "bytea_output" => self.style.escapes_bytes = value == "escape",
+            "IntervalStyle" => {
+                self.style.interval = if value == "iso_8601" {
+                    IntervalStyle::Iso8601
+                } else {
+                    IntervalStyle::Postgres
+                }
+            }
+            "transaction_isolation" => {
+                self.isolation = match value {
+                    "serializable" => Isolation::Serializable,
+                    "repeatable read" => Isolation::RepeatableRead,
+                    _ => Isolation::ReadCommitted,
+                }
+            }
+            _ => {}
+        }
+        let fits = self.text.len() < SETTINGS_MAX || self.text.contains_key(name);
+        ensure!(
+            fits,
+            PROGRAM_LIMIT_EXCEEDED,
+            "a session can have at most {SETTINGS_MAX} parameters"
+        );
+        self.text.insert(name.into(), text);
+        Ok(())
+    }
+}
+
+/// A session's parameters. Cloning is cheap, and restoring a clone rolls changes back.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) current: Arc<Values>,
+    /// The values without `SET LOCAL`.
+    after_commit: Arc<Values>,
+    /// What `RESET` restores.
+    initial: Arc<Values>,
+}
+
+impl Settings {
+    pub(crate) fn new(
+        user: &User,
+        statement_timeout_ms: u64,
+        options: &[(String, String)],
+    ) -> Result<Self> {
+        let mut values = Values {
+            text: BTreeMap::new(),
+            search_path: Arc::new([]),
+            time_zone: TimeZone::default(),
+            statement_timeout: None,
+            lock_timeout: None,
+            idle_timeout: None,
+            isolation: Isolation::ReadCommitted,
+            read_only: false,
+            row_security: true,
+            is_replica: false,
+            allows_non_atomic_commits: false,
+            scan_methods: ScanMethods::ALL,
+            style: OutputStyle::default(),
+            identity: Identity::default(),
+        };
+        DEFINITIONS
+            .iter()
+            .try_for_each(|(name, default, _)| values.store(name, default))?;
+        HINTS
+            .iter()
+            .try_for_each(|(name, default)| values.store(name, default))?;
+        values.store_identity(Identity {
+            session: user.name.as_str().into(),
+            role: user.name.as_str().into(),
+            is_superuser: user.is_superuser,
+            origin: Origin::Session,
+        })?;
+        values.store(
+            "statement_timeout",
+            &format_milliseconds(statement_timeout_ms),
+        )?;
+        let mut settings = Self::starting_with(Arc::new(values));
+        settings.set(
+            "default_transaction_read_only",
+            Some(format_bool(!user.can_write)),
+            false,
+        )?;
+        for (name, value) in options {
+            if name == "options" {
+                settings.apply_switches(value)?
+            } else {
+                settings.set(name, Some(value), false)?
+            }
+        }
+        ensure!(
+            user.is_superuser || !settings.current.is_replica,
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied to set parameter \"session_replication_role\""
+        );
+        Ok(Self::starting_with(settings.after_commit))
+    }
+
+    /// The parameters of a session in another process, which has validated them.
+    pub(crate) fn copied(
+        user: &User,
+        all: &[(String, String)],
+        identity: Identity,
+    ) -> Result<Self> {
+        let mut values = Values {
+            identity,
+            ..Values::clone(&Self::new(user, 0, &[])?.current)
+        };
+        all.iter()
+            .try_for_each(|(name, value)| values.store(name, value))?;
+        Ok(Self::starting_with(Arc::new(values)))
+    }
+
+    /// Applies `-c name=value` and `--name=value`, as in `PGOPTIONS`. A backslash escapes the next
+    /// character.
+    fn apply_switches(&mut self, text: &str) -> Result<()> {
+        let mut characters = text.chars();
+        while !characters.as_str().is_empty() {
+            let mut word = String::new();
+            while let Some(character) = characters
+                .next()
+                .filter(|character| !character.is_ascii_whitespace())
+            {
+                word.extend(if character == '\\' {
+                    characters.next()
+                } else {
+                    Some(character)
+                });
+            }
+            let assignment = word
+                .strip_prefix("-c")
+                .or_else(|| word.strip_prefix("--"))
+                .unwrap_or(&word);
+            match assignment.split_once('=') {
+                Some((name, value)) => self.set(&name.replace('-', "_"), Some(value), false)?,
+                None => ensure!(
+                    assignment.is_empty(),
+                    SYNTAX_ERROR,
+                    "invalid command-line argument for server process: {word}"
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    fn starting_with(initial: Arc<Values>) -> Self {
+        Self {
+            current: initial.clone(),
+            after_commit: initial.clone(),
+            initial,
+        }
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<()> {
+        let name = canonical_name(name);
+        let value = normalize(
+            &name,
+            value.unwrap_or_else(|| self.initial.get(&name).unwrap_or_default()),
+        )?;
+        Arc::make_mut(&mut self.current).store(&name, &value)?;
+        if !local && !name.starts_with("transaction_") {
+            let lasting = Arc::make_mut(&mut self.after_commit);
+            lasting.store(&name, &value)?;
+            if let Some(mode) = name.strip_prefix("default_transaction_") {
+                lasting.store(&format!("transaction_{mode}"), &value)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_identity(&mut self, identity: Identity, local: bool) -> Result<()> {
+        if !local {
+            Arc::make_mut(&mut self.after_commit).store_identity(identity.clone())?;
+        }
+        Arc::make_mut(&mut self.current).store_identity(identity)
+    }
+
+    /// Resets everything except the role and the modes of the open transaction.
+    pub(crate) fn reset_all(&mut self) -> Result<()> {
+        let previous = std::mem::replace(self, Self::starting_with(self.initial.clone()));
+        self.keep_names(&previous.current);
+        self.set_identity(previous.after_commit.identity.clone(), false)?;
+        self.set_identity(previous.current.identity.clone(), true)?;
+        self.copy_transaction_modes(&previous.current)
+    }
+
+    pub(crate) fn copy_transaction_modes(&mut self, from: &Values) -> Result<()> {
+        from.all()
+            .filter(|(name, _)| name.starts_with("transaction_"))
+            .try_for_each(|(name, value)| self.set(name, Some(value), true))
+    }
+
+    pub(crate) fn end_transaction(&mut self) {
+        let ended = std::mem::replace(&mut self.current, self.after_commit.clone());
+        self.keep_names(&ended);
+    }
+
+    pub(crate) fn roll_back(&mut self, saved: Self) {
+        let undone = std::mem::replace(self, saved);
+        self.keep_names(&undone.current);
+    }
+
+    /// As in PostgreSQL, a custom parameter stays defined, and empty, once it has been set.
+    fn keep_names(&mut self, previous: &Values) {
+        for values in [&mut self.current, &mut self.after_commit] {
+            // Names are only ever added, so equal counts mean equal names.
+            if values.text.len() == previous.text.len() {
+                continue;
+            }
+            let text = &mut Arc::make_mut(values).text;
+            for name in previous.text.keys().filter(|name| name.contains('.')) {
+                text.entry(name.clone()).or_default();
+            }
+        }
+    }
+}
+
+pub(crate) fn canonical_name(name: &str) -> String {
+    DEFINITIONS
+        .iter()
+        .find(|(known, ..)| known.eq_ignore_ascii_case(name))
+        .map_or_else(|| name.to_lowercase(), |found| found.0.to_owned())
+}
+
+/// Validates a value and returns the spelling that `SHOW` prints.
+pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
+    ensure!(
+        name.len() + value.len() <= VALUE_BYTES_MAX,
+        PROGRAM_LIMIT_EXCEEDED,
+        "a parameter is limited to {VALUE_BYTES_MAX} bytes"
+    );
+    let Some(&(_, default, kind)) = DEFINITIONS.iter().find(|(known, ..)| *known == name) else {
+        return if name.contains('.') || HINTS.iter().any(|(hint, _)| *hint == name) {
+            Ok(value.to_owned())
+        } else {
+            Err(unrecognized(name))
+        };
+    };
+    let lower = value.to_lowercase();
+    let normalized = match kind {
+        Kind::ReadOnly => bail!(
+            CANT_CHANGE_RUNTIME_PARAM,
+            "parameter \"{name}\" cannot be changed"
+        ),
+        Kind::Text => Some(value.to_owned()),
+        Kind::Bool => parse_bool(value).map(|value| format_bool(value).to_owned()),
+        Kind::Fraction => value
+            .parse::<f64>()
+            .ok()
+            .filter(|number| (0.0..=1.0).contains(number))
+            .map(|number| number.to_string()),
+        Kind::Duration => parse_milliseconds(value).map(format_milliseconds),
+        Kind::Choice(choices) | Kind::Only(choices) if choices.contains(&lower.as_str()) => {
+            Some(lower)
+        }
+        Kind::Choice(_) => None,
+        Kind::Fixed(aliases)
+            if default.eq_ignore_ascii_case(value) || aliases.contains(&lower.as_str()) =>
+        {
+            Some(default.to_owned())
+        }
+        Kind::Only(_) | Kind::Fixed(_) => {
+            return Err(Error::unsupported(format!("{name} \"{value}\"")));
+        }
+    };
+    normalized.ok_or_else(|| invalid(name, value))
+}
+
+fn unrecognized(name: &str) -> Error {
+    let is_tuning = ["enable_", "max_", "log_"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+        || name.ends_with("_mem")
+        || name.ends_with("_cost");
+    if is_tuning && !name.contains('.') {
+        return Error::unsupported(format!("the parameter {name}"));
+    }
+    error!(
+        UNDEFINED_OBJECT,
+        "unrecognized configuration parameter \"{name}\""
+    )
+}
+
+fn invalid(name: &str, value: &str) -> Error {
+    error!(
+        INVALID_PARAMETER_VALUE,
+        "invalid value for parameter \"{name}\": \"{value}\""
+    )
+}
+
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    match text.to_lowercase().as_str() {
+        "on" | "true" | "t" | "yes" | "y" | "1" => Some(true),
+        "off" | "false" | "f" | "no" | "n" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+fn format_bool(value: bool) -> &'static str {
+    if value { "on" } else { "off" }
+}
+
+fn parse_milliseconds(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (_, scale) = TIME_UNITS.iter().find(|(name, _)| *name == unit.trim())?;
+    let ms = (number.trim().parse::<f64>().ok()? * *scale as f64).round();
+    (0.0..=f64::from(i32::MAX))
+        .contains(&ms)
+        .then_some(ms as u64)
+}
+
+fn format_milliseconds(ms: u64) -> String {
+    let unit = TIME_UNITS
+        .iter()
+        .find(|(_, scale)| ms > 0 && ms.is_multiple_of(*scale));
+    unit.map_or_else(
+        || "0".to_owned(),
+        |(name, scale)| format!("{}{name}", ms / scale),
+    )
+}
+
+/// Splits a search path or qualified name, and folds the case of what is not quoted. Returns `None`
+/// for an unclosed quote.
+pub(crate) fn split_identifiers(text: &str, separator: char) -> Option<Vec<String>> {
+    let mut names = vec![String::new()];
+    let mut quoted = false;
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' if !quoted || characters.next_if_eq(&'"').is_none() => quoted = !quoted,
+            _ if quoted => names.last_mut()?.push(character),
+            _ if character == separator => names.push(String::new()),
+            _ if character.is_ascii_whitespace() => {}
+            _ => names.last_mut()?.push(character.to_ascii_lowercase()),
+        }
+    }
+    (!quoted).then_some(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(options: &str) -> Result<Settings> {
+        Settings::new(
+            &User {
+                name: "app".into(),
+                is_superuser: false,
+                can_write: true,
+            },
+            0,
+            &[("options".into(), options.into())],
+        )
+    }
+
+    #[test]
+    fn local_values_end_with_the_transaction_and_reset_restores_startup_options() {
+        let mut settings = settings("-c lock_timeout=60000").unwrap();
+        settings
+            .set("LOCK_TIMEOUT", Some("1500ms"), false)
+            .and(settings.set("lock_timeout", Some("0"), true))
+            .unwrap();
+        assert_eq!(settings.current.lock_timeout, None);
+        settings.end_transaction();
+        assert_eq!(settings.current.get("lock_timeout"), Ok("1500ms"));
+        settings.reset_all().unwrap();
+        assert_eq!(settings.current.get("lock_timeout"), Ok("1min"));
+    }
+
+    #[test]
+    fn startup_options_cannot_raise_privileges() {
+        for option in [
+            "role=default",
+            "session_authorization=default",
+            "is_superuser=on",
+            "session_replication_role=replica",
+        ] {
+            assert!(settings(&format!("-c {option}")).is_err(), "{option}");
+        }
+    }
+}

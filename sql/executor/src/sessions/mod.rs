@@ -1,0 +1,389 @@
+//! A client's session: the entry points that the protocol layer calls.
+//!
+//! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement
+//! early.
+
+mod cursors;
+mod modes;
+mod parsing;
+mod predecessors;
+mod prepared;
+mod restart;
+mod splits;
+mod statement;
+mod temporary;
+mod transaction;
+mod utility;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sql_planner::schema::Database;
+use sql_storage::{Isolation, Split, User};
+use sql_types::{Datum, Result, Type};
+
+pub(crate) use self::cursors::{Cursors, Fetched, Window};
+pub(crate) use self::modes::ModeLimits;
+use self::parsing::StatementCache;
+pub(crate) use self::parsing::reserve;
+use self::prepared::{Arguments, Source};
+pub use self::prepared::{Parsed, Prepared};
+pub(crate) use self::restart::RestartPoint;
+use self::transaction::OpenTransaction;
+use crate::evaluation::activity::Events;
+use crate::evaluation::instance::OpenDatabase;
+use crate::evaluation::locks::database::DatabaseLock;
+use crate::evaluation::usage::Execution;
+use crate::evaluation::{Context, Instance, Scope};
+use crate::foundation::interrupt::Canceller;
+use crate::foundation::lock;
+use crate::foundation::settings::{REPORTED, Settings, Values};
+use crate::statements::dml::CopyIn;
+use crate::statements::outcome::{Field, Notice, Outcome, Row, Tag};
+
+/// An authenticated connection request.
+pub struct Login {
+    /// The user.
+    pub user: User,
+    /// The name of the database.
+    pub database: String,
+    /// The result of `pg_backend_pid()`.
+    pub process_id: i32,
+    /// Initial values of run-time parameters.
+    pub options: Vec<(String, String)>,
+}
+
+/// The transaction status that `ReadyForQuery` reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// Outside a transaction block.
+    Idle,
+    /// In a transaction block.
+    InTransaction,
+    /// In a block that rejects statements until it is rolled back.
+    Failed,
+}
+
+/// One client's connection to a database.
+pub struct Session {
+    /// That of the current or last statement.
+    scope: Scope,
+    open: Option<OpenTransaction>,
+    /// The running statement is one of several in a simple query.
+    in_batch: bool,
+    /// The running statement belongs to a portal with a row limit.
+    in_portal: bool,
+    cache: StatementCache,
+    /// The statements of SQL-level `PREPARE`.
+    named: HashMap<String, Arc<Prepared>>,
+    /// The parameter values that the client knows.
+    reported: Option<Arc<Values>>,
+    /// The split transactions of which the client has been warned.
+    reported_splits: Option<Arc<[Split]>>,
+    /// The statistics of a `COPY` that is receiving rows.
+    copying: Option<Execution>,
+    /// Keeps `DROP DATABASE` waiting, on any node.
+    _database_lock: Option<Arc<DatabaseLock>>,
+}
+
+impl Session {
+    /// Fails if the database does not exist or an option is invalid. The caller must have listed
+    /// the server's users since the login.
+    pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
+        let database = instance.open(&login.database).await?;
+        let database_lock = DatabaseLock::share(instance, &database).await?;
+        let mut session = Self::start(instance, database, login, database_lock).await?;
+        Box::pin(session.retire_predecessors()).await?;
+        session.require_connect_privilege().await.map(|()| session)
+    }
+
+    /// A session for work that the server does in the name of an object's owner. It does not keep
+    /// the database from being dropped.
+    pub(crate) async fn connect_in_background(
+        instance: &Arc<Instance>,
+        database: Database,
+        login: Login,
+    ) -> Result<Self> {
+        let session = Self::start(instance, instance.open_known(database), login, None).await?;
+        session.require_connect_privilege().await.map(|()| session)
+    }
+
+    async fn require_connect_privilege(&self) -> Result<()> {
+        if self.scope.session.user.is_superuser {
+            return Ok(());
+        }
+        self.scope
+            .with_latest_catalog()
+            .await?
+            .context()
+            .require_database_privilege(sql_planner::objects::CONNECT)
+    }
+
+    async fn start(
+        instance: &Arc<Instance>,
+        database: Arc<OpenDatabase>,
+        login: Login,
+        database_lock: Option<Arc<DatabaseLock>>,
+    ) -> Result<Self> {
+        let Login {
+            user,
+            process_id,
+            options,
+            ..
+        } = login;
+        let settings = Settings::new(&user, instance.limits.statement_timeout_ms, &options)?;
+        instance.storage.check_feature_level().await?;
+        let transaction = database.store.begin(Isolation::ReadCommitted);
+        transaction.rollback().await;
+        let scope = Scope::of_new_session(
+            instance,
+            database,
+            (user, process_id),
+            settings,
+            transaction,
+        );
+        lock(&instance.sessions).retain(|_, session| session.strong_count() > 0);
+        lock(&instance.sessions).insert(process_id, Arc::downgrade(&scope.session));
+        Ok(Self {
+            scope,
+            open: None,
+            in_batch: false,
+            in_portal: false,
+            cache: StatementCache::default(),
+            named: HashMap::new(),
+            reported: None,
+            reported_splits: None,
+            copying: None,
+            _database_lock: database_lock,
+        })
+    }
+
+    /// Rolls back, and gives up the session's channels, locks and temporary tables.
+    #[doc(hidden)]
+    pub async fn disconnect(&mut self) {
+        self.close().await;
+        let session = self.scope.session.clone();
+        session.listen_on(Default::default()).await;
+        session.variables().locks.unlock_all();
+        _ = self.environment().release_unused_locks().await;
+        if let Some(schema) = session.temporary_schema.get() {
+            // After a failure, the next session that needs a temporary schema drops this one.
+            _ = Box::pin(self.drop_temporary_schema()).await;
+            self.close().await;
+            schema.holder.rollback().await;
+        }
+        lock(&session.instance.sessions).remove(&session.process_id);
+    }
+
+    /// Sets the address that `pg_stat_activity` shows.
+    #[doc(hidden)]
+    pub fn set_client(&self, address: std::net::SocketAddr) {
+        lock(&self.scope.session.activity).client = Some(address);
+    }
+
+    /// What the client must be sent between statements.
+    #[doc(hidden)]
+    pub fn events(&self) -> Events {
+        self.scope.session.events.clone()
+    }
+
+    /// The DDL that routines have run since the last call.
+    #[doc(hidden)]
+    pub fn take_nested_changes(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.scope.session.variables().nested_changes)
+    }
+
+    /// A built-in or user-defined type.
+    #[doc(hidden)]
+    pub async fn type_by_oid(&self, oid: u32) -> Result<Type> {
+        let found = match Type::from_oid(oid) {
+            Some(ty) => Some(ty),
+            None => sql_planner::binder::type_by_oid(
+                &*self.scope.with_latest_catalog().await?.context(),
+                oid,
+            ),
+        };
+        found
+            .map(Type::base)
+            .ok_or_else(|| sql_types::Error::unsupported(format!("the type with OID {oid}")))
+    }
+
+    /// Runs one statement of a simple query.
+    pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
+        self.in_batch = parsed.in_batch;
+        let result = self
+            .run_statement(&parsed.source, &parsed.arguments, parsed.original())
+            .await;
+        self.in_batch = false;
+        self.fail_on_error(result).await
+    }
+
+    /// Parses and describes one statement. `types` are the declared types of its parameters.
+    pub async fn prepare(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Prepared>> {
+        let result = match self.source(sql, types).await {
+            Ok(source) => self.describe(source).await,
+            Err(error) => Err(error),
+        };
+        self.fail_on_error(result).await
+    }
+
+    /// Runs a prepared statement with values of its parameters' types.
+    pub async fn execute(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> Result<Outcome> {
+        let arguments = Arguments::Bound(prepared.clone(), parameters);
+        let result = self
+            .run_statement(&prepared.source, &arguments, &prepared.source.text.sql)
+            .await;
+        self.fail_on_error(result).await
+    }
+
+    /// Like [`Self::execute`], but the rows may be read after later statements of the transaction,
+    /// following [`Self::resume`].
+    #[doc(hidden)]
+    pub async fn execute_suspendable(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        parameters: Vec<Datum>,
+    ) -> Result<Outcome> {
+        self.in_portal = true;
+        let result = self.execute(prepared, parameters).await;
+        self.in_portal = false;
+        result
+    }
+
+    /// Restarts the statement timeout, and forgets a cancellation of the idle session.
+    #[doc(hidden)]
+    pub fn resume(&mut self) {
+        self.scope.interrupt = self
+            .scope
+            .session
+            .canceller
+            .start_statement(self.scope.session.settings().statement_timeout);
+    }
+
+    /// Computes the next rows of a result of [`Self::execute_suspendable`].
+    #[doc(hidden)]
+    pub async fn next_suspended_batch(
+        &mut self,
+        rows: &mut crate::statements::outcome::Rows,
+    ) -> Result<Option<Vec<Row>>> {
+        let _fetching = self.scope.begin_fetch();
+        let batch = rows
+            .next_batch()
+            .await
+            .map_err(crate::evaluation::context::without_restart);
+        self.adopt_changes();
+        batch
+    }
+
+    /// Inserts a batch of `COPY` rows.
+    pub async fn copy_rows(&mut self, target: &mut CopyIn, rows: Vec<Row>) -> Result<()> {
+        let result = self.scope.interrupt.run(Box::pin(target.write(rows))).await;
+        self.fail_on_error(result).await
+    }
+
+    /// Ends a `COPY` by checking its foreign keys.
+    pub async fn finish_copy(&mut self, target: CopyIn) -> Result<Tag> {
+        let result = self.scope.interrupt.run(Box::pin(target.finish())).await;
+        if let (Some(execution), Ok(rows)) = (self.copying.take(), &result) {
+            execution.finish(*rows);
+        }
+        self.fail_on_error(result.map(|rows| Tag {
+            command: "COPY",
+            rows: Some(rows),
+        }))
+        .await
+    }
+
+    async fn fail_on_error<T>(&mut self, result: Result<T>) -> Result<T> {
+        self.adopt_changes();
+        if result.is_err() {
+            Box::pin(self.fail()).await;
+        }
+        result
+    }
+
+    /// Takes over the DDL that routines ran during the statement.
+    fn adopt_changes(&mut self) {
+        let changed = self.scope.session.variables().changed_catalog.take();
+        changed
+            .into_iter()
+            .for_each(|catalog| self.scope.catalog = catalog);
+    }
+
+    /// Counts what the session holds between statements.
+    #[doc(hidden)]
+    pub fn memory(&self) -> &sql_planner::Memory {
+        &self.scope.session.memory
+    }
+
+    /// A handle that cancels this session's statements.
+    pub fn canceller(&self) -> Canceller {
+        self.scope.session.canceller.clone()
+    }
+
+    /// The notices raised since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.scope.session.variables().notices)
+    }
+
+    /// The reportable parameters that changed since the last call; at first, all of them.
+    pub fn take_parameter_changes(&mut self) -> Vec<(&'static str, String)> {
+        let current = self.scope.session.settings();
+        let known = self.reported.replace(current.clone());
+        if known
+            .as_ref()
+            .is_some_and(|known| Arc::ptr_eq(known, &current))
+        {
+            return Vec::new();
+        }
+        let values = REPORTED
+            .iter()
+            .filter_map(|name| Some((*name, current.get(name).ok()?.to_owned())));
+        values
+            .filter(|(name, value)| {
+                known
+                    .as_ref()
+                    .is_none_or(|known| known.get(name).ok() != Some(value))
+            })
+            .collect()
+    }
+
+    /// The environment for converting values to and from text.
+    pub fn environment(&self) -> Arc<Context> {
+        Context::new(self.scope.clone(), Vec::new())
+    }
+
+    /// The value of a run-time parameter.
+    pub fn setting(&self, name: &str) -> Option<String> {
+        self.scope
+            .session
+            .settings()
+            .get(name)
+            .ok()
+            .map(str::to_owned)
+    }
+
+    /// How long the client may now stay idle before the caller must end the session.
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        self.open
+            .as_ref()
+            .and_then(|_| self.scope.session.settings().idle_timeout)
+    }
+
+    /// The columns of a cursor, which clients describe as a portal.
+    pub fn cursor_columns(&self, name: &str) -> Option<Arc<[Field]>> {
+        self.scope.session.variables().cursors.columns(name)
+    }
+}
+
+impl Drop for Session {
+    /// A cursor's query refers to the state that holds the cursor.
+    fn drop(&mut self) {
+        self.scope.session.variables().cursors.close_since(0);
+    }
+}

@@ -1,0 +1,209 @@
+//! Parses statements within the memory limits, and caches them by their text.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use sql_planner::{Budget, Memory};
+use sql_types::{Error, Result, Type};
+
+use super::{Arguments, Parsed, Session, Source};
+use crate::foundation::offload::leave_io_thread;
+use crate::syntax::shape::{CACHED_TEXT_BYTES_MAX, Shape};
+use crate::syntax::{self, Statement};
+
+/// Per session. A full cache is emptied.
+const CACHED_STATEMENTS_MAX: usize = 256;
+/// The parser cannot be interrupted, so a longer text is parsed on a thread that a cancelled
+/// statement does not wait for.
+const LARGE_TEXT_BYTES: usize = 64 << 10;
+/// Upper estimates of memory for each token and each byte of text: while it is parsed, and
+/// afterwards for its tree and plan.
+const PARSING_BYTES: [usize; 2] = [600, 8];
+const RETAINED_BYTES: [usize; 2] = [300, 3];
+
+/// The text of one or more statements, and the reservation for their trees.
+pub(super) struct Text {
+    pub(super) sql: String,
+    pub(super) budget: Budget,
+}
+
+type Statements = (Arc<Text>, Vec<(Range<usize>, Statement)>);
+
+/// Reserves the memory for the trees and plans of a routine's text.
+pub(crate) fn reserve(sql: &str, memory: &Memory) -> Result<Budget> {
+    let mut budget = memory.budget();
+    budget
+        .charge_bytes(
+            sql_syntax::count_tokens(sql) * PARSING_BYTES[0] + sql.len() * PARSING_BYTES[1],
+        )
+        .map(|()| budget)
+}
+
+/// Reserves memory, and returns the work of parsing.
+fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
+    let (tokens, mut budget) = (sql_syntax::count_tokens(sql), memory.budget());
+    let [peak, retained] = [PARSING_BYTES, RETAINED_BYTES]
+        .map(|[per_token, per_byte]| tokens * per_token + sql.len() * per_byte);
+    budget.charge_bytes(peak).map_err(|error| {
+        error.with_detail(format!(
+            "Parsing the statement needs about {} MiB.",
+            peak.div_ceil(1 << 20)
+        ))
+    })?;
+    let sql = sql.to_owned();
+    Ok(move || {
+        let statements = syntax::parse(&sql)?;
+        budget.resize(retained);
+        Ok((Arc::new(Text { sql, budget }), statements))
+    })
+}
+
+fn single((text, mut statements): Statements, declared: &[Option<Type>]) -> Result<Arc<Source>> {
+    ensure!(
+        statements.len() <= 1,
+        SYNTAX_ERROR,
+        "cannot insert multiple commands into a prepared statement"
+    );
+    Ok(Source::new(
+        statements
+            .pop()
+            .map_or(Statement::Empty, |(_, statement)| statement),
+        declared,
+        text,
+    ))
+}
+
+fn batch((text, statements): Statements) -> Vec<Parsed> {
+    let in_batch = statements.len() > 1;
+    let parsed = |(range, statement)| Parsed {
+        source: Source::new(statement, &[], text.clone()),
+        arguments: Arguments::None,
+        in_batch,
+        range,
+    };
+    statements.into_iter().map(parsed).collect()
+}
+
+/// Parses one statement without the cache.
+pub(super) fn parse_one(sql: &str, memory: &Memory) -> Result<Arc<Source>> {
+    single(start(sql, memory)?()?, &[])
+}
+
+fn with_literals(source: Arc<Source>, shape: Shape, sql: &str) -> Vec<Parsed> {
+    let arguments = if shape.values.is_empty() {
+        Arguments::None
+    } else {
+        Arguments::Extracted(shape.values, sql.to_owned())
+    };
+    vec![Parsed {
+        source,
+        arguments,
+        in_batch: false,
+        range: 0..sql.len(),
+    }]
+}
+
+/// Statements by text and declared parameter types.
+#[derive(Default)]
+pub(super) struct StatementCache {
+    by_text: HashMap<String, Vec<Arc<Source>>>,
+    count: usize,
+}
+
+impl StatementCache {
+    fn get(&self, sql: &str, types: &[Option<Type>]) -> Option<Arc<Source>> {
+        let sources = (sql.len() <= CACHED_TEXT_BYTES_MAX).then(|| self.by_text.get(sql))??;
+        sources
+            .iter()
+            .find(|source| source.declared == types)
+            .cloned()
+    }
+
+    fn insert(&mut self, sql: &str, source: &Arc<Source>) {
+        if sql.len() <= CACHED_TEXT_BYTES_MAX {
+            if self.count == CACHED_STATEMENTS_MAX {
+                *self = Self::default();
+            }
+            self.by_text
+                .entry(sql.to_owned())
+                .or_default()
+                .push(source.clone());
+            self.count += 1;
+        }
+    }
+}
+
+impl Session {
+    /// Splits a simple query into statements. After an error, call [`Session::fail`].
+    pub fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
+        if let Some(shape) = Shape::of(sql) {
+            if let Some(source) = self.cache.get(&shape.text, &shape.types) {
+                return Ok(with_literals(source, shape, sql));
+            } else if let Ok(source) = self
+                .start_parsing(&shape.text)
+                .and_then(|parse| single(parse()?, &shape.types))
+            {
+                self.cache.insert(&shape.text, &source);
+                return Ok(with_literals(source, shape, sql));
+            }
+        }
+        self.start_parsing(sql)?().map(batch)
+    }
+
+    /// Like [`Session::parse`], but off the I/O threads, and a cancel request ends it.
+    #[doc(hidden)]
+    pub async fn parse_query(&mut self, sql: &str) -> Result<Vec<Parsed>> {
+        if let Some(shape) = Shape::of(sql)
+            && let Some(source) = self.cache.get(&shape.text, &shape.types)
+        {
+            return Ok(with_literals(source, shape, sql));
+        }
+        leave_io_thread().await;
+        if sql.len() <= LARGE_TEXT_BYTES {
+            self.parse(sql)
+        } else {
+            self.parse_text(sql).await.map(batch)
+        }
+    }
+
+    /// The statement of a `Parse` message.
+    pub(super) async fn source(
+        &mut self,
+        sql: &str,
+        types: &[Option<Type>],
+    ) -> Result<Arc<Source>> {
+        if let Some(source) = self.cache.get(sql, types) {
+            return Ok(source);
+        }
+        leave_io_thread().await;
+        single(self.parse_text(sql).await?, types).inspect(|source| self.cache.insert(sql, source))
+    }
+
+    async fn parse_text(&mut self, sql: &str) -> Result<Statements> {
+        let parse = self.start_parsing(sql)?;
+        if sql.len() <= LARGE_TEXT_BYTES {
+            return parse();
+        }
+        let interrupt = self
+            .scope
+            .session
+            .canceller
+            .start_statement(self.scope.session.settings().statement_timeout);
+        interrupt
+            .run(Box::pin(async {
+                tokio::task::spawn_blocking(parse)
+                    .await
+                    .map_err(Error::internal)?
+            }))
+            .await
+    }
+
+    /// Cached statements give way to a new one.
+    fn start_parsing(&mut self, sql: &str) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
+        start(sql, &self.scope.session.memory).or_else(|_| {
+            self.cache = StatementCache::default();
+            start(sql, &self.scope.session.memory)
+        })
+    }
+}

@@ -1,0 +1,397 @@
+//! Runs one statement.
+//!
+//! Queries and DML run optimistically on the session's cached catalog. The first reply from the
+//! engine shows whether that catalog is the one in the statement's snapshot. If it is not, the
+//! statement is undone, planned again and rerun, so the usual case costs no extra round trip. A
+//! function whose effect cannot be undone waits for that check first.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use sql_planner::AccessKind;
+use sql_planner::binder::bind_scalar;
+use sql_syntax::ast::Node;
+use sql_types::{Error, NO_TYPMOD, Result, Type};
+
+use super::cursors::Window;
+use super::utility::show_columns;
+use super::{Arguments, Login, Prepared, RestartPoint, Session, Source};
+use crate::evaluation::Context;
+use crate::evaluation::context::without_restart;
+use crate::evaluation::scope::RESTARTS_MAX;
+use crate::evaluation::usage::Execution;
+use crate::foundation::offload::leave_io_thread;
+use crate::statements::outcome::{Field, Outcome, Rows, Tag};
+use crate::statements::plan::Plan;
+use crate::statements::suspended::{open_cursor, open_portal, run_to_end};
+use crate::statements::{ddl, routines};
+use crate::syntax::{Ddl, Destination, Statement, Utility};
+
+impl Session {
+    /// `sql` is the statement as the client sent it.
+    pub(super) async fn run_statement(
+        &mut self,
+        source: &Source,
+        arguments: &Arguments,
+        sql: &str,
+    ) -> Result<Outcome> {
+        let is_long = matches!(
+            source.statement,
+            Statement::Ddl(..) | Statement::Execute(..) | Statement::Utility(_)
+        );
+        if is_long || self.scope.transaction.is_large() {
+            leave_io_thread().await;
+        }
+        self.start_statement(source)?;
+        let keys = self.scope.transaction.key_counts();
+        let mut outcome = self.run_until_done(source, arguments).await?;
+        self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)
+            .and_then(|own| own.finish_with(&mut outcome));
+        Ok(outcome)
+    }
+
+    async fn run_until_done(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
+        let interrupt = self.scope.interrupt.clone();
+        let locate = |error| sql_syntax::locate(error, &source.text.sql);
+        let start = RestartPoint::new(&self.scope.session.variables());
+        let mut restarts = 0;
+        loop {
+            let result = match &source.statement {
+                Statement::Empty => return Ok(Outcome::Empty),
+                Statement::Transaction(control) => {
+                    return Box::pin(self.control_transaction(control)).await;
+                }
+                Statement::Ddl(statement, tag) => interrupt
+                    .run(Box::pin(self.run_ddl(statement, tag)))
+                    .await
+                    .map_err(locate),
+                Statement::Planned(_, destination) => {
+                    interrupt
+                        .run(pin!(self.run_planned(source, arguments, destination)))
+                        .await
+                }
+                Statement::Execute(name, values) => {
+                    interrupt
+                        .run(Box::pin(self.run_named(name, values, source)))
+                        .await
+                }
+                Statement::Utility(utility) => {
+                    interrupt
+                        .run(Box::pin(self.run_utility(utility, source)))
+                        .await
+                }
+            };
+            match result {
+                Err(error) if restarts < RESTARTS_MAX => {
+                    interrupt
+                        .run(Box::pin(self.restart_after(error, &start)))
+                        .await?
+                }
+                result => return result,
+            }
+            start.restore(&mut self.scope.session.variables());
+            restarts += 1;
+        }
+    }
+
+    /// Prepares to run the statement again, or returns the error if that would not help.
+    async fn restart_after(&mut self, error: Error, start: &RestartPoint) -> Result<()> {
+        if !start.is_reachable(&self.scope.session.variables()) {
+            return Err(without_restart(error));
+        }
+        if !self.scope.should_restart(&error).await {
+            return Err(error);
+        }
+        self.scope.transaction.undo_statement();
+        self.scope.transaction.start_statement();
+        self.refresh_catalog().await
+    }
+
+    pub(super) async fn refresh_catalog(&mut self) -> Result<()> {
+        self.scope.refresh_catalog().await
+    }
+
+    async fn run_planned(
+        &mut self,
+        source: &Source,
+        arguments: &Arguments,
+        destination: &Destination,
+    ) -> Result<Outcome> {
+        if self.scope.catalog.version.is_none() {
+            self.refresh_catalog().await?;
+        }
+        if !(matches!(destination, Destination::Client) && source.is_short(&self.scope, arguments))
+        {
+            leave_io_thread().await;
+        }
+        let instantiated = source.instantiate(&self.scope, arguments);
+        if let Some(version) = self.scope.catalog.version
+            && !instantiated
+                .as_ref()
+                .is_ok_and(|(plan, _)| self.is_protected(plan))
+        {
+            self.scope.transaction.expect_catalog(version);
+        }
+        let (plan, parameters) = instantiated?;
+        let context = Context::new(self.scope.clone(), parameters);
+        context.authorize(&plan.accesses).await?;
+        if plan.is_short && self.scope.session.database.store.is_distributed() {
+            Box::pin(plan.declare_point_access(&context)).await?;
+        }
+        let outcome = match destination {
+            Destination::Client if plan.call.is_some() => {
+                Box::pin(self.run_call(&plan, &context)).await?
+            }
+            Destination::Client if self.in_portal => Box::pin(open_portal(&plan, &context)).await?,
+            Destination::Client => plan.run(&context).await?,
+            _ => Box::pin(self.redirect(&plan, &context, destination)).await?,
+        };
+        self.scope.transaction.finish_statement().await?;
+        if plan.call.is_some() {
+            return Ok(outcome);
+        }
+        let written = plan
+            .accesses
+            .iter()
+            .filter(|access| access.kind != AccessKind::Select);
+        self.open()
+            .guarded
+            .extend(written.map(|access| access.relation));
+        Ok(outcome)
+    }
+
+    async fn run_call(&mut self, plan: &Plan, context: &Context) -> Result<Outcome> {
+        let arguments = plan.arguments(context).await?;
+        // The procedure may commit, after which the statement cannot run again.
+        context.transaction().finish_statement().await?;
+        let result = plan
+            .call
+            .as_ref()
+            .map(|(procedure, _)| routines::call(context, procedure, &arguments, self.control()))
+            .transpose()?;
+        Ok(match plan.columns.clone().zip(result) {
+            Some((columns, row)) => Outcome::Rows {
+                columns,
+                rows: Rows::Ready(vec![
+                    row.fields()
+                        .iter()
+                        .map(|field| field.value.clone())
+                        .collect(),
+                ]),
+                command: "CALL",
+            },
+            None => Outcome::done("CALL"),
+        })
+    }
+
+    /// Whether the plan only reads tables that the transaction has locked against DDL. Reading its
+    /// own writes then needs no round trip.
+    fn is_protected(&mut self, plan: &Plan) -> bool {
+        let locked = &self.open().guarded;
+        plan.is_self_contained
+            && plan
+                .accesses
+                .iter()
+                .all(|access| locked.contains(&access.relation))
+    }
+
+    async fn redirect(
+        &mut self,
+        plan: &Arc<Plan>,
+        context: &Context,
+        destination: &Destination,
+    ) -> Result<Outcome> {
+        if let &Destination::Explain(options) = destination {
+            let rows = plan
+                .explain(context, options)
+                .await?
+                .into_iter()
+                .map(|line| vec![line.into()])
+                .collect();
+            return Ok(Outcome::Rows {
+                columns: explain_columns(options.json),
+                rows: Rows::Ready(rows),
+                command: "EXPLAIN",
+            });
+        }
+        if let Destination::Cursor { hold: false, .. } = destination
+            && !self.in_batch
+        {
+            self.require_block("DECLARE CURSOR")?;
+        }
+        context.transaction().finish_statement().await?;
+        let outcome = match destination {
+            // The commit would compute all its rows anyway, and only side effects show when that
+            // happens.
+            Destination::Cursor { hold: true, .. } if !plan.can_defer_effects() => {
+                run_to_end(plan, context).await?
+            }
+            Destination::Cursor { .. } => open_cursor(plan, context).await?,
+            _ => plan.run(context).await?,
+        };
+        match (destination, outcome) {
+            (Destination::Copy(options), Outcome::Rows { columns, rows, .. }) => {
+                Ok(Outcome::CopyOut {
+                    columns,
+                    rows,
+                    options: options.clone(),
+                })
+            }
+            (Destination::Cursor { name, hold, scroll }, Outcome::Rows { columns, rows, .. }) => {
+                let window = Window::new(rows, *scroll, &context.session().memory).await?;
+                context
+                    .session()
+                    .variables()
+                    .cursors
+                    .declare(name, *hold, columns, window)?;
+                Ok(Outcome::done("DECLARE CURSOR"))
+            }
+            _ => bail!(
+                FEATURE_NOT_SUPPORTED,
+                "the statement must have a RETURNING clause"
+            ),
+        }
+    }
+
+    async fn run_named(
+        &mut self,
+        name: &str,
+        arguments: &[Node],
+        source: &Source,
+    ) -> Result<Outcome> {
+        let prepared = self.named.get(name).cloned();
+        let prepared = prepared.ok_or_else(|| {
+            error!(
+                INVALID_SQL_STATEMENT_NAME,
+                "prepared statement \"{name}\" does not exist"
+            )
+        })?;
+        ensure!(
+            arguments.len() == prepared.parameters.len(),
+            SYNTAX_ERROR,
+            "wrong number of parameters for prepared statement \"{name}\""
+        );
+        self.refresh_catalog().await?;
+        let context = self.environment();
+        let exprs = arguments
+            .iter()
+            .zip(&prepared.parameters)
+            .map(|(argument, ty)| bind_scalar(argument, None, Some((*ty, NO_TYPMOD)), &*context));
+        let exprs = exprs
+            .collect::<Result<Vec<_>>>()
+            .map_err(|error| sql_syntax::locate(error, &source.text.sql))?;
+        let values = context.values(&exprs, &[]).await?;
+        self.run_planned(
+            &prepared.source,
+            &Arguments::Bound(prepared.clone(), values),
+            &Destination::Client,
+        )
+        .await
+    }
+
+    async fn run_ddl(&mut self, statement: &Ddl, command: &'static str) -> Result<Outcome> {
+        if command == "VACUUM" {
+            self.require_no_block(command)?;
+        }
+        if let Ddl::Object(Node::GrantStmt(grant)) = statement
+            && let ("OBJECT_DATABASE", [Node::String(database)]) =
+                (grant.objtype.as_str(), &grant.objects[..])
+            && *database != self.scope.catalog.database().name
+        {
+            return Box::pin(self.run_in_database(database, statement, command)).await;
+        }
+        let rows = ddl::execute(&mut self.scope, statement, command).await?;
+        Ok(Outcome::Done(Tag {
+            command: rows.map_or(command, |_| "SELECT"),
+            rows,
+        }))
+    }
+
+    /// Privileges on a database are stored in it, so they are changed in a transaction of their
+    /// own.
+    async fn run_in_database(
+        &self,
+        database: &str,
+        statement: &Ddl,
+        command: &'static str,
+    ) -> Result<Outcome> {
+        let (session, context) = (&self.scope.session, self.environment());
+        context.require_writable(command)?;
+        ensure!(
+            context.user() == session.user.name,
+            FEATURE_NOT_SUPPORTED,
+            "changing another database after SET ROLE is not supported"
+        );
+        // No client has a negative process ID.
+        let login = Login {
+            user: session.user.clone(),
+            database: database.to_owned(),
+            process_id: !session.process_id,
+            options: Vec::new(),
+        };
+        let mut other = Session::connect(&session.instance, login).await?;
+        other.open();
+        ddl::execute(&mut other.scope, statement, command).await?;
+        other.sync().await?;
+        session
+            .variables()
+            .lasting_changes
+            .insert("the change of privileges on another database");
+        Ok(Outcome::done(command))
+    }
+
+    pub(super) async fn describe(&mut self, source: Arc<Source>) -> Result<Arc<Prepared>> {
+        if self.scope.transaction.is_large() {
+            leave_io_thread().await;
+        }
+        self.start_statement(&source)?;
+        let mut parameters = source
+            .declared
+            .iter()
+            .map(|ty| ty.unwrap_or(Type::Text))
+            .collect();
+        let columns = match &source.statement {
+            Statement::Planned(_, destination) => {
+                self.scope
+                    .interrupt
+                    .clone()
+                    .run(pin!(self.refresh_catalog()))
+                    .await?;
+                if source.cached_plan(&self.scope).is_none() {
+                    leave_io_thread().await;
+                }
+                let plan = source.plan(&self.scope)?;
+                plan.parameters.clone_into(&mut parameters);
+                match destination {
+                    Destination::Client => plan.columns.clone(),
+                    Destination::Explain(options) => Some(explain_columns(options.json)),
+                    Destination::Copy(_) | Destination::Cursor { .. } => None,
+                }
+            }
+            Statement::Execute(name, _) => self
+                .named
+                .get(name)
+                .and_then(|prepared| prepared.columns.clone()),
+            Statement::Utility(Utility::Show(name)) => Some(show_columns(name.as_deref())),
+            Statement::Utility(Utility::Fetch {
+                cursor,
+                returns_rows: true,
+                ..
+            }) => self.cursor_columns(cursor),
+            _ => None,
+        };
+        Ok(Arc::new(Prepared {
+            source,
+            parameters,
+            columns,
+        }))
+    }
+}
+
+fn explain_columns(is_json: bool) -> Arc<[Field]> {
+    Arc::new([Field::new(
+        0,
+        "QUERY PLAN",
+        if is_json { Type::Json } else { Type::Text },
+    )])
+}

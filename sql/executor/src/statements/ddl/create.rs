@@ -1,0 +1,479 @@
+//! Creating schemas, tables and views, and refreshing materialized views.
+
+use std::collections::BTreeSet;
+
+use sql_planner::binder::{bind_query, bind_view, define_view, is_updatable};
+use sql_planner::schema::{Column, Oid, Privilege, Schema, Table, TableKind, View};
+use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
+use sql_types::{Error, Result};
+
+use super::columns::push_column;
+use super::partitions::inherited_column;
+use super::{Editor, column_position};
+use crate::evaluation::context::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
+use crate::statements::dml::Writer;
+use crate::statements::plan::QueryPlan;
+use crate::syntax::{
+    Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableDefinition,
+    TableElement,
+};
+
+const RELATIONS_MAX: usize = 20_000;
+
+impl Editor {
+    pub(super) async fn create_schema(
+        &mut self,
+        name: Option<&str>,
+        owner: &Role,
+        if_not_exists: bool,
+    ) -> Result<()> {
+        let owner = self.context.new_owner(owner).await?;
+        let name = &name.unwrap_or(&owner).to_owned();
+        ensure!(
+            !name.starts_with("pg_"),
+            RESERVED_NAME,
+            "unacceptable schema name \"{name}\""
+        );
+        if self
+            .skip_if(if_not_exists, self.require_new_schema_name(name))?
+            .is_some()
+        {
+            let grants = self.default_grants(&owner, 'n', "");
+            let revoked = self.default_revocations(&owner, 'n');
+            let oid = self.new_oid().await?;
+            self.save_schema(Schema {
+                oid,
+                name: name.to_owned(),
+                owner,
+                grants,
+                comment: None,
+            })
+            .await?;
+            self.set_revoked_from_owner(oid, revoked).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn require_new_schema_name(&self, name: &str) -> Result<()> {
+        self.context
+            .require_database_privilege(sql_planner::schema::Privilege::Create)?;
+        ensure!(
+            self.catalog().schema(name).is_none() && !is_system_schema(name),
+            DUPLICATE_SCHEMA,
+            "schema \"{name}\" already exists"
+        );
+        Ok(())
+    }
+
+    pub(super) async fn create_relation(
+        &mut self,
+        name: &Name,
+        if_not_exists: bool,
+        definition: &RelationDefinition,
+    ) -> Result<Option<u64>> {
+        let mut name = name.clone();
+        if let RelationDefinition::Query(query) = definition
+            && query.kind != ObjectKind::Table
+            && self.reads_temporary(query)?
+        {
+            ensure!(
+                query.kind == ObjectKind::View,
+                FEATURE_NOT_SUPPORTED,
+                "materialized views must not use temporary tables or views"
+            );
+            ensure!(
+                is_temporary_schema(name.schema.get_or_insert(TEMPORARY_SCHEMA.to_owned())),
+                INVALID_TABLE_DEFINITION,
+                "cannot create temporary relation in non-temporary schema"
+            );
+        }
+        let schema = self.creation_schema(&name).await?;
+        let unused = self.require_unused_name(&schema, &name.name);
+        if let (Err(_), RelationDefinition::Query(query @ QueryDefinition { replace: true, .. })) =
+            (&unused, definition)
+        {
+            let (view, _) = self.owned(
+                &Name {
+                    schema: Some(schema),
+                    name: name.name.clone(),
+                },
+                &[ObjectKind::View],
+            )?;
+            return self.create_from_query(view, query).await;
+        }
+        if self.skip_if(if_not_exists, unused)?.is_none() {
+            return Ok(None);
+        }
+        self.require_unused_type_name(&schema, &name.name)?;
+        let table = self
+            .new_relation(
+                schema,
+                name.name.clone(),
+                matches!(definition, RelationDefinition::Sequence(_)),
+            )
+            .await?;
+        let oid = table.oid;
+        let rows = match definition {
+            RelationDefinition::Table(definition) => {
+                self.create_table(table, definition).await.map(|()| None)?
+            }
+            RelationDefinition::Sequence(options) => {
+                return self
+                    .create_sequence(table, options, None)
+                    .await
+                    .map(|()| None);
+            }
+            RelationDefinition::Query(query) => self.create_from_query(table, query).await?,
+        };
+        self.set_revoked_from_owner(oid, self.default_revocations(self.context.user(), 'r'))
+            .await?;
+        Ok(rows)
+    }
+
+    fn reads_temporary(&self, definition: &QueryDefinition) -> Result<bool> {
+        if self.context.temporary_schema().is_none() {
+            return Ok(false);
+        }
+        let (catalog, (query, _)) = (
+            self.catalog(),
+            define_view(&definition.query, &*self.context, &*self.context)?,
+        );
+        Ok(definition::references(&query)
+            .into_keys()
+            .filter_map(|oid| catalog.table(oid))
+            .any(|source| is_temporary_schema(&source.schema)))
+    }
+
+    pub(super) async fn new_relation(
+        &mut self,
+        schema: String,
+        name: String,
+        is_sequence: bool,
+    ) -> Result<Table> {
+        ensure!(
+            self.catalog().table_count() < RELATIONS_MAX,
+            PROGRAM_LIMIT_EXCEEDED,
+            "a database can have at most {RELATIONS_MAX} relations"
+        );
+        let oid = self.new_storage().await?;
+        self.footprint.changed.insert(oid);
+        let grants = self.default_grants(
+            self.context.user(),
+            if is_sequence { 'S' } else { 'r' },
+            &schema,
+        );
+        Ok(Table {
+            oid,
+            schema,
+            name,
+            owner: self.context.user().to_owned(),
+            grants,
+            storage: oid,
+            ..Table::default()
+        })
+    }
+
+    async fn create_table(&mut self, mut table: Table, definition: &TableDefinition) -> Result<()> {
+        let (
+            oid,
+            TableDefinition {
+                elements,
+                constraints,
+                on_commit,
+                partitioning,
+                partition_of,
+                splits,
+            },
+        ) = (table.oid, definition);
+        let parent = partition_of
+            .as_ref()
+            .map(|(name, _)| self.partitioned_table(name))
+            .transpose()?;
+        let mut split = None;
+        if let Some((parent, (_, bound))) = parent.as_ref().zip(partition_of.as_ref()) {
+            if *splits {
+                split = Some((parent.oid, Box::pin(self.begin_split(parent, bound)).await?));
+            }
+            table.columns = parent
+                .visible_columns()
+                .map(|(_, column)| column.clone())
+                .collect();
+            table.columns = table
+                .columns
+                .iter()
+                .map(|column| inherited_column(parent, column, &table))
+                .collect();
+        }
+        let (mut columns, mut templates) = (Vec::new(), Vec::new());
+        for element in elements {
+            match element {
+                TableElement::Column(definition) if parent.is_some() => {
+                    let position = column_position(&table, &definition.name)?;
+                    table.columns[position].not_null |= definition.not_null;
+                    columns.push((position, definition));
+                }
+                TableElement::Column(definition) => {
+                    columns.push((table.columns.len(), definition));
+                    push_column(&mut table, self.column(definition)?)?;
+                }
+                TableElement::Like(source, options) => {
+                    templates.push(self.copy_columns(&mut table, source, *options).await?)
+                }
+            }
+        }
+        self.define_sources(&mut table, &columns).await?;
+        self.save(table).await?;
+        self.update_options(oid, |options| options.on_commit = *on_commit)
+            .await?;
+        if let Some(spec) = partitioning {
+            self.set_partition_key(oid, spec).await?;
+        }
+        if let Some((parent, (_, bound))) = parent.zip(partition_of.as_ref()) {
+            Box::pin(self.attach(parent.oid, oid, bound, *splits)).await?;
+        } else {
+            Box::pin(self.place(oid)).await?;
+        }
+        if let Some((parent, donor)) = split {
+            Box::pin(self.finish_split(parent, donor)).await?;
+        }
+        for template in &templates {
+            self.copy_constraints(oid, template).await?;
+        }
+        // A foreign key may reference a key of the same table.
+        let mut constraints: Vec<_> = constraints.iter().collect();
+        constraints.sort_by_key(|constraint| match &constraint.rule {
+            Rule::Unique(key) => u8::from(!key.primary),
+            Rule::Exclusion(_) => 1,
+            Rule::Check(_) | Rule::References(_) => 2,
+        });
+        let mut keys = BTreeSet::new();
+        for constraint in constraints {
+            let is_redundant = match &constraint.rule {
+                Rule::Unique(key) => {
+                    !keys.insert((
+                        &constraint.columns,
+                        &key.included,
+                        key.deferral.deferrable,
+                        key.nulls_not_distinct,
+                    )) && !key.primary
+                        && constraint.name.is_none()
+                }
+                _ => false,
+            };
+            if !is_redundant {
+                self.add_constraint(oid, constraint).await?;
+            }
+        }
+        self.catalog().rules(oid).map(drop)
+    }
+
+    /// `table` has columns already if it is a view being replaced.
+    async fn create_from_query(
+        &mut self,
+        mut table: Table,
+        definition: &QueryDefinition,
+    ) -> Result<Option<u64>> {
+        let (oid, context) = (table.oid, self.context.clone());
+        if definition.kind == ObjectKind::Table {
+            let bound = bind_query(&definition.query, &*context)?;
+            if !bound.parameters.is_empty() {
+                return Err(Error::unsupported(
+                    "a parameter in the definition of a relation",
+                ));
+            }
+            add_result_columns(&mut table, &definition.columns, &bound.columns)?;
+            self.save(table).await?;
+            self.update_options(oid, |options| options.on_commit = definition.on_commit)
+                .await?;
+            Box::pin(self.place(oid)).await?;
+            return if definition.with_data {
+                self.populate(oid, &bound).await.map(Some)
+            } else {
+                Ok(None)
+            };
+        }
+        let (query, columns) = define_view(&definition.query, &*context, &*context)?;
+        self.check_view_sources(&table, &query)?;
+        add_result_columns(&mut table, &definition.columns, &columns)?;
+        let view = View {
+            query,
+            sources: Vec::new(),
+            populated: definition.with_data || definition.kind == ObjectKind::View,
+        };
+        table.kind = if definition.kind == ObjectKind::View {
+            TableKind::View(view)
+        } else {
+            TableKind::MaterializedView(view)
+        };
+        self.save(table).await?;
+        self.update_options(oid, |options| options.view.clear())
+            .await?;
+        self.set_view_options(oid, &definition.view_options).await?;
+        self.context.check_continuous(oid)?;
+        let bound = bind_view(self.catalog().require(oid)?, &*self.context)?;
+        if definition.with_data {
+            self.populate(oid, &bound).await.map(Some)
+        } else {
+            Ok(None)
+        }
+    }
+
+    pub(super) async fn set_view_options(
+        &mut self,
+        oid: Oid,
+        changes: &[(String, Option<String>)],
+    ) -> Result<()> {
+        let is_checked = changes
+            .iter()
+            .any(|(name, value)| name == "check_option" && value.is_some());
+        ensure!(
+            !is_checked || is_updatable(self.catalog().require(oid)?, &*self.context),
+            FEATURE_NOT_SUPPORTED,
+            "WITH CHECK OPTION is supported only on automatically updatable views"
+        );
+        self.update_options(oid, |options| {
+            for (name, value) in changes {
+                _ = if let Some(value) = value {
+                    options.view.insert(name.clone(), value.clone())
+                } else {
+                    options.view.remove(name)
+                };
+            }
+        })
+        .await
+    }
+
+    fn check_view_sources(&self, view: &Table, query: &str) -> Result<()> {
+        let catalog = self.catalog();
+        let mut pending: Vec<_> = definition::references(query)
+            .into_keys()
+            .filter_map(|oid| catalog.table(oid))
+            .collect();
+        pending.iter().try_for_each(|source| {
+            self.context
+                .require_schema(&source.schema, Privilege::Usage)
+                .map(drop)
+        })?;
+        let mut seen = BTreeSet::new();
+        while let Some(source) = pending.pop() {
+            ensure!(
+                source.oid != view.oid,
+                INVALID_OBJECT_DEFINITION,
+                "infinite recursion detected in view \"{}\"",
+                view.name
+            );
+            if let (TableKind::View(inner), true) = (&source.kind, seen.insert(source.oid)) {
+                pending.extend(
+                    inner
+                        .sources
+                        .iter()
+                        .filter_map(|source| catalog.table(source.oid)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn refresh(&mut self, name: &Name, with_data: bool) -> Result<()> {
+        let (mut table, _) = self.owned_object(name)?;
+        let TableKind::MaterializedView(view) = &mut table.kind else {
+            bail!(
+                FEATURE_NOT_SUPPORTED,
+                "\"{name}\" is not a materialized view"
+            )
+        };
+        view.populated = with_data;
+        let (oid, bound) = (
+            table.oid,
+            bind_view(self.catalog().require(table.oid)?, &*self.context)?,
+        );
+        let (caller, owner) = (
+            self.context.settings.identity.clone(),
+            self.context.borrowed_identity(&table.owner),
+        );
+        self.replace_storage(table).await?;
+        if with_data {
+            self.act_as(owner)?;
+            self.populate(oid, &bound).await?;
+            self.act_as(caller)?;
+        }
+        Ok(())
+    }
+
+    /// A table's owner chose the functions of its indexes, so they get only that role's privileges.
+    /// Returns the identity to restore.
+    pub(super) fn act_as_owner(
+        &mut self,
+        table: &Table,
+    ) -> Result<crate::foundation::settings::Identity> {
+        let caller = self.context.settings.identity.clone();
+        self.act_as(self.context.borrowed_identity(&table.owner))
+            .map(|()| caller)
+    }
+
+    pub(super) fn act_as(&mut self, identity: crate::foundation::settings::Identity) -> Result<()> {
+        self.context
+            .session()
+            .variables()
+            .settings
+            .set_identity(identity, true)?;
+        self.context = self.context.scope.context();
+        Ok(())
+    }
+
+    async fn populate(&self, oid: Oid, bound: &Bound) -> Result<u64> {
+        let BoundStatement::Query(query) = &bound.statement else {
+            return Err(Error::unsupported("creating a relation from DML"));
+        };
+        self.context.authorize(&bound.accesses).await?;
+        if let Some(count) = Box::pin(self.context.populate_continuous(oid)).await? {
+            return Ok(count);
+        }
+        let _on_demand = query
+            .plan
+            .side_effects()
+            .forbid_batches()
+            .then(|| self.context.begin_on_demand());
+        let (mut rows, mut count) = (
+            QueryPlan::new(&self.catalog(), query)?
+                .run(&self.context)
+                .await?,
+            0,
+        );
+        while let Some(batch) = rows.next_batch().await? {
+            count += batch.len() as u64;
+            Writer::load(&self.context, &self.catalog().rules(oid)?, batch).await?;
+        }
+        Ok(count)
+    }
+}
+
+/// The columns that a view being replaced already has must stay the same.
+fn add_result_columns(table: &mut Table, names: &[String], outputs: &[OutputColumn]) -> Result<()> {
+    ensure!(
+        names.len() <= outputs.len(),
+        SYNTAX_ERROR,
+        "too many column names were specified"
+    );
+    ensure!(
+        table.columns.len() <= outputs.len(),
+        INVALID_TABLE_DEFINITION,
+        "cannot drop columns from view"
+    );
+    for (position, output) in outputs.iter().enumerate() {
+        let new = Column {
+            typmod: output.typmod,
+            ..Column::new(names.get(position).unwrap_or(&output.name), output.ty)
+        };
+        match table.columns.get(position) {
+            Some(old) if (&old.name, old.ty, old.typmod) == (&new.name, new.ty, new.typmod) => {}
+            Some(old) => bail!(
+                INVALID_TABLE_DEFINITION,
+                "cannot change the name or type of view column \"{}\"",
+                old.name
+            ),
+            None => push_column(table, new)?,
+        }
+    }
+    Ok(())
+}

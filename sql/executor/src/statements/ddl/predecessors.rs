@@ -1,0 +1,138 @@
+//! Keeps a new user from getting the privileges and objects of a deleted one with the same name,
+//! its *predecessor*.
+//!
+//! The catalog names roles, and `ACL DELUSER` can neither fail nor change it. The server instead
+//! gives the name a new generation, and the role's record has the one that the catalog means.
+//! Before the name is used again, everything under it passes to a new role that cannot log in.
+//! Nothing is lost, and the views and functions of the deleted user keep their privileges.
+
+use std::collections::BTreeSet;
+
+use sql_planner::objects::{Definition, Object, Role};
+use sql_planner::schema::Grants;
+use sql_types::Result;
+
+use super::{Editor, NAME_BYTES_MAX};
+use crate::catalog::Property;
+use crate::foundation::layout;
+
+impl Editor {
+    /// Makes a name stand for its present user, unless it does already.
+    pub(super) async fn retire_predecessor(&mut self, name: &str) -> Result<()> {
+        if !self.context.has_predecessor(name) {
+            return Ok(());
+        }
+        // Created first, so that its generation is not newer than the one for which the name is
+        // cleared.
+        let successor = self.new_role(name, true).await?;
+        self.clear_name(name).await?;
+        self.save_object(successor).await
+    }
+
+    /// Removes a name from the catalog, together with its role.
+    pub(super) async fn clear_name(&mut self, name: &str) -> Result<()> {
+        // Sessions that do this at the same time must not lock the tables in turn.
+        self.lock_name(layout::name_key("pg_", name)).await?;
+        let catalog = self.catalog();
+        let owns_database = catalog.database_owner() == name;
+        if owns_database {
+            // A database that was created for the present user is younger than every deleted one.
+            if self
+                .context
+                .session()
+                .instance
+                .has_present_owner(catalog.database())
+                .await?
+            {
+                return Ok(());
+            }
+            let database = self.database_object().await?;
+            self.save_object(database).await?;
+        }
+        let role = catalog.objects().role(name);
+        if owns_database || self.has_dependents(name) {
+            let heir = self
+                .create_heir(name, role.and_then(|object| object.role()))
+                .await?;
+            self.rename_everywhere(name, &heir).await?;
+            self.notice(format!(
+                "the objects and privileges of the deleted user \"{name}\" now belong to role \
+                 \"{heir}\""
+            ));
+        } else {
+            self.revoke_memberships(name).await?;
+        }
+        self.drop_all(Vec::from_iter(role.map(|role| role.oid)), false)
+            .await
+    }
+
+    async fn create_heir(&mut self, name: &str, predecessor: Option<&Role>) -> Result<String> {
+        let mut number = 1;
+        while self.context.role_exists(&heir_name(name, number)) {
+            number += 1;
+        }
+        let heir = heir_name(name, number);
+        let mut object = self.new_role(&heir, false).await?;
+        if let Some(predecessor) = predecessor {
+            object.definition = Definition::Role(Role {
+                can_login: false,
+                generation: 0,
+                ..predecessor.clone()
+            });
+        }
+        self.save_object(object).await.map(|()| heir)
+    }
+
+    async fn rename_everywhere(&mut self, old: &str, new: &str) -> Result<()> {
+        let catalog = self.catalog();
+        let rename = |owner: &mut String, grants: &mut Grants| {
+            if owner == old {
+                new.clone_into(owner);
+            }
+            if let Some(privileges) = grants.remove(old) {
+                grants.insert(new.to_owned(), privileges);
+            }
+        };
+        let holders: BTreeSet<_> = catalog.find(&Property::Role(old.to_owned())).collect();
+        for oid in holders {
+            if let Some(schema) = catalog.schema_by_oid(oid) {
+                let mut schema = schema.clone();
+                rename(&mut schema.owner, &mut schema.grants);
+                self.save_schema(schema).await?;
+            } else if let Some(object) = catalog.objects().get(oid) {
+                let mut object = Object::clone(object);
+                rename(&mut object.owner, &mut object.grants);
+                match &mut object.definition {
+                    Definition::Policy(policy) => policy
+                        .roles
+                        .iter_mut()
+                        .filter(|role| *role == old)
+                        .for_each(|role| new.clone_into(role)),
+                    Definition::Role(role) => {
+                        let was_member = role.members.remove(old);
+                        role.members.extend(was_member.then(|| new.to_owned()));
+                    }
+                    _ => {}
+                }
+                self.save_object(object).await?;
+            } else {
+                self.update(oid, |table| rename(&mut table.owner, &mut table.grants))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// No user of the server can have this name, because it contains a space.
+pub(crate) fn heir_name(name: &str, number: usize) -> String {
+    let suffix = if number == 1 {
+        " (deleted)".to_owned()
+    } else {
+        format!(" (deleted {number})")
+    };
+    format!(
+        "{}{suffix}",
+        &name[..name.floor_char_boundary(NAME_BYTES_MAX - suffix.len())]
+    )
+}

@@ -1,0 +1,733 @@
+//! Foreign key enforcement.
+//!
+//! A statement records the key values that it starts to reference and those that it removes. At its
+//! end, or at commit for a deferred constraint, a value is a violation if a child row has it and no
+//! parent row does. Checks read the newest committed data, and the locks described in
+//! [`super::writer`] keep their results true until commit.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use sql_planner::objects::{self, Deferral, IndexOptions};
+use sql_planner::schema::{
+    Constraint, ConstraintKind, ForeignKey, Index, Oid, Privilege, ReferentialAction, Table,
+};
+use sql_planner::{Budget, Expr};
+use sql_storage::{Isolation, LockMode, LockWait, View};
+use sql_types::encoding::encode_row;
+use sql_types::{Datum, Error, Result};
+
+use super::deferred::{Pending, Work, verify_written};
+use super::writer::Change;
+use super::{Returning, Target, concurrent_update, default_values};
+use crate::catalog::Catalog;
+use crate::catalog::inheritance::inherited_index;
+use crate::catalog::partitions::position_in;
+use crate::catalog::rules::{Rules, format_values, index_key};
+use crate::evaluation::Context;
+use crate::evaluation::query::access::{AccessPath, column_in};
+use crate::evaluation::query::scan::{Cursor, project};
+use crate::foundation::layout;
+use crate::foundation::offload::leave_io_thread;
+use crate::statements::outcome::Row;
+
+/// A foreign key with both of its tables.
+pub(crate) struct Link {
+    pub(super) oid: Oid,
+    name: String,
+    child: Arc<Table>,
+    columns: Vec<usize>,
+    parent: Arc<Table>,
+    key: ForeignKey,
+    index: (Index, IndexOptions),
+    /// For each part of the parent's index, its position in a key value.
+    index_order: Vec<usize>,
+}
+
+/// The index entries that some values reference, and the tables of those that are not rows
+/// themselves.
+type ParentKeys = (Vec<Bytes>, Vec<Option<Arc<Table>>>);
+
+/// Why key values need checking.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Event {
+    Referenced,
+    Removed,
+    /// Removed under `RESTRICT`, which no replacement row satisfies.
+    Restricted,
+}
+
+/// The key values that a statement changed in one table.
+pub(super) struct KeyChanges {
+    rules: Arc<Rules>,
+    /// By position in `rules.outgoing`.
+    referenced: BTreeMap<usize, BTreeSet<Row>>,
+    /// By position in `rules.incoming`: old values and their replacements. `None` stands for a
+    /// deletion.
+    removed: BTreeMap<usize, BTreeMap<Row, Option<Row>>>,
+    /// By position in `rules.indexes`, the keys of the rows to check against a deferrable key or an
+    /// exclusion constraint.
+    unchecked: BTreeMap<usize, Vec<Bytes>>,
+    is_enforced: bool,
+    budget: Budget,
+}
+impl KeyChanges {
+    pub(super) fn new(context: &Context, rules: Arc<Rules>) -> Self {
+        let is_enforced = !rules.skips_foreign_keys && !context.settings.is_replica;
+        Self {
+            rules,
+            referenced: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            unchecked: BTreeMap::new(),
+            is_enforced,
+            budget: context.budget(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.referenced.is_empty() && self.removed.is_empty() && self.unchecked.is_empty()
+    }
+
+    pub(super) fn record(&mut self, change: &Change) -> Result<()> {
+        for (position, _) in self
+            .rules
+            .indexes
+            .iter()
+            .enumerate()
+            .filter(|(_, index)| index.is_checked_later())
+        {
+            if let ([old, new], Some(version)) = (change.entries(position), &change.new)
+                && old != new
+            {
+                self.budget.charge_bytes(size_of::<Bytes>())?;
+                self.unchecked
+                    .entry(position)
+                    .or_default()
+                    .push(version.key.clone());
+            }
+        }
+        if !self.is_enforced {
+            return Ok(());
+        }
+        let values = |columns: &[usize]| {
+            [&change.old, &change.new].map(|version| {
+                version
+                    .as_ref()
+                    .map(|version| project(&version.row, columns))
+            })
+        };
+        for (position, link) in self.rules.outgoing.iter().enumerate() {
+            // A row that moves in the table or in an index could escape the scan of a transaction
+            // that is removing its parent.
+            let has_moved = change.has_moved()
+                || self
+                    .rules
+                    .indexes
+                    .iter()
+                    .enumerate()
+                    .any(|(number, index)| {
+                        let [old, new] = change.entries(number);
+                        let searchable = &index.definition.keys[..if index.has_terms() {
+                            index.keys.len()
+                        } else {
+                            1
+                        }];
+                        old != new
+                            && searchable.iter().any(|key| {
+                                key.column()
+                                    .is_some_and(|column| link.columns.contains(&column))
+                            })
+                    });
+            if let [old, Some(new)] = values(&link.columns)
+                && (has_moved || old.as_ref() != Some(&new))
+                && link.needs_parent(&new)
+                && self
+                    .referenced
+                    .entry(position)
+                    .or_default()
+                    .insert(new.clone())
+            {
+                self.budget.charge(&new)?;
+            }
+        }
+        for (position, link) in self.rules.incoming.iter().enumerate() {
+            if let [Some(old), new] = values(&link.columns_in(&self.rules.table))
+                && new.as_ref().is_none_or(|new| !is_identical(new, &old))
+                && !old.iter().any(Datum::is_null)
+            {
+                self.budget.charge(&old)?;
+                self.removed.entry(position).or_default().insert(old, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Turns a recorded deletion into an update, for the foreign keys that also reference the row's
+    /// new partition.
+    pub(super) fn record_move(
+        &mut self,
+        old: &[Datum],
+        new: &[Datum],
+        to: &Rules,
+        catalog: &Catalog,
+    ) {
+        for (position, removed) in &mut self.removed {
+            let link = &self.rules.incoming[*position];
+            if catalog
+                .objects()
+                .ancestors(to.table.oid)
+                .any(|oid| oid == link.parent.oid)
+            {
+                let columns = link.columns_in(&self.rules.table);
+                removed
+                    .entry(project(old, &columns))
+                    .and_modify(|replacement| *replacement = Some(project(new, &columns)));
+            }
+        }
+    }
+}
+
+/// A row that has only these columns.
+fn sparse_row(table: &Table, positions: &[usize], value: &[Datum]) -> Row {
+    let mut row = vec![Datum::Null; table.key_position() + 1];
+    positions
+        .iter()
+        .zip(value)
+        .for_each(|(position, value)| row[*position] = value.clone());
+    row
+}
+
+/// Stricter than equality, so that a change from 1.0 to 1.00 cascades.
+fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
+    let (mut left, mut right) = (Vec::new(), Vec::new());
+    encode_row(a, &mut left);
+    encode_row(b, &mut right);
+    left == right
+}
+
+/// Runs referential actions until no more keys change, then verifies or defers the checks.
+pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Result<()> {
+    let (mut queue, mut checks) = (VecDeque::from(changes), Vec::new());
+    while let Some(KeyChanges {
+        rules,
+        referenced,
+        removed,
+        unchecked,
+        ..
+    }) = queue.pop_front()
+    {
+        context.check_interrupt()?;
+        for (position, keys) in unchecked {
+            let (index, source) = (&rules.indexes[position], rules.table.oid);
+            let constraint = rules
+                .table
+                .constraints
+                .iter()
+                .find(|own| own.index() == Some(index.definition.oid))
+                .map_or(0, |own| own.oid);
+            let pending = Pending {
+                constraint,
+                deferral: index.options.deferral.unwrap_or_default(),
+                source,
+                work: Work::Index(index.definition.oid, keys),
+            };
+            let due = context.session().variables().deferred.postpone(pending);
+            if let Some(Work::Index(index, keys)) = due {
+                verify_written(context, &rules, index, &keys).await?;
+            }
+        }
+        for (position, mut changed) in removed {
+            let link = &rules.incoming[position];
+            link.keep_possible(context, &mut changed)?;
+            if changed.is_empty() {
+                continue;
+            }
+            context.guard(link.child.oid);
+            let (deleted, updated): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                changed.into_iter().partition(|(_, new)| new.is_none());
+            for (action, replacements) in
+                [(link.key.on_delete, deleted), (link.key.on_update, updated)]
+                    .into_iter()
+                    .filter(|(_, all)| !all.is_empty())
+            {
+                let values = replacements.keys().cloned().collect();
+                if !matches!(
+                    action,
+                    ReferentialAction::NoAction | ReferentialAction::Restrict
+                ) {
+                    context.is_cascading.store(true, Ordering::Relaxed);
+                    let caused = link
+                        .propagate(context, action, &values, &replacements)
+                        .await;
+                    context.is_cascading.store(false, Ordering::Relaxed);
+                    queue.extend(caused?);
+                }
+                match action {
+                    ReferentialAction::NoAction | ReferentialAction::SetDefault => {
+                        checks.push((link.clone(), Event::Removed, values))
+                    }
+                    ReferentialAction::Restrict => {
+                        checks.push((link.clone(), Event::Restricted, values))
+                    }
+                    ReferentialAction::Cascade | ReferentialAction::SetNull => {}
+                }
+            }
+        }
+        for (position, values) in referenced {
+            context.guard(rules.outgoing[position].parent.oid);
+            checks.push((rules.outgoing[position].clone(), Event::Referenced, values));
+        }
+    }
+    for (link, event, values) in checks {
+        let source = if event == Event::Referenced {
+            link.child.oid
+        } else {
+            link.parent.oid
+        };
+        let deferral = Deferral {
+            deferrable: link.key.deferrable && event != Event::Restricted,
+            initially_deferred: link.key.initially_deferred,
+        };
+        let pending = Pending {
+            constraint: link.oid,
+            deferral,
+            source,
+            work: Work::ForeignKey(link.child.oid, event, values),
+        };
+        let due = context.session().variables().deferred.postpone(pending);
+        if let Some(Work::ForeignKey(.., values)) = due {
+            link.verify(context, event, values).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Link {
+    pub(crate) fn new(
+        catalog: &Catalog,
+        child: &Arc<Table>,
+        constraint: &Constraint,
+    ) -> Result<Arc<Self>> {
+        let Constraint {
+            oid,
+            name,
+            columns,
+            kind,
+            ..
+        } = constraint.clone();
+        let broken = || Error::internal(format!("\"{name}\" does not reference a unique index"));
+        let ConstraintKind::ForeignKey(key) = kind else {
+            return Err(broken());
+        };
+        let parent = catalog.require(key.table)?.clone();
+        let index = parent
+            .indexes
+            .iter()
+            .find(|index| index.oid == key.index)
+            .ok_or_else(broken)?;
+        let order = index.keys.iter().map(|part| {
+            key.columns
+                .iter()
+                .position(|column| Some(*column) == part.column())
+        });
+        let index_order = order.collect::<Option<_>>().ok_or_else(broken)?;
+        let index = (
+            index.clone(),
+            catalog.objects().index_options(parent.oid, index.oid),
+        );
+        Ok(Arc::new(Self {
+            oid,
+            name,
+            child: child.clone(),
+            columns,
+            parent,
+            key,
+            index,
+            index_order,
+        }))
+    }
+
+    /// Checks existing child rows during DDL, which has locked both tables.
+    pub(crate) async fn validate(&self, context: &Context, rows: &[Row]) -> Result<()> {
+        let values: BTreeSet<_> = rows
+            .iter()
+            .map(|row| project(row, &self.columns))
+            .filter(|value| self.needs_parent(value))
+            .collect();
+        let parents = context
+            .transaction()
+            .get(&self.parent_keys(context, &values)?.0, View::Latest)
+            .await?;
+        let orphan = values
+            .iter()
+            .zip(parents)
+            .find(|(_, parent)| parent.is_none());
+        orphan.map_or(Ok(()), |(value, _)| {
+            Err(self.violation(context, Event::Referenced, value))
+        })
+    }
+
+    /// Under `MATCH FULL` a partly NULL value needs a parent, and can never have one.
+    fn needs_parent(&self, value: &[Datum]) -> bool {
+        if self.key.match_full {
+            !value.iter().all(Datum::is_null)
+        } else {
+            !value.iter().any(Datum::is_null)
+        }
+    }
+
+    /// The referenced columns in the parent or one of its partitions.
+    fn columns_in(&self, table: &Table) -> Cow<'_, [usize]> {
+        let moved = self
+            .key
+            .columns
+            .iter()
+            .map(|position| position_in(table, &self.parent, *position));
+        if table.oid == self.parent.oid {
+            Cow::Borrowed(&self.key.columns)
+        } else {
+            moved.collect()
+        }
+    }
+
+    /// Drops the values that are outside the bounds of the child, if it is a partition by the
+    /// foreign key's columns.
+    fn keep_possible(
+        &self,
+        context: &Context,
+        values: &mut BTreeMap<Row, Option<Row>>,
+    ) -> Result<()> {
+        let (catalog, mut is_bounded) = (context.catalog(), None);
+        for ancestor in catalog
+            .objects()
+            .ancestors(self.child.oid)
+            .skip(1)
+            .filter_map(|oid| catalog.table(oid))
+        {
+            let mut keys = catalog
+                .objects()
+                .options(ancestor.oid)
+                .partitioning
+                .iter()
+                .flat_map(|(_, keys)| keys);
+            *is_bounded.get_or_insert(true) &= keys.all(|key| {
+                key.column().is_some_and(|column| {
+                    self.columns
+                        .contains(&position_in(&self.child, ancestor, column))
+                })
+            });
+        }
+        if is_bounded == Some(true) {
+            let rules = catalog.rules(self.child.oid)?;
+            values.retain(|value, _| {
+                context
+                    .is_within_bounds(&rules, &sparse_row(&self.child, &self.columns, value))
+                    .unwrap_or(true)
+            });
+        }
+        Ok(())
+    }
+
+    fn parent_keys(&self, context: &Context, values: &BTreeSet<Row>) -> Result<ParentKeys> {
+        let catalog = context.catalog();
+        let partitioned = catalog
+            .objects()
+            .is_partitioned(self.parent.oid)
+            .then(|| catalog.rules(self.parent.oid))
+            .transpose()?;
+        let entries = values.iter().map(|value| {
+            let entry = |table: &Arc<Table>, index: &Index, options: &IndexOptions| {
+                (
+                    index_key(
+                        index,
+                        options,
+                        self.index_order.iter().map(|part| &value[*part]),
+                    )
+                    .into(),
+                    (!index.primary).then(|| table.clone()),
+                )
+            };
+            // A value that no partition takes is looked up in the parent, which has no rows.
+            let routed = partitioned.clone().and_then(|rules| {
+                context
+                    .route(rules, sparse_row(&self.parent, &self.key.columns, value))
+                    .ok()
+            });
+            let Some((holder, _)) = routed else {
+                return Ok(entry(&self.parent, &self.index.0, &self.index.1));
+            };
+            let index = inherited_index(catalog, &self.parent, &self.index.0, &holder.table);
+            let index = index.ok_or_else(|| {
+                error!(
+                    INVALID_FOREIGN_KEY,
+                    "partition \"{}\" lacks the referenced key", holder.table.name
+                )
+            })?;
+            context.guard_through(&self.parent, &holder.table);
+            let options = catalog.objects().index_options(holder.table.oid, index.oid);
+            Ok(entry(&holder.table, index, &options))
+        });
+        entries.collect()
+    }
+
+    pub(super) async fn verify(
+        &self,
+        context: &Context,
+        event: Event,
+        mut values: BTreeSet<Row>,
+    ) -> Result<()> {
+        let (transaction, (keys, tables)) =
+            (context.transaction(), self.parent_keys(context, &values)?);
+        if event == Event::Referenced && tables.iter().any(Option::is_some) {
+            // FOR UPDATE locks only the parent's row, not its index entries.
+            let entries = transaction.get(&keys, View::Latest).await?;
+            let rows: Vec<_> = tables
+                .iter()
+                .zip(entries)
+                .filter_map(|(table, entry)| Some(layout::referenced_key(table.as_ref()?, &entry?)))
+                .collect();
+            transaction
+                .lock_keys(&rows, LockMode::KeyShare, LockWait::Block)
+                .await?;
+        }
+        if event != Event::Restricted {
+            let parents = transaction
+                .lock_keys(&keys, LockMode::KeyShare, LockWait::Block)
+                .await?;
+            if transaction.isolation() != Isolation::ReadCommitted
+                && parents
+                    .iter()
+                    .any(|parent| parent.changed && parent.value.is_none())
+            {
+                return Err(concurrent_update());
+            }
+            values = values
+                .into_iter()
+                .zip(parents)
+                .filter(|(_, parent)| parent.value.is_none())
+                .map(|(value, _)| value)
+                .collect();
+        }
+        if values.is_empty() {
+            return Ok(());
+        }
+        let mut cursor = self.children(context, &values)?;
+        while let Some(rows) = cursor.next_unfiltered(context).await? {
+            cursor.count(context, rows.len(), 0);
+            if let Some((row, _)) = self
+                .lock_children(context, rows, &values, LockMode::KeyShare)
+                .await?
+                .first()
+            {
+                return Err(self.violation(context, event, &project(row, &self.columns)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies `CASCADE`, `SET NULL` or `SET DEFAULT`, and returns the key changes that this causes
+    /// in turn.
+    async fn propagate(
+        &self,
+        context: &Context,
+        action: ReferentialAction,
+        values: &BTreeSet<Row>,
+        replacements: &BTreeMap<Row, Option<Row>>,
+    ) -> Result<Vec<KeyChanges>> {
+        leave_io_thread().await;
+        let (rules, deletes) = (
+            context.catalog().rules(self.child.oid)?,
+            action == ReferentialAction::Cascade && replacements.values().all(Option::is_none),
+        );
+        context.require_owner_privilege(
+            self.child.oid,
+            if deletes {
+                Privilege::Delete
+            } else {
+                Privilege::Update
+            },
+        )?;
+        let event = if deletes {
+            objects::Event::Delete
+        } else {
+            objects::Event::Update
+        };
+        let mut target = Target::new(
+            context,
+            rules.clone(),
+            Arc::default(),
+            &[event],
+            self.columns.clone(),
+        )?;
+        let mode = if deletes {
+            LockMode::Update
+        } else {
+            LockMode::NoKeyUpdate
+        };
+        // The cursor sees this statement's writes, so nothing is written until it ends.
+        let (mut cursor, mut changes, mut budget) = (
+            self.children(context, values)?,
+            Vec::new(),
+            context.budget(),
+        );
+        while let Some(rows) = cursor.next_unfiltered(context).await? {
+            let (rows_read, children) = (
+                rows.len(),
+                self.lock_children(context, rows, values, mode).await?,
+            );
+            cursor.count(context, rows_read, children.len());
+            for (old, changed) in children {
+                if changed && context.transaction().isolation() != Isolation::ReadCommitted {
+                    return Err(concurrent_update());
+                }
+                budget.charge(&old)?;
+                let replacement = replacements[&project(&old, &self.columns)].as_ref();
+                let new = if deletes {
+                    None
+                } else {
+                    Some(
+                        self.redirect(context, &rules, action, old.clone(), replacement)
+                            .await?,
+                    )
+                };
+                changes.push((old, new));
+            }
+        }
+        target
+            .change(changes, &mut Returning::new(context, &[]))
+            .await?;
+        target.end()
+    }
+
+    async fn redirect(
+        &self,
+        context: &Context,
+        rules: &Rules,
+        action: ReferentialAction,
+        mut row: Row,
+        replacement: Option<&Row>,
+    ) -> Result<Row> {
+        for (part, &position) in self.columns.iter().enumerate() {
+            let (from, to) = (
+                &self.parent.columns[self.key.columns[part]],
+                &self.child.columns[position],
+            );
+            row[position] = match (action, replacement) {
+                (ReferentialAction::Cascade, Some(value)) => {
+                    sql_types::cast(value[part].clone(), from.ty, to.ty, context)?
+                        .apply_typmod(to.ty, to.typmod, false)?
+                }
+                (ReferentialAction::SetDefault, _) => {
+                    default_values(context, rules, position, 1).await?.remove(0)
+                }
+                _ => Datum::Null,
+            };
+        }
+        Ok(row)
+    }
+
+    /// A cursor whose key ranges contain every child row with one of the values.
+    fn children(&self, context: &Context, values: &BTreeSet<Row>) -> Result<Cursor> {
+        let conditions = self
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(part, position)| {
+                let list: Vec<_> = values.iter().map(|value| value[part].clone()).collect();
+                (!list.contains(&Datum::Null)).then(|| column_in(&self.child, *position, list))
+            });
+        let filter = Expr::and(conditions.collect::<Vec<_>>());
+        let columns = self
+            .columns
+            .iter()
+            .copied()
+            .chain([self.child.key_position()]);
+        Ok(Cursor::new(
+            Arc::new(AccessPath::new(
+                context.catalog().rules(self.child.oid)?,
+                Some(filter),
+                columns,
+            )),
+            View::Latest,
+            None,
+        ))
+    }
+
+    /// Locks the rows that have one of the values. Returns those that still do, and whether each is
+    /// newer than the snapshot.
+    async fn lock_children(
+        &self,
+        context: &Context,
+        rows: Vec<Row>,
+        values: &BTreeSet<Row>,
+        mode: LockMode,
+    ) -> Result<Vec<(Row, bool)>> {
+        let matches = |row: &Row| values.contains(&project(row, &self.columns));
+        let keys = rows
+            .iter()
+            .filter(|row| matches(row))
+            .map(|row| layout::row_key(&self.child, row))
+            .collect::<Result<Vec<_>>>()?;
+        let mut children = Vec::new();
+        for (key, locked) in keys.iter().zip(
+            context
+                .transaction()
+                .lock_keys(&keys, mode, LockWait::Block)
+                .await?,
+        ) {
+            let row = locked
+                .value
+                .map(|value| layout::decode_row(&self.child, key, &value, |_| true))
+                .transpose()?;
+            children.extend(row.filter(matches).map(|row| (row, locked.changed)));
+        }
+        Ok(children)
+    }
+
+    fn violation(&self, context: &Context, event: Event, value: &[Datum]) -> Error {
+        let (name, child, parent) = (&self.name, &self.child.name, &self.parent.name);
+        let (table, columns, message, problem) = if event == Event::Referenced {
+            let message = format!(
+                "insert or update on table \"{child}\" violates foreign key constraint \"{name}\""
+            );
+            (
+                &self.child,
+                &self.columns,
+                message,
+                format!("is not present in table \"{parent}\""),
+            )
+        } else {
+            let message = format!(
+                "update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" \
+                 on table \"{child}\""
+            );
+            (
+                &self.parent,
+                &self.key.columns,
+                message,
+                format!("is still referenced from table \"{child}\""),
+            )
+        };
+        let columns = columns.iter().map(|position| &table.columns[*position]);
+        let values = format_values(
+            context,
+            value.iter().zip(columns.clone().map(|column| column.ty)),
+        );
+        let names = columns
+            .map(|column| column.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ");
+        let error = context.violation(
+            error!(FOREIGN_KEY_VIOLATION, "{message}"),
+            table,
+            format!("Key ({names})=({values}) {problem}."),
+        );
+        error
+            .with_schema(&self.child.schema)
+            .with_table(child)
+            .with_constraint(name)
+    }
+}

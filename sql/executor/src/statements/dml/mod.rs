@@ -1,0 +1,109 @@
+//! Statements that change rows.
+//!
+//! A [`Target`] fires triggers and routes rows to partitions. Every change then goes through a
+//! [`Writer`], which maintains indexes and enforces constraints.
+
+mod compound;
+pub(crate) mod continuous;
+mod copy;
+mod deferred;
+mod exclusion;
+mod foreign_keys;
+mod handoff;
+mod insert;
+mod interleaving;
+mod merge;
+mod modify;
+mod target;
+mod triggers;
+mod upsert;
+mod writer;
+
+use sql_planner::{Assignment, Budget, Expr};
+use sql_types::{Datum, Error, Result};
+
+pub(crate) use self::compound::Compound;
+pub use self::copy::CopyIn;
+pub(crate) use self::copy::copied_columns;
+pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_rows};
+pub(crate) use self::foreign_keys::Link;
+pub(crate) use self::handoff::Handoff;
+pub(crate) use self::insert::Insert;
+pub(crate) use self::interleaving::must_interleave;
+pub(crate) use self::merge::Merge;
+pub(crate) use self::modify::Modify;
+use self::target::Target;
+pub(crate) use self::triggers::{AfterEvents, BoundTrigger, Occasion, TriggerCall};
+pub(crate) use self::writer::{Writer, default_values};
+use super::outcome::Row;
+use crate::catalog::rules::Rules;
+use crate::evaluation::Context;
+
+/// Counts affected rows and evaluates `RETURNING` on them.
+struct Returning<'a> {
+    exprs: &'a [Expr],
+    count: u64,
+    rows: Vec<Row>,
+    budget: Budget,
+    /// Takes each row instead of `rows`.
+    handoff: Option<Handoff>,
+}
+
+impl<'a> Returning<'a> {
+    fn new(context: &Context, exprs: &'a [Expr]) -> Self {
+        Self {
+            exprs,
+            count: 0,
+            rows: Vec::new(),
+            budget: context.budget(),
+            handoff: None,
+        }
+    }
+
+    async fn add(&mut self, context: &Context, row: &[Datum]) -> Result<()> {
+        self.count += 1;
+        if !self.exprs.is_empty() {
+            let values = context.values(self.exprs, row).await?;
+            if let Some(handoff) = &self.handoff {
+                handoff.send(values).await;
+            } else {
+                self.budget.charge(&values)?;
+                self.rows.push(values);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies a `SET` list. All of its expressions read the old row.
+async fn assign(
+    context: &Context,
+    rules: &Rules,
+    assignments: &[Assignment],
+    old: &[Datum],
+) -> Result<Row> {
+    let mut new = old.to_vec();
+    for Assignment { column, value } in assignments {
+        new[*column] = match value {
+            Some(expr) => context.value(expr, old).await?,
+            None => Box::pin(default_values(context, rules, *column, 1))
+                .await?
+                .remove(0),
+        };
+    }
+    Ok(new)
+}
+
+fn assigned_columns(assignments: &[Assignment]) -> Vec<usize> {
+    assignments
+        .iter()
+        .map(|assignment| assignment.column)
+        .collect()
+}
+
+fn concurrent_update() -> Error {
+    error!(
+        SERIALIZATION_FAILURE,
+        "could not serialize access due to concurrent update"
+    )
+}

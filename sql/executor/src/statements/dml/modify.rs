@@ -1,0 +1,246 @@
+//! `UPDATE` and `DELETE`: find rows in the snapshot, lock them, and change their newest versions.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sql_planner::effects::RowCheck;
+use sql_planner::objects::Event;
+use sql_planner::{Assignment, Expr};
+use sql_storage::{LockMode, LockWait, View};
+use sql_types::Result;
+
+use super::{Handoff, Returning, Target, assign, assigned_columns};
+use crate::catalog::Catalog;
+use crate::catalog::rules::Rules;
+use crate::evaluation::Context;
+use crate::evaluation::locks::rows::lock_and_recheck;
+use crate::evaluation::query::access::AccessPath;
+use crate::evaluation::query::scan::Cursor;
+use crate::foundation::short::are_short;
+use crate::statements::outcome::Row;
+use crate::statements::plan::{Input, QueryPlan};
+
+pub(crate) struct Modify {
+    rules: Arc<Rules>,
+    source: Source,
+    filter: Option<Expr>,
+    /// `None` for `DELETE`.
+    assignments: Option<Vec<Assignment>>,
+    returning: Vec<Expr>,
+    checks: Arc<[RowCheck]>,
+    /// Whether each row is locked and written before the next is looked at.
+    is_row_wise: bool,
+}
+enum Source {
+    Table(Arc<AccessPath>),
+    Join(QueryPlan),
+}
+
+impl Modify {
+    pub(crate) fn new(
+        catalog: &Catalog,
+        target: sql_planner::Target,
+        assignments: Option<Vec<Assignment>>,
+        returning: Vec<Expr>,
+        checks: Vec<RowCheck>,
+        is_row_wise: bool,
+    ) -> Result<Self> {
+        let sql_planner::Target {
+            table,
+            filter,
+            join,
+        } = target;
+
+        let rules = catalog.rules(table.oid)?;
+        let source = match join {
+            Some(query) => Source::Join(QueryPlan::new(catalog, &query)?),
+            None => Source::Table(Arc::new(AccessPath::new(
+                rules.clone(),
+                filter.clone(),
+                [table.key_position()],
+            ))),
+        };
+        let mut defaulted = assignments
+            .iter()
+            .flatten()
+            .filter(|assignment| assignment.value.is_none());
+        let is_row_wise = is_row_wise
+            || rules.is_row_wise
+            || defaulted.any(|assignment| rules.default_sees_rows(assignment.column));
+        Ok(Self {
+            rules,
+            source,
+            filter,
+            assignments,
+            returning,
+            checks: checks.into(),
+            is_row_wise,
+        })
+    }
+
+    pub(crate) fn command(&self) -> &'static str {
+        if self.assignments.is_some() {
+            "UPDATE"
+        } else {
+            "DELETE"
+        }
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        let values = self
+            .assignments
+            .iter()
+            .flatten()
+            .flat_map(|assignment| &assignment.value);
+        matches!(self.source, Source::Table(_))
+            && self.rules.has_simple_writes()
+            && self.checks.is_empty()
+            && are_short(
+                values
+                    .chain(&self.filter)
+                    .chain(&self.returning)
+                    .chain(self.rules.expressions()),
+            )
+    }
+
+    pub(crate) fn path(&self) -> Option<&Arc<AccessPath>> {
+        if let Source::Table(path) = &self.source {
+            Some(path)
+        } else {
+            None
+        }
+    }
+
+    /// For `EXPLAIN`: the table, and how its rows are found.
+    pub(crate) fn describe(&self) -> (&str, Input<'_>) {
+        let input = match &self.source {
+            Source::Table(path) => Input::Table(path),
+            Source::Join(query) => Input::Query(query),
+        };
+        (&self.rules.table.name, input)
+    }
+
+    /// Returns the number of affected rows and the result of `RETURNING`, unless `handoff` has
+    /// taken that.
+    pub(crate) async fn run(
+        &self,
+        context: &Context,
+        handoff: Option<Handoff>,
+    ) -> Result<(u64, Vec<Row>)> {
+        let (event, assigned) = self
+            .assignments
+            .as_ref()
+            .map_or((Event::Delete, Vec::new()), |assignments| {
+                (Event::Update, assigned_columns(assignments))
+            });
+        let mut target = Target::new(
+            context,
+            self.rules.clone(),
+            self.checks.clone(),
+            &[event],
+            assigned,
+        )?;
+        let mut returning = Returning {
+            handoff,
+            ..Returning::new(context, &self.returning)
+        };
+        if let Source::Table(path) = &self.source
+            && self.rules.triggers.is_empty()
+            && !self.rules.is_row_wise
+            && let Some(rows) = path
+                .lock_directly(context, (self.lock_mode(), LockWait::Block))
+                .await?
+        {
+            self.change(context, rows, &mut target, &mut returning)
+                .await?;
+        } else {
+            Box::pin(self.search_and_change(context, &mut target, &mut returning)).await?;
+        }
+        target.finish().await?;
+        Ok((returning.count, returning.rows))
+    }
+
+    async fn search_and_change(
+        &self,
+        context: &Context,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
+        let table = &self.rules.table;
+        match &self.source {
+            Source::Table(path) => {
+                let mut cursor = Cursor::new(path.clone(), View::Statement, None);
+                while let Some(rows) = cursor.next(context).await? {
+                    self.lock_and_change(context, rows, target, returning)
+                        .await?;
+                }
+            }
+            Source::Join(query) => {
+                let (mut joined, mut seen) = (query.run(context).await?, HashSet::new());
+                while let Some(mut rows) = joined.next_batch().await? {
+                    if table.view().is_some() {
+                        self.change(context, rows, target, returning).await?;
+                        continue;
+                    }
+                    rows.retain(|row| seen.insert(row[table.key_position()].clone()));
+                    self.lock_and_change(context, rows, target, returning)
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn lock_and_change(
+        &self,
+        context: &Context,
+        mut rows: Vec<Row>,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
+        let table = &self.rules.table;
+        for batch in rows.chunks_mut(if self.is_row_wise { 1 } else { usize::MAX }) {
+            batch
+                .iter()
+                .try_for_each(|row| target.require_unwritten(row))?;
+            let batch = batch.iter_mut().map(std::mem::take).collect();
+            let locked = lock_and_recheck(
+                context,
+                table,
+                self.filter.as_ref(),
+                batch,
+                (self.lock_mode(), LockWait::Block),
+            )
+            .await?;
+            self.change(context, locked, target, returning).await?;
+        }
+        Ok(())
+    }
+
+    fn lock_mode(&self) -> LockMode {
+        if self.assignments.is_some() {
+            LockMode::NoKeyUpdate
+        } else {
+            LockMode::Update
+        }
+    }
+
+    async fn change(
+        &self,
+        context: &Context,
+        rows: Vec<Row>,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
+        let (mut edits, mut budget) = (Vec::with_capacity(rows.len()), context.budget());
+        for old in rows {
+            let new = match &self.assignments {
+                Some(assignments) => Some(assign(context, &self.rules, assignments, &old).await?),
+                None => None,
+            };
+            budget.charge(new.as_ref().unwrap_or(&old))?;
+            edits.push((old, new));
+        }
+        target.change(edits, returning).await
+    }
+}

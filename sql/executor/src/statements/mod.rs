@@ -1,0 +1,8 @@
+//! Plans and runs statements.
+
+pub(crate) mod ddl;
+pub(crate) mod dml;
+pub(crate) mod outcome;
+pub(crate) mod plan;
+pub(crate) mod routines;
+pub(crate) mod suspended;

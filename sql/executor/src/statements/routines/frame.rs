@@ -1,0 +1,332 @@
+//! The variables of one call. Blocks push and pop them, so a variable has the same position
+//! whenever a statement runs.
+
+use std::sync::Mutex;
+
+use sql_planner::binder::Variables;
+use sql_planner::objects::{Language, Object, Routine};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{CastContext, Datum, NO_TYPMOD, Result, Type, can_cast, cast};
+
+use crate::evaluation::Context;
+use crate::foundation::lock;
+
+#[derive(Clone)]
+pub(super) struct Variable {
+    /// Of its block, or the name of the routine.
+    pub(super) label: String,
+    pub(super) name: String,
+    pub(super) declared: (Type, i32),
+    /// The type in expressions. That of a `record` is the type of the row that it holds.
+    pub(super) ty: Type,
+    pub(super) value: Datum,
+    pub(super) is_constant: bool,
+    pub(super) not_null: bool,
+    /// The position of the variable for which this is another name.
+    pub(super) alias: Option<usize>,
+}
+
+#[derive(Clone)]
+pub(super) struct Frame {
+    pub(super) variables: Vec<Variable>,
+    /// The label of the variables that are declared next.
+    pub(super) label: String,
+    /// The positions of the output parameters.
+    pub(super) outputs: Vec<usize>,
+    /// See [`Variables::hides_columns`].
+    pub(super) hides_columns: Option<bool>,
+}
+
+/// A frame as the binder sees it.
+pub(crate) struct Bindings {
+    pub(super) frame: Frame,
+    /// The position of the variable behind each parameter. `None` turns variables into constants.
+    pub(super) used: Option<Mutex<Vec<usize>>>,
+}
+
+/// No identifier can be written with this, so a table and a variable may share a name.
+const TABLE_LABEL: &str = "\0";
+
+impl Frame {
+    pub(super) fn new(name: &str, language: Language) -> Self {
+        let mut frame = Self {
+            variables: Vec::new(),
+            label: name.to_owned(),
+            outputs: Vec::new(),
+            hides_columns: (language == Language::Sql).then_some(false),
+        };
+        frame.declare(
+            if language == Language::Sql {
+                ""
+            } else {
+                "found"
+            },
+            Type::Bool,
+            false.into(),
+        );
+        frame
+    }
+
+    /// Missing arguments are NULL.
+    pub(super) fn of_call(
+        context: &Context,
+        object: &Object,
+        routine: &Routine,
+        element: Option<Type>,
+        args: &[Datum],
+    ) -> Result<Self> {
+        let (mut frame, mut args) = (Self::new(&object.name, routine.language), args.iter());
+        let visible = routine
+            .parameters
+            .iter()
+            .filter(|parameter| routine.language == Language::PlPgSql || parameter.is_input());
+        for (parameter, number) in visible.zip(1..) {
+            let (ty, value) = (
+                parameter.ty.instantiate(element)?,
+                parameter.is_input().then(|| args.next()).flatten(),
+            );
+            value
+                .iter()
+                .try_for_each(|value| context.check_domains(ty, value))?;
+            frame.outputs.extend(
+                (parameter.is_output() && routine.language == Language::PlPgSql)
+                    .then_some(frame.variables.len()),
+            );
+            let position = frame.declare(&format!("${number}"), ty, value.cloned().into());
+            frame.declare_alias(&parameter.name, position);
+        }
+        Ok(frame)
+    }
+
+    pub(super) fn declare(&mut self, name: &str, ty: Type, value: Datum) -> usize {
+        let (label, name, declared) = (self.label.clone(), name.to_owned(), (ty, NO_TYPMOD));
+        self.variables.push(Variable {
+            label,
+            name,
+            declared,
+            ty: shape(ty.base(), &value),
+            value,
+            is_constant: false,
+            not_null: false,
+            alias: None,
+        });
+        self.variables.len() - 1
+    }
+
+    pub(super) fn declare_alias(&mut self, name: &str, target: usize) {
+        let position = self.declare(name, Type::Void, Datum::Null);
+        self.variables[position].alias = Some(target);
+    }
+
+    pub(super) fn declare_table(&mut self, name: &str, ty: Type, rows: Datum) {
+        let position = self.declare(name, ty, rows);
+        TABLE_LABEL.clone_into(&mut self.variables[position].label);
+    }
+
+    pub(super) fn set_found(&mut self, found: bool) {
+        self.variables[0].value = found.into();
+    }
+
+    /// The innermost variable that the first one or two names mean, and how many of them it takes.
+    pub(super) fn find(&self, names: &[impl AsRef<str>]) -> Option<(usize, usize)> {
+        let [first, second] = [0, 1].map(|index| names.get(index).map(AsRef::as_ref));
+        self.variables
+            .iter()
+            .enumerate()
+            .rev()
+            .filter(|(_, own)| own.label != TABLE_LABEL)
+            .find_map(|(position, own)| {
+                let position = own.alias.unwrap_or(position);
+                let is_bare = first == Some(&own.name)
+                    && (second.is_none() || self.variables[position].ty.is_row());
+                if is_bare {
+                    Some((position, 1))
+                } else {
+                    (first == Some(&own.label) && second == Some(&own.name))
+                        .then_some((position, 2))
+                }
+            })
+    }
+
+    pub(super) fn require(&self, names: &[String]) -> Result<(usize, usize)> {
+        self.find(names).ok_or_else(|| {
+            error!(
+                SYNTAX_ERROR,
+                "\"{}\" is not a known variable",
+                names.join(".")
+            )
+        })
+    }
+
+    /// Assigns to a variable or to one of its fields.
+    pub(super) fn assign(
+        &mut self,
+        context: &Context,
+        names: &[String],
+        value: Datum,
+        ty: Type,
+    ) -> Result<()> {
+        let (position, taken) = self.require(names)?;
+        ensure!(
+            !self.variables[position].is_constant,
+            ERROR_IN_ASSIGNMENT,
+            "variable \"{}\" is declared CONSTANT",
+            names[taken - 1]
+        );
+        let variable = &self.variables[position];
+        match &names[taken..] {
+            [] => self.store(context, position, value, ty),
+            path => self.store(
+                context,
+                position,
+                with_field(context, &variable.value, variable.ty, path, value, ty)?,
+                variable.ty,
+            ),
+        }
+    }
+
+    pub(super) fn store(
+        &mut self,
+        context: &Context,
+        position: usize,
+        value: Datum,
+        ty: Type,
+    ) -> Result<()> {
+        let variable = &mut self.variables[position];
+        let value = convert(context, value, ty, variable.declared)?;
+        ensure!(
+            !(variable.not_null && value.is_null()),
+            NULL_VALUE_NOT_ALLOWED,
+            "null value cannot be assigned to variable \"{}\" declared NOT NULL",
+            variable.name
+        );
+        if variable.declared.0 == Type::Record && ty.is_row() {
+            variable.ty = shape(ty, &value);
+        }
+        variable.value = value;
+        Ok(())
+    }
+}
+
+/// Gives an anonymous row a type with its fields.
+fn shape(ty: Type, value: &Datum) -> Type {
+    let is_anonymous = ty == Type::Record && !value.is_null() && Type::check_capacity().is_ok();
+    if is_anonymous {
+        Type::record_of(
+            value
+                .fields()
+                .iter()
+                .map(|field| (field.name.to_string(), field.ty)),
+        )
+    } else {
+        ty
+    }
+}
+
+fn with_field(
+    context: &Context,
+    row: &Datum,
+    ty: Type,
+    path: &[String],
+    value: Datum,
+    value_type: Type,
+) -> Result<Datum> {
+    ensure!(
+        ty != Type::Record,
+        OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "record is not assigned yet"
+    );
+    let found = ty.attributes().and_then(|attributes| {
+        attributes
+            .enumerate()
+            .find(|(_, attribute)| attribute.name == path[0])
+    });
+    let (position, attribute) =
+        found.ok_or_else(|| error!(UNDEFINED_COLUMN, "record has no field \"{}\"", path[0]))?;
+    let mut values: Vec<_> = row
+        .fields()
+        .iter()
+        .map(|field| field.value.clone())
+        .collect();
+    values.resize(values.len().max(position + 1), Datum::Null);
+    values[position] = match &path[1..] {
+        [] => convert(context, value, value_type, (attribute.ty, attribute.typmod))?,
+        rest => with_field(
+            context,
+            &values[position],
+            attribute.ty.base(),
+            rest,
+            value,
+            value_type,
+        )?,
+    };
+    Ok(ty.compose(values))
+}
+
+/// Applies an assignment cast, or else converts through text. Rows are converted field by field.
+pub(super) fn convert(
+    context: &Context,
+    value: Datum,
+    from: Type,
+    (to, typmod): (Type, i32),
+) -> Result<Datum> {
+    let value = match to.base().attributes() {
+        _ if value.is_null() || from == to.base() => value,
+        Some(attributes) if from.is_row() => {
+            let values = value.fields().iter().zip(attributes).map(|(field, own)| {
+                convert(context, field.value.clone(), field.ty, (own.ty, own.typmod))
+            });
+            to.base().compose(values.collect::<Result<Vec<_>>>()?)
+        }
+        _ if can_cast(from, to, CastContext::Assignment) => cast(value, from, to, context)?,
+        _ => Datum::from_text(&value.to_text(from, context), to, context)?,
+    };
+    let value = value.apply_typmod(to, typmod, false)?;
+    context.check_domains(to, &value).map(|()| value)
+}
+
+impl Bindings {
+    fn reference(&self, position: usize) -> Expr {
+        let variable = &self.frame.variables[position];
+        let Some(mut used) = self.used.as_ref().map(lock) else {
+            return Expr::literal(variable.value.clone(), variable.ty);
+        };
+        let number = used
+            .iter()
+            .position(|own| *own == position)
+            .unwrap_or_else(|| {
+                used.push(position);
+                used.len() - 1
+            });
+        Expr::new(ExprKind::Parameter(number), Vec::new(), variable.ty)
+    }
+}
+
+impl Variables for Bindings {
+    fn variable(&self, names: &[&str]) -> Result<Option<(Expr, usize)>> {
+        let Some((position, taken)) = self.frame.find(names) else {
+            return Ok(None);
+        };
+        let is_unassigned =
+            taken < names.len() && self.frame.variables[position].ty == Type::Record;
+        ensure!(
+            !is_unassigned,
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "record \"{}\" is not assigned yet",
+            names[taken - 1]
+        );
+        Ok(Some((self.reference(position), taken)))
+    }
+
+    fn table(&self, name: &str) -> Option<Expr> {
+        self.frame
+            .variables
+            .iter()
+            .position(|own| own.label == TABLE_LABEL && own.name == name)
+            .map(|position| self.reference(position))
+    }
+
+    fn hides_columns(&self) -> Option<bool> {
+        self.frame.hides_columns
+    }
+}

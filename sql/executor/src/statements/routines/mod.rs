@@ -1,0 +1,292 @@
+//! Runs functions, procedures, triggers and `DO` blocks.
+//!
+//! A routine runs synchronously on the thread of the statement that calls it, which serves no other
+//! session meanwhile. That statement therefore never touches the transaction while the routine's
+//! own statements run.
+
+mod aggregate;
+mod frame;
+mod interpreter;
+mod lazy_set;
+mod loops;
+mod messages;
+mod parser;
+mod program;
+mod runner;
+mod trigger;
+pub(crate) mod wasm;
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use sql_planner::objects::{Language, Object, Routine, RoutineKind};
+use sql_planner::schema::{Oid, Privilege};
+use sql_types::{Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call};
+
+pub(crate) use self::frame::Bindings;
+use self::frame::Frame;
+use self::interpreter::Interpreter;
+use self::program::Program;
+pub(crate) use self::trigger::fire;
+use crate::evaluation::{Context, Scope};
+use crate::foundation::lock;
+
+const DEPTH_MAX: u16 = 256;
+/// What the most deeply nested statement of one routine may need.
+const STACK_RESERVE: usize = sql_planner::STACK_SIZE / 4 * 3;
+/// Per session. A full cache is emptied.
+const CACHED_PROGRAMS_MAX: usize = 256;
+
+/// Ends the transaction on behalf of a procedure or `DO` block.
+pub(crate) trait Control: Send {
+    /// Returns the scope of the next transaction.
+    fn end(&mut self, commit: bool, chain: bool) -> Result<Scope>;
+}
+
+/// A session's parsed routines, which hold the plans of their statements.
+#[derive(Default)]
+pub(crate) struct RoutineCache(Mutex<HashMap<Oid, Cached>>);
+
+type Cached = (Arc<Object>, Arc<Program>);
+
+fn definition(context: &Context, oid: Oid) -> Result<(&Arc<Object>, &Routine)> {
+    let found = context
+        .catalog()
+        .objects()
+        .get(oid)
+        .and_then(|object| Some((object, object.routine()?)));
+    found.ok_or_else(|| error!(UNDEFINED_FUNCTION, "function with OID {oid} does not exist"))
+}
+
+fn program(context: &Context, object: &Arc<Object>, routine: &Routine) -> Result<Arc<Program>> {
+    let cache = &mut *lock(&context.session().routines.0);
+    if let Some((_, program)) = cache
+        .get(&object.oid)
+        .filter(|(known, _)| Arc::ptr_eq(known, object))
+    {
+        return Ok(program.clone());
+    } else if cache.len() == CACHED_PROGRAMS_MAX {
+        cache.clear();
+    }
+    let program = Arc::new(parser::parse(
+        &routine.body,
+        routine.language,
+        &context.session().memory,
+    )?);
+    cache.insert(object.oid, (object.clone(), program.clone()));
+    Ok(program)
+}
+
+/// The type that the polymorphic parameters stand for.
+fn element_type(routine: &Routine, args: &[Type]) -> Option<Type> {
+    let signature =
+        Some(routine.signature()).filter(|types| types.iter().any(|ty| ty.is_polymorphic()))?;
+    if let Ok(Resolution::Routine(_, element)) = resolve_call("", args, &|_| false, &[signature]) {
+        element
+    } else {
+        None
+    }
+}
+
+/// The definition of a function that the user may call.
+fn callable<'a>(
+    context: &'a Context,
+    function: &Function,
+) -> Result<(&'a Arc<Object>, &'a Routine)> {
+    let (object, routine) = definition(context, function.routine().unwrap_or(0))?;
+    let may_call = context.holds(
+        context.user(),
+        object.oid,
+        &object.owner,
+        &object.grants,
+        Privilege::Usage,
+    );
+    ensure!(
+        may_call,
+        INSUFFICIENT_PRIVILEGE,
+        "permission denied for function {}",
+        object.name
+    );
+    ensure!(
+        routine.result != Type::Trigger,
+        FEATURE_NOT_SUPPORTED,
+        "trigger functions can only be called as triggers"
+    );
+    Ok((object, routine))
+}
+
+fn result_type(routine: &Routine, function: &Function) -> Type {
+    if routine.result.has_domain() {
+        routine.result
+    } else {
+        function.ret
+    }
+}
+
+pub(crate) fn call(
+    context: &Context,
+    function: &Function,
+    args: &[Datum],
+    control: Option<&mut dyn Control>,
+) -> Result<Datum> {
+    let (object, routine) = callable(context, function)?;
+    let element = element_type(routine, &function.args);
+    if let RoutineKind::Aggregate(aggregate) = &routine.kind {
+        return aggregate::finish(context, aggregate, function, element, args);
+    }
+    let result = result_type(routine, function);
+    if routine.language == Language::Wasm {
+        return wasm::call(context, object, routine, args, result);
+    }
+    run(
+        context,
+        object,
+        routine,
+        Frame::of_call(context, object, routine, element, args)?,
+        result,
+        control,
+    )
+}
+
+fn run(
+    context: &Context,
+    object: &Arc<Object>,
+    routine: &Routine,
+    frame: Frame,
+    result: Type,
+    control: Option<&mut dyn Control>,
+) -> Result<Datum> {
+    interpret(
+        context,
+        object,
+        routine,
+        frame,
+        control,
+        |interpreter, program| {
+            if routine.language == Language::Sql {
+                interpreter.run_sql(program, result, routine.returns_set)
+            } else {
+                interpreter.run(program, result, routine.returns_set)
+            }
+        },
+    )
+}
+
+/// Does `work` under the routine's role and settings.
+fn interpret<T>(
+    context: &Context,
+    object: &Arc<Object>,
+    routine: &Routine,
+    frame: Frame,
+    control: Option<&mut dyn Control>,
+    work: impl FnOnce(&mut Interpreter<'_>, &Program) -> Result<T>,
+) -> Result<T> {
+    let (program, session) = (program(context, object, routine)?, context.session());
+    let (mut scope, is_trigger) = (enter(context)?, routine.result == Type::Trigger);
+    scope.depth.1 = context.trigger_depth() + u16::from(is_trigger);
+    let can_write = is_trigger || routine.volatility() == Volatility::Volatile;
+    if can_write {
+        context.has_nested.store(true, Ordering::Relaxed);
+    }
+    let (before, is_configured) = (
+        session.settings(),
+        routine.is_security_definer || !routine.settings.is_empty(),
+    );
+    let configure = || {
+        if routine.is_security_definer {
+            session
+                .variables()
+                .settings
+                .set_identity(context.borrowed_identity(&object.owner), true)?;
+        }
+        routine
+            .settings
+            .iter()
+            .try_for_each(|(name, value)| scope.set(name, Some(value), true))
+    };
+    let outcome = configure().and_then(|()| {
+        let mut interpreter =
+            Interpreter::new(scope, frame, can_write, control.filter(|_| !is_configured));
+        let outcome = work(&mut interpreter, &program);
+        outcome.map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
+    });
+    if is_configured {
+        let settings = &mut session.variables().settings;
+        settings.set_identity(before.identity.clone(), true)?;
+        routine
+            .settings
+            .iter()
+            .filter(|(name, _)| name != "role")
+            .try_for_each(|(name, _)| settings.set(name, before.get(name).ok(), true))?;
+    }
+    outcome
+}
+
+fn enter(context: &Context) -> Result<Scope> {
+    let scope = &context.scope;
+    ensure!(
+        scope.depth.0 < DEPTH_MAX,
+        STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded: routines are nested more than {DEPTH_MAX} deep"
+    );
+    let has_room = stacker::remaining_stack().is_none_or(|bytes| bytes > STACK_RESERVE);
+    ensure!(
+        has_room,
+        STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded: the nested routines are too complex"
+    );
+    Ok(Scope {
+        depth: (scope.depth.0 + 1, scope.depth.1),
+        bindings: None,
+        ..scope.clone()
+    })
+}
+
+/// Runs `DO`.
+pub(crate) fn run_block(
+    context: &Context,
+    body: &str,
+    control: Option<&mut dyn Control>,
+) -> Result<()> {
+    let program = parser::parse(body, Language::PlPgSql, &context.session().memory)?;
+    let mut interpreter = Interpreter::new(
+        enter(context)?,
+        Frame::new("inline_code_block", Language::PlPgSql),
+        true,
+        control,
+    );
+    interpreter
+        .run(&program, Type::Void, false)
+        .map(drop)
+        .map_err(|error| interpreter.locate(error, "inline code block"))
+}
+
+/// Checks the body of a new routine, as far as that is possible without running it.
+pub(crate) fn validate(context: &Context, object: &Arc<Object>) -> Result<()> {
+    let (_, routine) = definition(context, object.oid)?;
+    let program = parser::parse(&routine.body, routine.language, &context.session().memory)?;
+    if routine
+        .parameters
+        .iter()
+        .any(|parameter| parameter.ty.is_polymorphic())
+    {
+        return Ok(());
+    }
+    let mut interpreter = Interpreter::new(
+        enter(context)?,
+        Frame::of_call(context, object, routine, None, &[])?,
+        false,
+        None,
+    );
+    interpreter
+        .validate(&program, routine)
+        .map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
+}
+
+fn mismatch(result: Type) -> Error {
+    error!(
+        INVALID_FUNCTION_DEFINITION,
+        "return type mismatch in function declared to return {result}"
+    )
+}

@@ -1,0 +1,518 @@
+//! Runs the SQL of a routine inside the calling statement.
+
+use std::sync::{Arc, Mutex};
+
+use sql_planner::{AccessKind, ExprKind};
+use sql_storage::Nested;
+use sql_syntax::ast::{Names, Node};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
+
+use super::frame::{Bindings, convert};
+use super::interpreter::Interpreter;
+use super::program::{CachedPlan, Source, Sql};
+use crate::evaluation::context::without_restart;
+use crate::evaluation::scope::RESTARTS_MAX;
+use crate::evaluation::{Context, Scope};
+use crate::foundation::lock;
+use crate::sessions::RestartPoint;
+use crate::statements::ddl;
+use crate::statements::outcome::{Field, Outcome, Row, Rows};
+use crate::statements::plan::{Demand, Plan};
+use crate::statements::suspended::open_cursor;
+use crate::syntax::{Destination, Planned, Statement, Utility};
+
+const PLANS_PER_STATEMENT_MAX: usize = 16;
+/// Per statement of the client.
+const AUDITED_CHANGES_MAX: usize = 10_000;
+
+/// The result of a statement. Its rows count toward the memory of the client's statement.
+#[derive(Default)]
+pub(super) struct Executed {
+    pub(super) columns: Option<Arc<[Field]>>,
+    pub(super) rows: Vec<Row>,
+    /// Of the rows returned or changed, if it is a statement that has any.
+    pub(super) count: Option<u64>,
+    /// The rows of a query with side effects that have not been computed yet. Only a loop or a
+    /// cursor gets any.
+    pub(super) rest: Option<Rows>,
+    /// The statement, if a loop's query is still running. The statements of the loop's body run
+    /// inside it.
+    pub(super) running: Option<Nested>,
+    _budget: Option<sql_planner::Budget>,
+}
+
+/// What reads the rows of a query.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Consumer {
+    AllRows,
+    FirstRows(usize),
+    /// A `FOR` loop, which starts with this many rows.
+    Loop(usize),
+    Cursor,
+}
+
+/// The values of `USING`. Without them, a statement reads the routine's variables.
+type Values<'a> = Option<&'a [(Datum, Type)]>;
+
+impl Interpreter<'_> {
+    /// The environment, with the present settings and any DDL so far.
+    pub(super) fn context(&mut self) -> Arc<Context> {
+        let catalog = {
+            let variables = self.scope.session.variables();
+            let catalog = variables
+                .changed_catalog
+                .as_ref()
+                .unwrap_or(&self.scope.catalog);
+            if Arc::ptr_eq(catalog, self.context.catalog())
+                && Arc::ptr_eq(&variables.settings.current, &self.context.settings)
+            {
+                return self.context.clone();
+            }
+            catalog.clone()
+        };
+        self.context = Scope {
+            catalog,
+            ..self.scope.clone()
+        }
+        .context();
+        self.context.clone()
+    }
+
+    pub(super) fn plan(
+        &self,
+        scope: &Scope,
+        sql: &Sql,
+        values: Values,
+    ) -> Result<(Arc<Plan>, Vec<Datum>)> {
+        let Statement::Planned(statement, _) = &sql.statement else {
+            bail!(INTERNAL_ERROR, "the statement has no plan")
+        };
+        if let Some(values) = values {
+            let plan = Plan::new(
+                &scope.context(),
+                statement,
+                &values.iter().map(|(_, ty)| Some(*ty)).collect::<Vec<_>>(),
+            )?;
+            ensure!(
+                plan.parameters.len() <= values.len(),
+                UNDEFINED_PARAMETER,
+                "there is no parameter ${}",
+                plan.parameters.len()
+            );
+            return Ok((
+                Arc::new(plan),
+                values.iter().map(|(value, _)| value.clone()).collect(),
+            ));
+        }
+        let (mut plans, variables) = (lock(&sql.plans), &self.frame.variables);
+        plans.retain(|cached| cached.plan.is_valid(scope));
+        let is_same = |(position, ty): &(usize, Type)| {
+            variables
+                .get(*position)
+                .is_some_and(|own| (own.ty, own.ty.version()) == (*ty, ty.version()))
+        };
+        let position = plans
+            .iter()
+            .position(|cached| cached.variables.iter().all(is_same));
+        if position.is_none() {
+            let bindings = Arc::new(Bindings {
+                frame: self.frame.clone(),
+                used: Some(Mutex::default()),
+            });
+            let plan = Arc::new(Plan::new(
+                &Scope {
+                    bindings: Some(bindings.clone()),
+                    ..scope.clone()
+                }
+                .context(),
+                statement,
+                &[],
+            )?);
+            let used = bindings.used.iter().flat_map(|used| lock(used).clone());
+            plans.truncate(PLANS_PER_STATEMENT_MAX - 1);
+            plans.insert(
+                0,
+                CachedPlan {
+                    plan,
+                    variables: used
+                        .map(|position| (position, variables[position].ty))
+                        .collect(),
+                },
+            );
+        }
+        let cached = &plans[position.unwrap_or(0)];
+        Ok((
+            cached.plan.clone(),
+            cached
+                .variables
+                .iter()
+                .map(|(position, _)| variables[*position].value.clone())
+                .collect(),
+        ))
+    }
+
+    pub(super) fn evaluate(&mut self, sql: &Sql) -> Result<(Datum, Type)> {
+        let context = self.context();
+        // A stable function must see what this routine has written, which takes a statement of its
+        // own.
+        let is_stable_call = |expr: &sql_planner::Expr| {
+            matches!(
+                &expr.kind,
+                ExprKind::Call(function)
+                    if function.routine().is_some() && function.volatility == Volatility::Stable
+            )
+        };
+        if let Ok((plan, parameters)) = self.plan(&context.scope, sql, None)
+            && let Some(expr) = plan.as_expression()
+            && !(self.can_write && expr.descendants().any(is_stable_call))
+        {
+            return Ok((
+                expr.eval(
+                    &[],
+                    &sql_planner::Context {
+                        env: &*context,
+                        parameters: &parameters,
+                    },
+                )?,
+                expr.ty,
+            ));
+        }
+        let Executed {
+            columns, mut rows, ..
+        } = self.run_sql_statement(sql, None, Consumer::FirstRows(2))?;
+        let Some([column]) = columns.as_deref() else {
+            bail!(
+                SYNTAX_ERROR,
+                "query \"{}\" must return one column",
+                sql.text
+            )
+        };
+        ensure!(
+            rows.len() <= 1,
+            CARDINALITY_VIOLATION,
+            "query returned more than one row"
+        );
+        Ok((rows.pop().and_then(|mut row| row.pop()).into(), column.ty))
+    }
+
+    pub(super) fn evaluate_as(&mut self, sql: &Sql, ty: Type) -> Result<Datum> {
+        let (value, from) = self.evaluate(sql)?;
+        convert(&self.context, value, from, (ty, NO_TYPMOD))
+    }
+
+    pub(super) fn execute(&mut self, source: &Source, consumer: Consumer) -> Result<Executed> {
+        match source {
+            Source::Static(sql) => self.run_sql_statement(sql, None, consumer),
+            Source::Dynamic(text, values) => {
+                let Datum::Text(text) = self.evaluate_as(text, Type::Text)? else {
+                    bail!(
+                        NULL_VALUE_NOT_ALLOWED,
+                        "query string argument of EXECUTE is null"
+                    )
+                };
+                let values = values
+                    .iter()
+                    .map(|value| self.evaluate(value))
+                    .collect::<Result<Vec<_>>>()?;
+                let _reserved = crate::sessions::reserve(&text, &self.scope.memory)?;
+                let statements = crate::syntax::parse(&text)?;
+                let consumer = if statements.len() == 1 {
+                    consumer
+                } else {
+                    Consumer::AllRows
+                };
+                statements
+                    .into_iter()
+                    .try_fold(Executed::default(), |_, (range, statement)| {
+                        self.run_sql_statement(
+                            &Sql::new(&text[range], statement),
+                            Some(&values),
+                            consumer,
+                        )
+                    })
+            }
+            Source::Cursor(cursor, arguments) => {
+                let values = arguments
+                    .iter()
+                    .map(|argument| self.evaluate(argument))
+                    .collect::<Result<Vec<_>>>()?;
+                self.scoped(&cursor.name, |own| {
+                    for ((name, declared), (value, ty)) in cursor.parameters.iter().zip(values) {
+                        let position = own.declare(name, declared)?;
+                        own.frame.store(&own.context, position, value, ty)?;
+                    }
+                    // Its plan is not cached, because the positions of its parameters depend on
+                    // where it is opened.
+                    lock(&cursor.query.plans).retain(|_| cursor.parameters.is_empty());
+                    own.run_sql_statement(&cursor.query, None, consumer)
+                })
+            }
+        }
+    }
+
+    pub(super) fn run_sql_statement(
+        &mut self,
+        sql: &Sql,
+        values: Values,
+        consumer: Consumer,
+    ) -> Result<Executed> {
+        let context = self.context();
+        // The calling statement can be restarted until its catalog has been verified.
+        context.wait(context.transaction().finish_statement())?;
+        if let Statement::Utility(Utility::Do(body)) = &sql.statement
+            && self.can_write
+        {
+            return super::run_block(&context, body, self.control()).map(|()| Executed::default());
+        }
+        let (session, mut restarts) = (context.session(), 0..RESTARTS_MAX);
+        let (start, writing) = {
+            let mut variables = session.variables();
+            variables.mode_limits.note_statement(&sql.statement);
+            (RestartPoint::new(&variables), variables.writing.len())
+        };
+        let mut scope = context.scope.clone();
+        let (executed, call) = loop {
+            let nested = self.can_write.then(|| context.transaction().nest(true));
+            let attempt = async {
+                if restarts.start > 0 {
+                    scope.refresh_catalog().await?;
+                }
+                let result = self.attempt(&mut scope, sql, values, consumer).await;
+                if result.is_err() && !start.is_reachable(&session.variables()) {
+                    return result.map(Some).map_err(without_restart);
+                }
+                match result {
+                    Err(error)
+                        if self.can_write
+                            && restarts.next().is_some()
+                            && scope.should_restart(&error).await =>
+                    {
+                        Ok(None)
+                    }
+                    result => result.map(Some),
+                }
+            };
+            let result = context.wait(attempt);
+            session.variables().writing.truncate(writing);
+            match result? {
+                Some((mut executed, call)) => {
+                    if matches!(consumer, Consumer::Loop(_)) && executed.rest.is_some() {
+                        executed.running = nested;
+                    } else {
+                        nested.into_iter().for_each(Nested::finish);
+                    }
+                    break (executed, call);
+                }
+                None => start.restore(&mut session.variables()),
+            }
+        };
+        self.adopt(scope, sql, &context)?;
+        match call {
+            Some(plan) => self.call_procedure(sql, &plan, executed),
+            None => Ok(executed),
+        }
+    }
+
+    /// Keeps the catalog with which a statement ended.
+    fn adopt(&mut self, scope: Scope, sql: &Sql, before: &Context) -> Result<()> {
+        let mut variables = scope.session.variables();
+        if matches!(sql.statement, Statement::Ddl(..)) {
+            ensure!(
+                variables.nested_changes.len() < AUDITED_CHANGES_MAX,
+                PROGRAM_LIMIT_EXCEEDED,
+                "one statement can run at most {AUDITED_CHANGES_MAX} DDL statements"
+            );
+            variables
+                .nested_changes
+                .push(sql.text[..sql.text.floor_char_boundary(1024)].to_owned());
+            variables.changed_catalog = Some(scope.catalog.clone());
+        } else if !Arc::ptr_eq(&scope.catalog, before.catalog()) {
+            match &mut variables.changed_catalog {
+                Some(changed) => *changed = changed.rebase(scope.catalog.committed().clone()),
+                None => self.scope.catalog = scope.catalog.clone(),
+            }
+        }
+        Ok(())
+    }
+
+    /// For `CALL` it returns the arguments and the plan, so that the procedure runs outside any
+    /// statement and can commit.
+    async fn attempt(
+        &self,
+        scope: &mut Scope,
+        sql: &Sql,
+        values: Values<'_>,
+        consumer: Consumer,
+    ) -> Result<(Executed, Option<Arc<Plan>>)> {
+        let is_query = matches!(
+            sql.statement,
+            Statement::Planned(..) | Statement::Utility(Utility::Show(_))
+        );
+        ensure!(
+            self.can_write || is_query,
+            FEATURE_NOT_SUPPORTED,
+            "this statement is not allowed in a non-volatile function"
+        );
+        let mut rows_wanted = usize::MAX;
+        let outcome = match &sql.statement {
+            Statement::Empty => Outcome::Empty,
+            Statement::Utility(utility) => scope.run_utility(utility).await?,
+            Statement::Ddl(statement, command) => {
+                scope.bindings = values.is_none().then(|| {
+                    Arc::new(Bindings {
+                        frame: self.frame.clone(),
+                        used: None,
+                    })
+                });
+                Outcome::Done(crate::statements::outcome::Tag {
+                    command,
+                    rows: ddl::execute(scope, statement, command).await?,
+                })
+            }
+            Statement::Planned(_, Destination::Client) => {
+                scope
+                    .catalog
+                    .version
+                    .filter(|_| self.can_write)
+                    .into_iter()
+                    .for_each(|version| scope.transaction.expect_catalog(version));
+                let (plan, parameters) = self.plan(scope, sql, values)?;
+                let is_reading = plan
+                    .accesses
+                    .iter()
+                    .all(|access| access.kind == AccessKind::Select);
+                ensure!(
+                    self.can_write || is_reading,
+                    FEATURE_NOT_SUPPORTED,
+                    "changing or locking rows is not allowed in a non-volatile function"
+                );
+                let context = Context::new(scope.clone(), parameters);
+                context.authorize(&plan.accesses).await?;
+                if plan.call.is_some() {
+                    let rows = vec![plan.arguments(&context).await?];
+                    return scope.transaction.finish_statement().await.map(|()| {
+                        (
+                            Executed {
+                                rows,
+                                ..Executed::default()
+                            },
+                            Some(plan),
+                        )
+                    });
+                }
+                match consumer {
+                    Consumer::FirstRows(count) => {
+                        plan.run_for(&context, Demand::First(count)).await?
+                    }
+                    Consumer::Loop(count) if plan.can_defer_effects() => {
+                        rows_wanted = count;
+                        plan.run_for(&context, Demand::Gradual).await?
+                    }
+                    Consumer::Cursor if plan.can_defer_effects() => {
+                        rows_wanted = 0;
+                        open_cursor(&plan, &context).await?
+                    }
+                    _ => plan.run(&context).await?,
+                }
+            }
+            Statement::Transaction(crate::syntax::TransactionControl::Concurrently(_, command)) => {
+                bail!(
+                    ACTIVE_SQL_TRANSACTION,
+                    "{command} CONCURRENTLY cannot be executed from a function"
+                )
+            }
+            Statement::Execute(..) => {
+                return Err(Error::unsupported(
+                    "running a prepared statement in a routine",
+                ));
+            }
+            _ => bail!(
+                FEATURE_NOT_SUPPORTED,
+                "this statement is not supported in a routine"
+            ),
+        };
+        let executed = match outcome {
+            Outcome::Rows {
+                columns,
+                rows: mut source,
+                ..
+            } => {
+                let (rows, mut budget) = (
+                    source.take_at_least(rows_wanted, &self.context).await?,
+                    scope.memory.budget(),
+                );
+                rows.iter().try_for_each(|row| budget.charge(row))?;
+                let rest = (rows.len() >= rows_wanted).then_some(source);
+                Executed {
+                    columns: Some(columns),
+                    count: Some(rows.len() as u64),
+                    rows,
+                    rest,
+                    running: None,
+                    _budget: Some(budget),
+                }
+            }
+            Outcome::Done(tag) => Executed {
+                count: tag.rows,
+                ..Executed::default()
+            },
+            _ => Executed::default(),
+        };
+        scope
+            .transaction
+            .finish_statement()
+            .await
+            .map(|()| (executed, None))
+    }
+
+    fn call_procedure(&mut self, sql: &Sql, plan: &Plan, arguments: Executed) -> Result<Executed> {
+        let (
+            Some((procedure, outputs)),
+            Statement::Planned(Planned::Tree(Node::CallStmt(call)), _),
+        ) = (&plan.call, &sql.statement)
+        else {
+            return Ok(arguments);
+        };
+        let result = super::call(
+            &self.context(),
+            procedure,
+            &arguments.rows[0],
+            self.control(),
+        )?;
+        if self.frame.variables[0].name.is_empty() {
+            return Ok(Executed {
+                columns: plan.columns.clone(),
+                rows: vec![
+                    result
+                        .fields()
+                        .iter()
+                        .map(|field| field.value.clone())
+                        .collect(),
+                ],
+                ..Executed::default()
+            });
+        }
+        for (position, field) in outputs.iter().zip(result.fields()) {
+            let argument = &call.funccall.args[*position];
+            let argument = if let Node::NamedArgExpr(named) = argument {
+                &named.arg
+            } else {
+                argument
+            };
+            let path = if let Node::ColumnRef(reference) = argument {
+                Names::of(&reference.fields)
+            } else {
+                None
+            };
+            let path = path.ok_or_else(|| {
+                error!(
+                    SYNTAX_ERROR,
+                    "the argument for the output parameter \"{}\" is not writable", field.name
+                )
+            })?;
+            self.frame
+                .assign(&self.context, &path, field.value.clone(), field.ty)?;
+        }
+        Ok(Executed::default())
+    }
+}

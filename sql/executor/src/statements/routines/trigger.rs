@@ -1,0 +1,139 @@
+//! Calls the function of a trigger.
+
+use sql_planner::objects::{Callee, Timing, Trigger, row_type};
+use sql_types::{Datum, Error, Result, Type, resolve_function};
+
+use super::frame::Frame;
+use super::{definition, run};
+use crate::evaluation::Context;
+use crate::foundation::lock;
+use crate::statements::dml::TriggerCall;
+use crate::statements::outcome::Row;
+
+/// Returns the row to go on with, or NULL.
+pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
+    let trigger = call
+        .trigger
+        .trigger()
+        .ok_or_else(|| Error::internal("the object is not a trigger"))?;
+    let (table, ty) = (&call.table, row_type(&call.table));
+    let record = |row: Option<&Row>| {
+        row.map(|row| {
+            ty.compose(
+                table
+                    .visible_columns()
+                    .map(|(position, _)| row[position].clone()),
+            )
+        })
+        .into()
+    };
+    let Callee::Routine(oid) = trigger.function else {
+        return update_search_column(context, call, trigger).map(|row| record(Some(&row)));
+    };
+    if context.settings.identity.origin == crate::foundation::settings::Origin::Server {
+        return Ok(Datum::Null);
+    }
+    let (object, routine) = definition(context, oid)?;
+    let timing = match trigger.timing {
+        Timing::Before => "BEFORE",
+        Timing::After => "AFTER",
+        Timing::InsteadOf => "INSTEAD OF",
+    };
+    let mut frame = Frame::new(&object.name, routine.language);
+    let arguments = Datum::Array(
+        trigger
+            .arguments
+            .iter()
+            .map(|argument| argument.as_str().into())
+            .collect(),
+    );
+    // A vector starts at 0, as `TG_ARGV` does.
+    let arguments = sql_types::cast(
+        arguments,
+        Type::OidVector,
+        Type::Array(&Type::Text),
+        context,
+    )?;
+    for (name, ty, value) in [
+        ("new", ty, record(call.new.as_ref())),
+        ("old", ty, record(call.old.as_ref())),
+        ("tg_name", Type::Name, call.trigger.name.as_str().into()),
+        ("tg_when", Type::Text, timing.into()),
+        (
+            "tg_level",
+            Type::Text,
+            if trigger.is_per_row {
+                "ROW"
+            } else {
+                "STATEMENT"
+            }
+            .into(),
+        ),
+        (
+            "tg_op",
+            Type::Text,
+            format!("{:?}", call.event).to_uppercase().into(),
+        ),
+        ("tg_relid", Type::Oid, table.oid.into()),
+        ("tg_relname", Type::Name, table.name.as_str().into()),
+        ("tg_table_name", Type::Name, table.name.as_str().into()),
+        ("tg_table_schema", Type::Name, table.schema.as_str().into()),
+        (
+            "tg_nargs",
+            Type::Int4,
+            (trigger.arguments.len() as i64).into(),
+        ),
+        (
+            "tg_argv",
+            Type::Array(&Type::Text),
+            if trigger.arguments.is_empty() {
+                Datum::Null
+            } else {
+                arguments
+            },
+        ),
+    ] {
+        frame.declare(name, ty, value);
+    }
+    for (position, name) in trigger.transition_tables.iter().enumerate() {
+        if let Some((name, rows)) = name.as_ref().zip(call.transitions.as_ref()) {
+            frame.declare_table(name, ty.array()?, lock(rows)[position].clone().into());
+        }
+    }
+    run(context, object, routine, frame, ty, None)
+}
+
+/// The built-in `tsvector_update_trigger(target, configuration, source...)`.
+fn update_search_column(context: &Context, call: &TriggerCall, trigger: &Trigger) -> Result<Row> {
+    let ([target, configuration, sources @ ..], Some(mut row), Timing::Before) =
+        (&trigger.arguments[..], call.new.clone(), trigger.timing)
+    else {
+        bail!(
+            TRIGGER_PROTOCOL_VIOLATED,
+            "tsvector_update_trigger must be fired before an insert or update of a row, with at \
+             least three arguments"
+        );
+    };
+    let position = |name: &String, fits: fn(Type) -> bool| {
+        let found = call
+            .table
+            .column(name)
+            .filter(|position| fits(call.table.columns[*position].ty.base()));
+        found.ok_or_else(|| {
+            error!(
+                UNDEFINED_COLUMN,
+                "there is no column \"{name}\" of the type that tsvector_update_trigger needs"
+            )
+        })
+    };
+    let texts = sources.iter().map(|name| {
+        position(name, Type::is_string).map(|position| row[position].as_str().unwrap_or_default())
+    });
+    let args = [
+        Datum::from_text(configuration, Type::RegConfig, context)?,
+        texts.collect::<Result<Vec<_>>>()?.join(" ").into(),
+    ];
+    row[position(target, |ty| ty == Type::TsVector)?] =
+        resolve_function("to_tsvector", &[Type::RegConfig, Type::Text])?.call(&args, context)?;
+    Ok(row)
+}
