@@ -32,25 +32,28 @@ pub use crate::catalog::Property;
 pub use crate::catalog::inheritance::{inherited_constraint, inherited_index, is_valid_index};
 #[doc(hidden)]
 pub use crate::catalog::stored::{object_references, references};
-#[doc(hidden)]
-pub use crate::evaluation::activity::{Activity, Events, HeldLock};
+pub use crate::evaluation::Rows;
 pub use crate::evaluation::context::Context;
 #[doc(hidden)]
 pub use crate::evaluation::delegation::{Delegation, Scheme};
 #[doc(hidden)]
 pub use crate::evaluation::explain::{
-    Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
+    Estimate, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
 };
-pub use crate::evaluation::instance::{Instance, Limits, QueryEngine};
+pub use crate::evaluation::instance::{Instance, Limits};
 #[doc(hidden)]
 pub use crate::evaluation::locks::rows::Fate;
 #[doc(hidden)]
 pub use crate::evaluation::notifications::Notification;
+pub use crate::evaluation::query::engine::QueryEngine;
 #[doc(hidden)]
 pub use crate::evaluation::query::stored_rows::StoredRows;
 pub use crate::evaluation::query::table_scan::Scan;
 #[doc(hidden)]
 pub use crate::evaluation::query::table_scan::{Extent, REQUEST_COST, row_width};
+#[doc(hidden)]
+pub use crate::evaluation::session_state::activity::{Activity, Events, HeldLock};
+pub use crate::evaluation::session_state::{Notice, Status};
 #[doc(hidden)]
 pub use crate::evaluation::statistics::{ColumnSummary, TableStatistics, selectivity};
 #[doc(hidden)]
@@ -60,8 +63,10 @@ pub use crate::foundation::interrupt::Canceller;
 pub use crate::foundation::offload::{leave_io_thread, return_to_io_thread, with_offloading};
 #[doc(hidden)]
 pub use crate::foundation::short::is_plain_parameter;
-pub use crate::sessions::{Login, Parsed, Prepared, Session, Status};
+pub use crate::foundation::{Field, Row, RowStream};
+pub use crate::sessions::{Login, Parsed, Prepared, Session};
 pub use crate::statements::dml::CopyIn;
-pub use crate::statements::outcome::{
-    CopyOptions, Field, Notice, Outcome, Row, RowStream, Rows, Tag,
-};
+pub use crate::statements::outcome::{Outcome, Tag};
+pub use crate::syntax::CopyOptions;
+#[doc(hidden)]
+pub use crate::syntax::ExplainOptions;

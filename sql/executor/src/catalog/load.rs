@@ -12,7 +12,7 @@ use sql_types::Result;
 use super::log::RecordId;
 use super::stored::{self, Relations};
 use super::{Catalog, PUBLIC_SCHEMA};
-use crate::evaluation::instance::QueryEngine;
+use crate::evaluation::query::engine::QueryEngine;
 use crate::foundation::layout::{self, record};
 
 /// `None` stands for a record that does not exist.

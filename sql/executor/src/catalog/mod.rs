@@ -7,6 +7,7 @@ pub(crate) mod inheritance;
 mod load;
 mod log;
 pub(crate) mod partitions;
+mod placement;
 pub(crate) mod rules;
 pub(crate) mod stored;
 
@@ -16,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
-use sql_planner::objects::{Object, Objects, counted};
+use sql_planner::objects::{Object, Objects, Routine, counted};
 use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table};
 use sql_types::{ARRAY_OID_OFFSET, Result, Type};
 
@@ -25,8 +26,8 @@ pub use self::index::Property;
 pub(crate) use self::log::announce_change;
 use self::log::{Log, RecordId};
 use self::rules::{Domain, Rules};
-use crate::evaluation::privileges::PUBLIC;
-use crate::evaluation::query::access::ScanMethods;
+use crate::foundation::names::PUBLIC;
+use crate::foundation::settings::ScanMethods;
 use crate::foundation::{layout, lock};
 
 const PUBLIC_SCHEMA: Oid = 2200;
@@ -464,6 +465,14 @@ impl Catalog {
     pub(crate) fn require(&self, oid: Oid) -> Result<&Arc<Table>> {
         self.table(oid)
             .ok_or_else(|| error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist"))
+    }
+
+    pub(crate) fn require_routine(&self, oid: Oid) -> Result<(&Arc<Object>, &Routine)> {
+        let found = self
+            .objects
+            .get(oid)
+            .and_then(|object| Some((object, object.routine()?)));
+        found.ok_or_else(|| error!(UNDEFINED_FUNCTION, "function with OID {oid} does not exist"))
     }
 
     /// The foreign keys that point at a table.

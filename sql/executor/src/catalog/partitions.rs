@@ -1,8 +1,7 @@
-//! Routes rows to partitions. A partitioned table stores nothing, and each partition is a table
-//! that may order its columns differently.
+//! The partitions of a table in bound form. A partitioned table stores nothing, and each partition
+//! is a table that may order its columns differently.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_planner::schema::{Oid, Table};
@@ -10,9 +9,8 @@ use sql_planner::{Comparison, Expr};
 use sql_types::{Datum, Result, partition_hash};
 
 use super::Catalog;
-use super::rules::{Rules, bind_key, format_values};
-use crate::evaluation::Context;
-use crate::statements::outcome::Row;
+use super::rules::bind_key;
+use crate::foundation::Row;
 
 /// The direct partitions of one table.
 pub(crate) struct Partitions {
@@ -67,7 +65,7 @@ impl Partitions {
         }))
     }
 
-    fn find(&self, key: &[Datum]) -> Option<Oid> {
+    pub(crate) fn find(&self, key: &[Datum]) -> Option<Oid> {
         let found = match self.strategy {
             Strategy::List => self.listed.get(&key[0]).copied(),
             Strategy::Range if key.iter().any(Datum::is_null) => None,
@@ -110,13 +108,6 @@ impl Partitions {
             .iter()
             .map(|(oid, bound)| (*oid, bound))
             .chain(self.default.map(|oid| (oid, &PartitionBound::Default)))
-    }
-
-    fn key_of(&self, context: &Context, row: &[Datum]) -> Result<Row> {
-        self.key
-            .iter()
-            .map(|part| part.eval(row, &context.eval()))
-            .collect()
     }
 
     /// The partitions that may have rows whose first key part compares in each of these ways with
@@ -198,53 +189,4 @@ pub(crate) fn convert(mut row: Row, from: &Table, to: &Table) -> Row {
 pub(crate) fn translate(mut expr: Expr, from: &Table, to: &Table) -> Expr {
     expr.substitute(&|position, ty| Some(Expr::column(position_in(to, from, position), ty)));
     expr
-}
-
-impl Context {
-    /// The table that must store a row of this one, and the row in its order.
-    pub(crate) fn route(&self, mut rules: Arc<Rules>, mut row: Row) -> Result<(Arc<Rules>, Row)> {
-        while let Some(partitions) = &rules.partitions {
-            let key = partitions.key_of(self, &row)?;
-            let Some(oid) = partitions.find(&key) else {
-                let error = error!(
-                    CHECK_VIOLATION,
-                    "no partition of relation \"{}\" found for row", rules.table.name
-                );
-                let values = format_values(
-                    self,
-                    key.iter().zip(partitions.key.iter().map(|part| part.ty)),
-                );
-                return Err(self.violation(
-                    error,
-                    &rules.table,
-                    format!("Partition key of the failing row contains ({values})."),
-                ));
-            };
-            let partition = self.catalog().rules(oid)?;
-            (row, rules) = (convert(row, &rules.table, &partition.table), partition);
-        }
-        Ok((rules, row))
-    }
-
-    /// Whether a row meets the bounds of its table and of that table's ancestors.
-    pub(crate) fn is_within_bounds(&self, rules: &Rules, row: &[Datum]) -> Result<bool> {
-        let Some(parent) = rules
-            .parent
-            .map(|oid| self.catalog().rules(oid))
-            .transpose()?
-        else {
-            return Ok(true);
-        };
-        let row = convert(row.to_vec(), &rules.table, &parent.table);
-        let found = parent
-            .partitions
-            .as_ref()
-            .map(|partitions| {
-                partitions
-                    .key_of(self, &row)
-                    .map(|key| partitions.find(&key))
-            })
-            .transpose()?;
-        Ok(found.flatten() == Some(rules.table.oid) && self.is_within_bounds(&parent, &row)?)
-    }
 }

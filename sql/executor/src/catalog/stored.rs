@@ -19,7 +19,7 @@ use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ide
 
 use super::Catalog;
 use super::rules::CONDITION;
-use crate::evaluation::instance::QueryEngine;
+use crate::evaluation::query::engine::QueryEngine;
 use crate::foundation::layout;
 
 /// The type that the value of an expression is assigned to.

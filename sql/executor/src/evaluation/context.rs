@@ -10,23 +10,19 @@ use sql_planner::objects::{Object, Objects};
 use sql_planner::schema::{Database, Oid, Privilege, Table};
 use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_storage::{Transaction, User};
-use sql_types::{Datum, Error, Function, Result};
+use sql_types::{Datum, Function, Result};
 
 use super::Scope;
 use super::explain::Meter;
 use super::query::on_demand::OnDemand;
-use super::scope::SessionState;
+use super::session_state::SessionState;
+use super::statement_state::{AfterEvents, Compound};
 use crate::catalog::Catalog;
 use crate::catalog::stored::Relations;
+use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::foundation::settings::Values;
-use crate::statements::dml::{AfterEvents, Compound};
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, lock};
 use crate::syntax::Name;
-
-/// Stands for the session's own temporary schema, whose name is this and a number.
-pub(crate) const TEMPORARY_SCHEMA: &str = "pg_temp";
-const RESTART_MESSAGE: &str =
-    "could not serialize access because what the statement uses kept changing";
 
 /// The environment in which a statement is bound and evaluated.
 pub struct Context {
@@ -142,11 +138,11 @@ impl Context {
         table: Oid,
         compute: impl Future<Output = Result<Vec<Row>>>,
     ) -> Result<Arc<[Row]>> {
-        if let Some(rows) = crate::foundation::lock(&self.system_rows).get(&table) {
+        if let Some(rows) = lock(&self.system_rows).get(&table) {
             return Ok(rows.clone());
         }
         let rows: Arc<[Row]> = compute.await?.into();
-        crate::foundation::lock(&self.system_rows).insert(table, rows.clone());
+        lock(&self.system_rows).insert(table, rows.clone());
         Ok(rows)
     }
 
@@ -426,36 +422,5 @@ impl sql_planner::Catalog for Context {
             .bindings
             .as_deref()
             .map(|bindings| bindings as &dyn Variables)
-    }
-}
-
-pub(crate) fn is_temporary_schema(name: &str) -> bool {
-    name.starts_with(TEMPORARY_SCHEMA)
-}
-
-pub(crate) fn is_system_schema(name: &str) -> bool {
-    matches!(name, "pg_catalog" | "information_schema")
-}
-
-/// Asks the session to undo the statement and run it on a new snapshot. Its locks stay held, so the
-/// retry makes progress.
-pub(crate) fn restart() -> Error {
-    error!(SERIALIZATION_FAILURE, "{RESTART_MESSAGE}")
-}
-
-pub(crate) fn is_restart(error: &Error) -> bool {
-    error.message == RESTART_MESSAGE
-}
-
-/// Turns a request for a restart into a plain error, for a query of which some rows have been used
-/// already.
-pub(crate) fn without_restart(error: Error) -> Error {
-    if is_restart(&error) || sql_storage::is_stale_catalog(&error) {
-        error!(
-            SERIALIZATION_FAILURE,
-            "could not serialize access due to a concurrent change while rows were being fetched"
-        )
-    } else {
-        error
     }
 }

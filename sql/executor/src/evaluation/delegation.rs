@@ -9,10 +9,10 @@ use sql_planner::schema::{Database, Oid, Table};
 use sql_storage::{Isolation, Place, Storage, User};
 use sql_types::{Result, Type};
 
-use super::context::is_temporary_schema;
 use super::{Context, Instance, Scope};
 use crate::foundation::interrupt::Canceller;
 use crate::foundation::layout;
+use crate::foundation::names::is_temporary_schema;
 use crate::foundation::settings::{Identity, Origin, Settings};
 
 /// What a worker needs to know of a statement.

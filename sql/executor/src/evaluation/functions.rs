@@ -1,21 +1,21 @@
-//! Functions that read or change the session, and sequences.
+//! Functions that read or change the session.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
-use sql_planner::schema::{Oid, Privilege, Sequence, Table};
+use sql_planner::schema::{Oid, Privilege};
 use sql_planner::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_storage::SequenceOptions;
 use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility};
 
-use super::Context;
-use super::context::is_temporary_schema;
-use crate::foundation::lock;
+use super::query::QueryPlan;
+use super::{Context, Rows};
+use crate::foundation::names::is_temporary_schema;
 use crate::foundation::settings::SERVER_VERSION;
-use crate::statements::outcome::{Row, Rows};
-use crate::statements::plan::QueryPlan;
+use crate::foundation::{Row, lock};
+use crate::statements::routines;
 
 /// Whether a function has an effect that stays when its statement is undone.
 fn is_irreversible(name: &str) -> bool {
@@ -57,7 +57,7 @@ impl Env for Context {
         } else {
             None
         };
-        crate::statements::routines::call(fetcher.as_deref().unwrap_or(self), function, args, None)
+        routines::call(fetcher.as_deref().unwrap_or(self), function, args, None)
     }
 
     fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
@@ -140,6 +140,19 @@ impl Context {
             .wait(self.transaction().next_values(b"txid", &options, 1))?
             .map_or(0, |(id, _)| id);
         Ok(*self.session().variables().transaction_id.get_or_insert(id))
+    }
+
+    /// Evaluates `pg_accept_split_transactions`, and returns whether there were any.
+    fn accept_splits(&self) -> Result<bool> {
+        ensure!(
+            self.is_superuser(),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for function pg_accept_split_transactions"
+        );
+        self.require_writable("pg_accept_split_transactions()")?;
+        self.require_level_6("finding split transactions")?;
+        self.wait(self.session().database.store.accept_splits())
+            .map(|splits| !splits.is_empty())
     }
 
     fn session_function(&self, name: &str, args: &[Datum]) -> Result<Datum> {
@@ -276,112 +289,4 @@ impl Runtime for Context {
         }
         Ok(())
     }
-}
-
-impl Context {
-    /// A sequence's last value, and whether `nextval` has returned it.
-    pub async fn sequence_state(&self, table: &Table) -> Result<(i64, bool)> {
-        Ok(self
-            .transaction()
-            .sequence(&table.storage.to_be_bytes())
-            .await?
-            .unwrap_or((sequence_of(table)?.start, false)))
-    }
-
-    /// Advances a sequence `count` times, without checking privileges.
-    pub(crate) async fn next_values(&self, table: &Table, count: usize) -> Result<Vec<i64>> {
-        let &Sequence {
-            start,
-            increment,
-            min,
-            max,
-            cycle,
-            ..
-        } = sequence_of(table)?;
-        let (id, options) = (
-            table.storage.to_be_bytes(),
-            SequenceOptions {
-                start,
-                increment,
-                min,
-                max,
-                cycle,
-            },
-        );
-        self.require_writable("nextval()")?;
-        self.guard(table.oid);
-        let mut values = Vec::with_capacity(count);
-        while values.len() < count {
-            let Some((first, taken)) = self
-                .transaction()
-                .next_values(&id, &options, (count - values.len()) as u64)
-                .await?
-            else {
-                let (end, limit) = if increment > 0 {
-                    ("maximum", max)
-                } else {
-                    ("minimum", min)
-                };
-                bail!(
-                    SEQUENCE_GENERATOR_LIMIT_EXCEEDED,
-                    "nextval: reached {end} value of sequence \"{}\" ({limit})",
-                    table.name
-                );
-            };
-            values.extend(
-                std::iter::successors(Some(first), |value| value.checked_add(increment))
-                    .take(taken as usize),
-            );
-        }
-        let mut variables = self.session().variables();
-        Arc::make_mut(&mut variables.sequence_values)
-            .extend(values.last().map(|last| (table.oid, *last)));
-        variables.last_sequence = Some(table.oid);
-        Ok(values)
-    }
-
-    async fn set_value(&self, table: &Table, value: i64, is_called: bool) -> Result<()> {
-        let &Sequence { min, max, .. } = sequence_of(table)?;
-        self.require_writable("setval()")?;
-        if !(min..=max).contains(&value) {
-            bail!(
-                NUMERIC_VALUE_OUT_OF_RANGE,
-                "setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})",
-                table.name
-            );
-        }
-        self.guard(table.oid);
-        self.transaction()
-            .set_sequence(&table.storage.to_be_bytes(), value, is_called)
-            .await?;
-        if is_called {
-            Arc::make_mut(&mut self.session().variables().sequence_values).insert(table.oid, value);
-        }
-        Ok(())
-    }
-
-    fn current_value(&self, oid: i64) -> Result<i64> {
-        let Table { oid, name, .. } =
-            &**self.sequence(oid, &[Privilege::Usage, Privilege::Select])?;
-        let value = self.session().variables().sequence_values.get(oid).copied();
-        value.ok_or_else(|| {
-            error!(
-                OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "currval of sequence \"{name}\" is not yet defined in this session"
-            )
-        })
-    }
-
-    fn sequence(&self, oid: i64, any_of: &[Privilege]) -> Result<&Arc<Table>> {
-        let table = self.catalog().require(oid as Oid)?;
-        sequence_of(table)?;
-        self.require_privilege(table, any_of)?;
-        Ok(table)
-    }
-}
-
-pub(crate) fn sequence_of(table: &Table) -> Result<&Sequence> {
-    table
-        .sequence()
-        .ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{}\" is not a sequence", table.name))
 }

@@ -1,21 +1,30 @@
 //! Evaluates expressions and queries.
 
-pub(crate) mod activity;
 pub(crate) mod context;
+pub(crate) mod continuous;
+pub(crate) mod databases;
 pub(crate) mod delegation;
+mod domains;
 pub(crate) mod explain;
-pub(crate) mod functions;
+mod functions;
 pub(crate) mod instance;
 pub(crate) mod locks;
 pub(crate) mod notifications;
-pub(crate) mod placement;
+mod placement;
 pub(crate) mod privileges;
 pub(crate) mod query;
-pub(crate) mod roles;
+pub(crate) mod restart;
+mod roles;
+mod rows;
 pub(crate) mod scope;
+pub(crate) mod sequences;
+pub(crate) mod session_state;
+pub(crate) mod statement_state;
 pub(crate) mod statistics;
 pub(crate) mod usage;
+pub(crate) mod wasm;
 
 pub(crate) use self::context::Context;
 pub(crate) use self::instance::Instance;
+pub use self::rows::Rows;
 pub(crate) use self::scope::Scope;

@@ -14,9 +14,9 @@ use sql_storage::{Isolation, KeyRange, LockMode, LockWait, ScanOptions, View};
 use sql_types::{Datum, Result};
 
 use super::Context;
-use super::activity::Events;
 use super::instance::OpenDatabase;
-use super::scope::SessionState;
+use super::session_state::SessionState;
+use super::session_state::activity::Events;
 use crate::foundation::{layout, lock};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

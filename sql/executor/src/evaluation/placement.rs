@@ -1,86 +1,20 @@
-//! Where tables are stored, and table locks in a database of several stores.
-//!
-//! A writer guards a table in one store that it uses anyway. DDL locks it in the home store and in
-//! those of all its partitions.
+//! Reports where tables are stored, and their sizes.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use sql_planner::schema::{Oid, Privilege, Table, TableKind};
+use sql_planner::schema::{Privilege, Table, TableKind};
 use sql_storage::Place;
 use sql_types::{Datum, Result, quote_ident};
 
 use super::Context;
-use crate::catalog::Catalog;
-use crate::foundation::layout::{self, record};
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 /// The size of a table or index is estimated from this many entries.
 const SAMPLE_ROWS: u64 = 32;
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
-impl Catalog {
-    pub(crate) fn place_of(&self, relation: Oid) -> Place {
-        self.table(relation)
-            .map_or(Place::HOME, |table| Place::of_storage(table.storage))
-    }
-
-    /// Every key on which a relation may be guarded. The first is its record.
-    pub(crate) fn lock_keys(&self, relation: Oid) -> Vec<Bytes> {
-        let places = BTreeSet::from_iter(
-            self.family(relation)
-                .into_iter()
-                .map(|member| self.place_of(member))
-                .chain([Place::HOME]),
-        );
-        places
-            .into_iter()
-            .map(|place| place.mirror(&layout::catalog_key(record::TABLE, relation)))
-            .collect()
-    }
-}
-
 impl Context {
-    /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next
-    /// request.
-    pub(crate) fn guard(&self, relation: Oid) {
-        if let Some(fetcher) = self.fetcher() {
-            return fetcher.guard(relation);
-        }
-        let place = if self.session().database.store.is_distributed() {
-            self.catalog().place_of(relation)
-        } else {
-            Place::HOME
-        };
-        self.transaction()
-            .guard_in(place, layout::catalog_key(record::TABLE, relation));
-    }
-
-    /// Guards the partitions that have these rows, before those are locked. A split would otherwise
-    /// make them look deleted.
-    pub(crate) fn guard_holders(&self, table: &Table, keys: &[Bytes]) {
-        let others = keys
-            .chunk_by(|a, b| a.first_chunk::<4>() == b.first_chunk())
-            .filter(|run| !run[0].starts_with(&table.storage.to_be_bytes()));
-        others
-            .filter_map(|run| self.catalog().table_of_row(&run[0]))
-            .for_each(|holder| self.guard(holder.oid));
-    }
-
-    /// Guards the target of a statement and the table that has the row, in the store of that row.
-    pub(crate) fn guard_through(&self, target: &Table, holder: &Table) {
-        for oid in [target.oid]
-            .into_iter()
-            .chain((holder.oid != target.oid).then_some(holder.oid))
-        {
-            self.transaction().guard_in(
-                Place::of_storage(holder.storage),
-                layout::catalog_key(record::TABLE, oid),
-            );
-        }
-    }
-
     /// The committed rows of a table, and about the size of their keys and values with its indexes.
     pub(crate) async fn stored_size(&self, table: &Table) -> Result<(u64, u64)> {
         let (store, mut count, mut bytes) = (&self.session().database.store, 0, 0);

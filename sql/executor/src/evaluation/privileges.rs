@@ -6,14 +6,9 @@ use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
 
 use super::Context;
-use super::context::{is_system_schema, is_temporary_schema};
 use crate::foundation::layout;
+use crate::foundation::names::{is_system_schema, is_temporary_schema};
 use crate::syntax::ObjectKind;
-
-/// The grantee that stands for every user.
-pub(crate) const PUBLIC: &str = "public";
-/// The only predefined role. Its members see the statements of all sessions.
-pub(crate) const MONITOR: &str = "pg_monitor";
 
 impl Context {
     /// Whether `user` owns the relation or was granted the privilege.

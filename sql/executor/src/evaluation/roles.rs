@@ -6,8 +6,8 @@ use sql_planner::schema::Table;
 use sql_types::Result;
 
 use super::Context;
-use super::context::restart;
-use super::privileges::PUBLIC;
+use super::restart::restart;
+use crate::foundation::names::{MONITOR, PUBLIC};
 use crate::foundation::settings::{Identity, Origin};
 use crate::syntax::Role;
 
@@ -114,7 +114,7 @@ impl Context {
     #[doc(hidden)]
     pub fn role_exists(&self, name: &str) -> bool {
         name == self.session().user.name
-            || name == crate::evaluation::privileges::MONITOR
+            || name == MONITOR
             || self.catalog().objects().role(name).is_some()
             || self.session().instance.storage.known_user(name).is_some()
     }

@@ -9,8 +9,8 @@ use sql_types::Result;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::lock;
-use crate::statements::outcome::RowStream;
+use super::offload::{block_on, share_cpu};
+use super::{RowStream, lock};
 
 /// Cancels the statement that a session is running.
 #[derive(Clone, Default)]
@@ -78,7 +78,7 @@ impl Interrupt {
     /// Long computations call this often, so it is also where they share their CPU.
     pub(crate) fn check(&self) -> Result<()> {
         let now = Instant::now();
-        crate::foundation::offload::share_cpu(now.into_std());
+        share_cpu(now.into_std());
         self.check_at(now)
     }
 
@@ -113,7 +113,7 @@ impl Interrupt {
 
     /// Like [`Self::run`], for synchronous code. It blocks a thread that serves no other session.
     pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        crate::foundation::offload::block_on(self.run(Box::pin(work)))
+        block_on(self.run(Box::pin(work)))
     }
 
     pub(crate) fn stream(&self, rows: RowStream) -> RowStream {

@@ -28,7 +28,7 @@ use sql_planner::schema::{Oid, Table};
 use sql_storage::KeyRange;
 use sql_types::{Datum, Error, Result, encoding};
 
-use crate::statements::outcome::Row;
+use super::Row;
 
 /// Covers the catalog records and the key and row encodings. A database stays in the first format,
 /// which older releases read, until it gets an object, column type or missing value of the second.
@@ -43,7 +43,7 @@ pub(crate) const FOURTH_FORMAT: u32 = 4;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
-/// The state of [continuous views](crate::statements::dml::continuous).
+/// The state of [continuous views](crate::evaluation::continuous).
 pub(crate) const CONTINUOUS: u32 = 3;
 pub(crate) const PLACEMENT: u32 = 4;
 pub(crate) const PREFIX_BYTES: usize = 4;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sql_storage::{Isolation, User};
 use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
-use crate::evaluation::query::access::ScanMethods;
+use crate::evaluation::query::access::choice::Choice;
 
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
@@ -637,6 +637,24 @@ pub(crate) fn split_identifiers(text: &str, separator: char) -> Option<Vec<Strin
         }
     }
     (!quoted).then_some(names)
+}
+
+/// The settings `enable_seqscan`, `enable_indexscan` and `enable_bitmapscan`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct ScanMethods {
+    pub(crate) sequential: bool,
+    /// One B-tree, possibly for its order.
+    pub(crate) index: bool,
+    /// Any indexes, without an order.
+    pub(crate) bitmap: bool,
+}
+
+impl ScanMethods {
+    pub(crate) const ALL: Self = Self {
+        sequential: true,
+        index: true,
+        bitmap: true,
+    };
 }
 
 #[cfg(test)]

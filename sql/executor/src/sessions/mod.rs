@@ -3,12 +3,10 @@
 //! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement
 //! early.
 
-mod cursors;
-mod modes;
+mod maintainer;
 mod parsing;
 mod predecessors;
 mod prepared;
-mod restart;
 mod splits;
 mod statement;
 mod temporary;
@@ -23,24 +21,22 @@ use sql_planner::schema::Database;
 use sql_storage::{Isolation, Split, User};
 use sql_types::{Datum, Result, Type};
 
-pub(crate) use self::cursors::{Cursors, Fetched, Window};
-pub(crate) use self::modes::ModeLimits;
 use self::parsing::StatementCache;
-pub(crate) use self::parsing::reserve;
 use self::prepared::{Arguments, Source};
 pub use self::prepared::{Parsed, Prepared};
-pub(crate) use self::restart::RestartPoint;
 use self::transaction::OpenTransaction;
-use crate::evaluation::activity::Events;
 use crate::evaluation::instance::OpenDatabase;
 use crate::evaluation::locks::database::DatabaseLock;
+use crate::evaluation::restart::without_restart;
+use crate::evaluation::session_state::Notice;
+use crate::evaluation::session_state::activity::Events;
 use crate::evaluation::usage::Execution;
-use crate::evaluation::{Context, Instance, Scope};
+use crate::evaluation::{Context, Instance, Rows, Scope};
 use crate::foundation::interrupt::Canceller;
-use crate::foundation::lock;
 use crate::foundation::settings::{REPORTED, Settings, Values};
+use crate::foundation::{Field, Row, lock};
 use crate::statements::dml::CopyIn;
-use crate::statements::outcome::{Field, Notice, Outcome, Row, Tag};
+use crate::statements::outcome::{Outcome, Tag};
 
 /// An authenticated connection request.
 pub struct Login {
@@ -52,17 +48,6 @@ pub struct Login {
     pub process_id: i32,
     /// Initial values of run-time parameters.
     pub options: Vec<(String, String)>,
-}
-
-/// The transaction status that `ReadyForQuery` reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// Outside a transaction block.
-    Idle,
-    /// In a transaction block.
-    InTransaction,
-    /// In a block that rejects statements until it is rolled back.
-    Failed,
 }
 
 /// One client's connection to a database.
@@ -267,15 +252,9 @@ impl Session {
 
     /// Computes the next rows of a result of [`Self::execute_suspendable`].
     #[doc(hidden)]
-    pub async fn next_suspended_batch(
-        &mut self,
-        rows: &mut crate::statements::outcome::Rows,
-    ) -> Result<Option<Vec<Row>>> {
+    pub async fn next_suspended_batch(&mut self, rows: &mut Rows) -> Result<Option<Vec<Row>>> {
         let _fetching = self.scope.begin_fetch();
-        let batch = rows
-            .next_batch()
-            .await
-            .map_err(crate::evaluation::context::without_restart);
+        let batch = rows.next_batch().await.map_err(without_restart);
         self.adopt_changes();
         batch
     }

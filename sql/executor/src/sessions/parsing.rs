@@ -9,6 +9,7 @@ use sql_types::{Error, Result, Type};
 
 use super::{Arguments, Parsed, Session, Source};
 use crate::foundation::offload::leave_io_thread;
+use crate::syntax::memory::{PARSING_BYTES, RETAINED_BYTES};
 use crate::syntax::shape::{CACHED_TEXT_BYTES_MAX, Shape};
 use crate::syntax::{self, Statement};
 
@@ -17,10 +18,6 @@ const CACHED_STATEMENTS_MAX: usize = 256;
 /// The parser cannot be interrupted, so a longer text is parsed on a thread that a cancelled
 /// statement does not wait for.
 const LARGE_TEXT_BYTES: usize = 64 << 10;
-/// Upper estimates of memory for each token and each byte of text: while it is parsed, and
-/// afterwards for its tree and plan.
-const PARSING_BYTES: [usize; 2] = [600, 8];
-const RETAINED_BYTES: [usize; 2] = [300, 3];
 
 /// The text of one or more statements, and the reservation for their trees.
 pub(super) struct Text {
@@ -29,16 +26,6 @@ pub(super) struct Text {
 }
 
 type Statements = (Arc<Text>, Vec<(Range<usize>, Statement)>);
-
-/// Reserves the memory for the trees and plans of a routine's text.
-pub(crate) fn reserve(sql: &str, memory: &Memory) -> Result<Budget> {
-    let mut budget = memory.budget();
-    budget
-        .charge_bytes(
-            sql_syntax::count_tokens(sql) * PARSING_BYTES[0] + sql.len() * PARSING_BYTES[1],
-        )
-        .map(|()| budget)
-}
 
 /// Reserves memory, and returns the work of parsing.
 fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statements> + use<>> {

@@ -8,6 +8,7 @@ use sql_types::{Result, sqlstate};
 
 use super::Session;
 use crate::statements::outcome::Outcome;
+use crate::statements::utility::run_utility;
 use crate::syntax::{Ddl, Utility};
 
 /// How long a new user's first connection waits for each table of its predecessor.
@@ -81,11 +82,11 @@ impl Session {
     /// Runs `SET`. If it names a role that has a predecessor, the current transaction retires that
     /// first.
     pub(super) async fn run_set(&mut self, statement: &Utility) -> Result<Outcome> {
-        let result = self.scope.run_utility(statement).await;
+        let result = run_utility(&mut self.scope, statement).await;
         let Some(name) = self.scope.session.variables().predecessors.pop_first() else {
             return result;
         };
         Box::pin(self.run_internal(Ddl::RetirePredecessor(name))).await?;
-        self.scope.run_utility(statement).await
+        run_utility(&mut self.scope, statement).await
     }
 }

@@ -8,9 +8,8 @@ use sql_types::{Datum, Error, Result, Type};
 use super::parsing::{Text, parse_one};
 use crate::evaluation::usage::CachedEntry;
 use crate::evaluation::{Context, Scope};
-use crate::foundation::lock;
 use crate::foundation::short::{is_plain_parameter, is_short_value};
-use crate::statements::outcome::Field;
+use crate::foundation::{Field, lock};
 use crate::statements::plan::Plan;
 use crate::syntax::{Destination, Statement};
 

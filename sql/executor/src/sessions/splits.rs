@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use sql_planner::schema::TableKind;
 use sql_storage::{Place, Split};
-use sql_types::{Error, Result, quote_ident};
+use sql_types::{Error, quote_ident};
 
 use super::Session;
 use crate::catalog::Catalog;
-use crate::evaluation::Context;
 
 /// Per side of the split.
 const NAMED_TABLES_MAX: usize = 10;
@@ -31,21 +30,6 @@ impl Session {
                 .notify("WARNING", warning(&self.scope.catalog, &splits));
             self.reported_splits = Some(splits);
         }
-    }
-}
-
-impl Context {
-    /// Evaluates `pg_accept_split_transactions`, and returns whether there were any.
-    pub(crate) fn accept_splits(&self) -> Result<bool> {
-        ensure!(
-            self.is_superuser(),
-            INSUFFICIENT_PRIVILEGE,
-            "permission denied for function pg_accept_split_transactions"
-        );
-        self.require_writable("pg_accept_split_transactions()")?;
-        self.require_level_6("finding split transactions")?;
-        self.wait(self.session().database.store.accept_splits())
-            .map(|splits| !splits.is_empty())
     }
 }
 

@@ -13,17 +13,17 @@ use sql_planner::binder::bind_scalar;
 use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type};
 
-use super::cursors::Window;
-use super::utility::show_columns;
-use super::{Arguments, Login, Prepared, RestartPoint, Session, Source};
-use crate::evaluation::Context;
-use crate::evaluation::context::without_restart;
-use crate::evaluation::scope::RESTARTS_MAX;
+use super::{Arguments, Login, Prepared, Session, Source};
+use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
+use crate::evaluation::session_state::cursors::Window;
 use crate::evaluation::usage::Execution;
+use crate::evaluation::{Context, Rows};
+use crate::foundation::Field;
 use crate::foundation::offload::leave_io_thread;
-use crate::statements::outcome::{Field, Outcome, Rows, Tag};
+use crate::statements::outcome::{Outcome, Tag};
 use crate::statements::plan::Plan;
 use crate::statements::suspended::{open_cursor, open_portal, run_to_end};
+use crate::statements::utility::show_columns;
 use crate::statements::{ddl, routines};
 use crate::syntax::{Ddl, Destination, Statement, Utility};
 
@@ -46,7 +46,7 @@ impl Session {
         let keys = self.scope.transaction.key_counts();
         let mut outcome = self.run_until_done(source, arguments).await?;
         self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)
-            .and_then(|own| own.finish_with(&mut outcome));
+            .and_then(|execution| count_execution(execution, &mut outcome));
         Ok(outcome)
     }
 
@@ -394,4 +394,16 @@ fn explain_columns(is_json: bool) -> Arc<[Field]> {
         "QUERY PLAN",
         if is_json { Type::Json } else { Type::Text },
     )])
+}
+
+/// Counts the execution now, or when its rows have been read. That of `COPY FROM` is returned
+/// for the caller to finish.
+fn count_execution(execution: Execution, outcome: &mut Outcome) -> Option<Execution> {
+    match outcome {
+        Outcome::Empty => {}
+        Outcome::CopyIn { .. } => return Some(execution),
+        Outcome::Rows { rows, .. } | Outcome::CopyOut { rows, .. } => execution.finish_after(rows),
+        Outcome::Done(tag) | Outcome::Deallocate(_, tag) => execution.finish(tag.rows.unwrap_or(0)),
+    }
+    None
 }

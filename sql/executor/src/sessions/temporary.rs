@@ -5,7 +5,9 @@ use sql_types::Result;
 
 use super::Session;
 use crate::catalog::Property;
+use crate::evaluation::restart::RESTARTS_MAX;
 use crate::foundation::layout;
+use crate::foundation::settings::{Identity, Origin};
 use crate::statements::ddl;
 use crate::syntax::{Ddl, Name, ObjectKind};
 
@@ -81,9 +83,9 @@ impl Session {
             let variables = &mut *session.variables();
             let saved = (variables.settings.clone(), variables.notices.len());
             variables.settings.set_identity(
-                crate::foundation::settings::Identity {
+                Identity {
                     is_superuser: true,
-                    origin: crate::foundation::settings::Origin::Server,
+                    origin: Origin::Server,
                     ..saved.0.current.identity.clone()
                 },
                 true,
@@ -94,7 +96,7 @@ impl Session {
             variables.writing.clear();
             saved
         };
-        let mut restarts = 0..crate::evaluation::scope::RESTARTS_MAX;
+        let mut restarts = 0..RESTARTS_MAX;
         let result = loop {
             self.scope.transaction.start_statement();
             match self

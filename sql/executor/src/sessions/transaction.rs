@@ -6,12 +6,14 @@ use std::sync::Arc;
 use sql_planner::schema::Oid;
 use sql_types::Result;
 
-use super::{ModeLimits, Session, Source, Status};
+use super::{Session, Source};
 use crate::catalog::Catalog;
-use crate::evaluation::Scope;
-use crate::evaluation::scope::Mark;
+use crate::evaluation::session_state::modes::ModeLimits;
+use crate::evaluation::session_state::{Mark, Status};
+use crate::evaluation::{Context, Scope};
 use crate::foundation::lock;
 use crate::foundation::offload::{block_on, leave_io_thread};
+use crate::statements::ddl;
 use crate::statements::dml::verify_deferred;
 use crate::statements::outcome::Outcome;
 use crate::statements::routines::Control;
@@ -127,7 +129,7 @@ impl Session {
     pub(crate) async fn background_context(
         &self,
         transaction: sql_storage::Transaction,
-    ) -> Result<Arc<crate::evaluation::Context>> {
+    ) -> Result<Arc<Context>> {
         let session = &self.scope.session;
         let identity = self.environment().borrowed_identity(&session.user.name);
         session.variables().settings.set_identity(identity, false)?;
@@ -234,16 +236,12 @@ impl Session {
                 self.require_no_block(&format!("{tag} CONCURRENTLY"))?;
                 leave_io_thread().await;
                 // A position would have to be converted with the statement's text.
-                Box::pin(crate::statements::ddl::run_concurrently(
-                    &self.scope,
-                    statement,
-                    tag,
-                ))
-                .await
-                .map_err(|mut error| {
-                    error.position = None;
-                    error
-                })?;
+                Box::pin(ddl::run_concurrently(&self.scope, statement, tag))
+                    .await
+                    .map_err(|mut error| {
+                        error.position = None;
+                        error
+                    })?;
                 tag
             }
             TransactionControl::Savepoint(name) => {

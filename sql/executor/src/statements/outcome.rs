@@ -3,24 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryStreamExt};
-use sql_types::{Datum, Error, Result};
-
 use super::dml::CopyIn;
-use crate::evaluation::Context;
-
-/// The values of one row.
-pub type Row = Vec<Datum>;
-
-/// Batches of rows.
-pub type RowStream = BoxStream<'static, Result<Vec<Row>>>;
-
-/// A column of a result.
-pub type Field = sql_planner::OutputColumn;
-
-/// Lower-case option names, each with no value, one value or a list of columns.
-pub type CopyOptions = Vec<(String, Vec<String>)>;
+use crate::evaluation::Rows;
+use crate::foundation::Field;
+use crate::syntax::CopyOptions;
 
 /// What the client receives for a statement.
 pub enum Outcome {
@@ -80,62 +66,5 @@ impl fmt::Display for Tag {
         formatter.write_str(self.command)?;
         self.rows
             .map_or(Ok(()), |rows| write!(formatter, " {rows}"))
-    }
-}
-
-/// A message that does not fail the statement.
-pub struct Notice {
-    /// `NOTICE` or `WARNING`.
-    pub severity: &'static str,
-    /// The code and text.
-    pub error: Error,
-}
-
-/// The rows of a result.
-pub enum Rows {
-    /// Already computed.
-    Ready(Vec<Row>),
-    /// Computed on demand. Finish or drop the stream before the session's next statement.
-    Stream(RowStream),
-}
-
-impl Rows {
-    /// Takes the next rows, or `None` at the end.
-    pub async fn next_batch(&mut self) -> Result<Option<Vec<Row>>> {
-        match self {
-            Self::Ready(rows) => Ok((!rows.is_empty()).then(|| std::mem::take(rows))),
-            Self::Stream(stream) => stream.try_next().await,
-        }
-    }
-
-    pub(crate) fn preceded_by(first: Vec<Row>, rest: RowStream) -> Self {
-        Self::Stream(stream::iter([Ok(first)]).chain(rest).boxed())
-    }
-
-    pub(crate) fn into_stream(self) -> RowStream {
-        match self {
-            Self::Ready(rows) => stream::iter([Ok(rows)]).boxed(),
-            Self::Stream(stream) => stream,
-        }
-    }
-
-    pub(crate) async fn collect(mut self, context: &Context) -> Result<Vec<Row>> {
-        self.take_at_least(usize::MAX, context).await
-    }
-
-    /// Takes whole batches until it has `count` rows. It returns fewer only at the end.
-    pub(crate) async fn take_at_least(
-        &mut self,
-        count: usize,
-        context: &Context,
-    ) -> Result<Vec<Row>> {
-        let (mut rows, mut budget) = (Vec::new(), context.budget());
-        while rows.len() < count
-            && let Some(batch) = self.next_batch().await?
-        {
-            batch.iter().try_for_each(|row| budget.charge(row))?;
-            rows.extend(batch);
-        }
-        Ok(rows)
     }
 }

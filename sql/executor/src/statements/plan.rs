@@ -6,21 +6,23 @@ use std::time::Instant;
 use futures::TryStreamExt;
 use sql_planner::effects::{Program, RowCheck};
 use sql_planner::side_effects::SideEffects;
-use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
+use sql_planner::{Access, BoundStatement, Subquery, binder};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Function, Result, Type};
 
 use super::dml::{Handoff, Insert, Merge, Modify, copied_columns, must_interleave};
-use super::outcome::{Field, Outcome, RowStream, Rows, Tag};
+use super::outcome::{Outcome, Tag};
 use crate::catalog::Catalog;
-use crate::evaluation::explain::{Estimate, ExplainOptions, PlanNode, Stage};
+use crate::evaluation::explain::{Estimate, PlanNode, Stage};
+use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
-use crate::evaluation::query::lookup::Lookup;
 use crate::evaluation::query::on_demand::OnDemand;
-use crate::evaluation::query::select::{Attempt, Select};
-use crate::evaluation::{Context, Scope};
+use crate::evaluation::{Context, Rows, Scope};
+use crate::foundation::layout::{self, record};
+use crate::foundation::settings::ScanMethods;
 use crate::foundation::short::is_plain;
-use crate::syntax::{Name, Planned, column_reference};
+use crate::foundation::{Field, Row, RowStream};
+use crate::syntax::{ExplainOptions, Name, Planned, column_reference};
 
 /// A bound statement with its access paths.
 pub(crate) struct Plan {
@@ -45,7 +47,7 @@ pub(crate) struct Plan {
     /// See [`must_interleave`].
     is_interleaved: bool,
     generation: u64,
-    scan_methods: crate::evaluation::query::access::ScanMethods,
+    scan_methods: ScanMethods,
     search_path: Arc<[String]>,
     /// Whose policies were applied, and whether they may be.
     security: (Arc<str>, bool),
@@ -230,23 +232,15 @@ impl Plan {
                 .map(|access| access.relation)
                 .chain(holder.rules.parent)
                 .chain([holder.table().oid]);
-            context
-                .transaction()
-                .trust_catalog_if_guarded(relations.map(|oid| {
-                    crate::foundation::layout::catalog_key(
-                        crate::foundation::layout::record::TABLE,
-                        oid,
-                    )
-                }));
+            context.transaction().trust_catalog_if_guarded(
+                relations.map(|oid| layout::catalog_key(record::TABLE, oid)),
+            );
         }
         Ok(())
     }
 
     /// The input of `CALL`.
-    pub(crate) async fn arguments(
-        &self,
-        context: &Context,
-    ) -> Result<crate::statements::outcome::Row> {
+    pub(crate) async fn arguments(&self, context: &Context) -> Result<Row> {
         Ok(self
             .rows(context, Demand::All)
             .await?
@@ -592,91 +586,4 @@ pub(crate) enum Input<'a> {
     Values(&'a Vec<Vec<Option<sql_planner::Expr>>>),
     Table(&'a Arc<AccessPath>),
     Query(&'a QueryPlan),
-}
-
-/// A query and the engine that runs it.
-pub(crate) enum QueryPlan {
-    Simple(Arc<Select>),
-    Lookup(Box<Lookup>),
-    General(Box<Query>),
-}
-
-impl QueryPlan {
-    pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
-        Ok(match query.as_simple() {
-            Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple, query)?)),
-            None if let Some(lookup) = Lookup::new(catalog, query) => {
-                Self::Lookup(Box::new(lookup))
-            }
-            None => Self::General(Box::new(query.clone())),
-        })
-    }
-
-    pub(crate) async fn run(&self, context: &Context) -> Result<Rows> {
-        let query = match self {
-            Self::Lookup(lookup) => return lookup.run(context).await.map(Rows::Ready),
-            Self::Simple(select) if let Some(lookup) = &select.lookup => {
-                return lookup.run(context).await.map(Rows::Ready);
-            }
-            Self::Simple(select) => match Box::pin(select.run(context)).await? {
-                Attempt::Done(rows) => return Ok(rows),
-                Attempt::TooLarge(query) => query,
-            },
-            Self::General(query) => query,
-        };
-        // The stream may be read after the session's last chance to replan, so the catalog is
-        // verified first.
-        context.transaction().finish_statement().await?;
-        let matched = Box::pin(crate::statements::dml::continuous::read_views(
-            context, query,
-        ))
-        .await?;
-        let (engine, query) = (
-            &context.session().instance.engine,
-            matched.as_ref().unwrap_or(query),
-        );
-        let Some(meter) = context.meter.get() else {
-            return engine
-                .query(query, &context.shared())
-                .await
-                .map(Rows::Stream);
-        };
-        let (rows, report) = engine.measure(query, &context.shared()).await?;
-        meter.add_report(self, report);
-        Ok(Rows::Stream(rows))
-    }
-
-    async fn describe(&self, context: &Context) -> Result<PlanNode> {
-        let query = match self {
-            _ if let Some(report) = context
-                .meter
-                .get()
-                .and_then(|meter| meter.take_report(self)) =>
-            {
-                return report();
-            }
-            Self::Simple(select)
-                if let Some(lookup) = context.meter.get().and(select.lookup.as_ref()) =>
-            {
-                // It is the same plan, whose measurements are in the lookup.
-                return Ok(lookup.describe(context));
-            }
-            Self::Lookup(lookup) => return Ok(lookup.describe(context)),
-            Self::Simple(select) => match select.describe(context).await? {
-                Attempt::Done(plan) => return Ok(plan),
-                Attempt::TooLarge(query) => query,
-            },
-            Self::General(query) => query,
-        };
-        let matched = Box::pin(crate::statements::dml::continuous::read_views(
-            context, query,
-        ))
-        .await?;
-        context
-            .session()
-            .instance
-            .engine
-            .describe(matched.as_ref().unwrap_or(query), &context.shared())
-            .await
-    }
 }

@@ -5,54 +5,18 @@
 //! Its side effects belong to the statement that fetches the row, the *fetcher*, and so to the
 //! session's real transaction.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_types::Result;
 
-use super::outcome::{Outcome, Row, RowStream, Rows};
+use super::outcome::Outcome;
 use super::plan::{Demand, Plan};
-use crate::evaluation::{Context, Scope};
-use crate::foundation::lock;
+use crate::evaluation::{Context, Rows, Scope};
+use crate::foundation::{Row, RowStream};
 
 /// Reserved for the pages that a suspended query has read and not yet used.
 const READ_AHEAD_BYTES: usize = 1 << 20;
-
-/// Makes a statement the fetcher until it is dropped.
-pub(crate) struct Fetching {
-    context: Arc<Context>,
-    previous: Weak<Context>,
-}
-
-impl Scope {
-    /// Returns `None` inside a suspended query, whose own fetcher stays in charge.
-    pub(crate) fn begin_fetch(&self) -> Option<Fetching> {
-        if self.interrupt.is_resumed {
-            return None;
-        }
-        let context = self.context();
-        let previous =
-            std::mem::replace(&mut *lock(&self.session.fetcher), Arc::downgrade(&context));
-        Some(Fetching { context, previous })
-    }
-}
-
-impl Drop for Fetching {
-    fn drop(&mut self) {
-        *lock(&self.context.session().fetcher) = std::mem::take(&mut self.previous);
-    }
-}
-
-impl Context {
-    /// For a suspended query, the context in which its side effects take place.
-    pub(crate) fn fetcher(&self) -> Option<Arc<Self>> {
-        if self.is_suspendable() {
-            lock(&self.session().fetcher).upgrade()
-        } else {
-            None
-        }
-    }
-}
 
 /// Starts a cursor's query. None of its side effects happens before the first fetch.
 pub(crate) async fn open_cursor(plan: &Arc<Plan>, context: &Context) -> Result<Outcome> {

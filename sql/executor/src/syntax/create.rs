@@ -12,7 +12,7 @@ use super::{
     QueryDefinition, Reference, RelationDefinition, Rule, TableDefinition, TableElement, UniqueKey,
     ValueSource, indexes, reject,
 };
-use crate::evaluation::context::{TEMPORARY_SCHEMA, is_temporary_schema};
+use crate::foundation::names::{CONTINUOUS_OPTION, TEMPORARY_SCHEMA, is_temporary_schema};
 
 pub(super) fn relation(
     name: &ast::RangeVar,
@@ -108,9 +108,9 @@ pub(super) fn table_as(
     is_view: bool,
     if_not_exists: bool,
 ) -> Result<Ddl> {
-    let continuous = into.options.extract_if(.., |option| {
-        is_view && option.defname == crate::statements::dml::continuous::OPTION
-    });
+    let continuous = into
+        .options
+        .extract_if(.., |option| is_view && option.defname == CONTINUOUS_OPTION);
     let view_options = continuous
         .map(|option| {
             Ok((

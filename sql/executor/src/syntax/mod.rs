@@ -5,6 +5,7 @@ mod alter;
 mod create;
 mod ddl;
 mod indexes;
+pub(crate) mod memory;
 mod options;
 pub(crate) mod shape;
 mod tree;
@@ -18,8 +19,10 @@ use sql_types::{Error, Result};
 pub(crate) use self::create::{column, column_reference};
 pub(crate) use self::ddl::grant;
 pub(crate) use self::options::text;
+pub use self::options::{CopyOptions, ExplainOptions};
 pub(crate) use self::tree::*;
 pub(crate) use self::utility::setting;
+use crate::foundation::names::PUBLIC;
 
 /// Parses each non-empty statement of `sql`, and returns it with its bytes.
 pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
@@ -121,7 +124,7 @@ impl From<&ast::RoleSpec> for Role {
     fn from(role: &ast::RoleSpec) -> Self {
         match role.roletype.as_str() {
             "ROLESPEC_CSTRING" => Self::Named(role.rolename.clone()),
-            "ROLESPEC_PUBLIC" => Self::Named(crate::evaluation::privileges::PUBLIC.to_owned()),
+            "ROLESPEC_PUBLIC" => Self::Named(PUBLIC.to_owned()),
             "ROLESPEC_SESSION_USER" => Self::Session,
             _ => Self::Current,
         }

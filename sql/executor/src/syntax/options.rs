@@ -123,3 +123,34 @@ pub(super) fn view_options(
     });
     parsed.collect()
 }
+
+/// Lower-case option names, each with no value, one value or a list of columns.
+pub type CopyOptions = Vec<(String, Vec<String>)>;
+
+/// The options of `EXPLAIN`.
+#[derive(Clone, Copy, Debug)]
+pub struct ExplainOptions {
+    /// Whether the statement is run and measured.
+    pub analyze: bool,
+    /// Whether estimates are shown.
+    pub costs: bool,
+    /// Whether the times of operators are shown.
+    pub timing: bool,
+    /// Whether the time of the whole statement is shown.
+    pub summary: bool,
+    /// JSON rather than text.
+    pub json: bool,
+}
+
+impl ExplainOptions {
+    /// The defaults, with or without `ANALYZE`.
+    pub fn new(analyze: bool) -> Self {
+        Self {
+            analyze,
+            costs: true,
+            timing: true,
+            summary: analyze,
+            json: false,
+        }
+    }
+}

@@ -8,7 +8,7 @@ use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
 use sql_types::Type;
 
-use crate::statements::outcome::CopyOptions;
+use super::{CopyOptions, ExplainOptions};
 
 /// A possibly schema-qualified name.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ pub(crate) enum Planned {
 /// What happens to the result of a planned statement.
 pub(crate) enum Destination {
     Client,
-    Explain(crate::evaluation::explain::ExplainOptions),
+    Explain(ExplainOptions),
     Copy(CopyOptions),
     /// `scroll` is `None` without `SCROLL` or `NO SCROLL`.
     Cursor {

@@ -6,10 +6,9 @@ use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 
 use super::options::{is_enabled, text};
 use super::{
-    Assignments, Ddl, Destination, Direction, Name, Planned, Role, Statement, TransactionControl,
-    Utility, ddl, reject,
+    Assignments, CopyOptions, Ddl, Destination, Direction, ExplainOptions, Name, Planned, Role,
+    Statement, TransactionControl, Utility, ddl, reject,
 };
-use crate::statements::outcome::CopyOptions;
 
 /// The bits of `DeclareCursorStmt::options`.
 const CURSOR_BINARY: i32 = 0x1;
@@ -295,7 +294,7 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
 }
 
 fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
-    let (mut options, mut summary) = (crate::evaluation::explain::ExplainOptions::new(false), None);
+    let (mut options, mut summary) = (ExplainOptions::new(false), None);
     for option in &explain.options {
         match option.defname.as_str() {
             "analyze" => options.analyze = is_enabled(option)?,
@@ -324,7 +323,7 @@ fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
     )])?;
     Ok(planned(
         explain.query,
-        Destination::Explain(crate::evaluation::explain::ExplainOptions {
+        Destination::Explain(ExplainOptions {
             summary: summary.unwrap_or(options.analyze),
             ..options
         }),

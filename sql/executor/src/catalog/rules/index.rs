@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sql_planner::binder::bind_stored;
-use sql_planner::definition::{self, Style};
 use sql_planner::objects::IndexOptions;
 use sql_planner::schema::{Index, IndexKey, IndexValue, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::index::OperatorClass;
-use sql_types::{Datum, Error, Result, encoding};
+use sql_types::{Datum, Result, encoding};
 
-use super::{CONDITION, format_values};
+use super::CONDITION;
 use crate::catalog::Catalog;
-use crate::evaluation::Context;
 use crate::foundation::layout;
 
 pub(crate) struct BoundIndex {
@@ -174,42 +172,6 @@ impl BoundIndex {
         self.keys.iter().chain(&self.predicate)
     }
 
-    /// The entry for a row stored at `row_key`, unless the predicate excludes it.
-    pub(crate) fn entry(
-        &self,
-        context: &Context,
-        row: &[Datum],
-        row_key: &Bytes,
-    ) -> Result<Option<IndexEntry>> {
-        if self.definition.primary {
-            return Ok(Some(IndexEntry {
-                key: row_key.clone(),
-                unique: true,
-                values: Vec::new(),
-            }));
-        }
-        let Some(values) = self.values_if_included(context, row)? else {
-            return Ok(None);
-        };
-        if self.has_terms() {
-            return Ok(Some(IndexEntry {
-                key: row_key.clone(),
-                unique: false,
-                values,
-            }));
-        }
-        let unique = self.definition.unique && self.can_conflict(&values);
-        let mut key = self.prefix(&values);
-        if !unique {
-            key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
-        }
-        Ok(Some(IndexEntry {
-            key: key.into(),
-            unique,
-            values: Vec::new(),
-        }))
-    }
-
     /// The value of a row's entry in a B-tree.
     pub(crate) fn entry_value(&self, table: &Table, row: &[Datum], row_key: &Bytes) -> Bytes {
         self.covering_value(table, row, row_key)
@@ -237,79 +199,8 @@ impl BoundIndex {
         )
     }
 
-    pub(crate) fn duplicate_error(&self, context: &Context, table: &Table, row: &[Datum]) -> Error {
-        let (name, key) = (
-            &self.definition.name,
-            self.describe_key(
-                context,
-                table,
-                &self.values(context, row).unwrap_or_default(),
-            ),
-        );
-        let error = error!(
-            UNIQUE_VIOLATION,
-            "duplicate key value violates unique constraint \"{name}\""
-        )
-        .with_constraint(name);
-        context.violation(error, table, format!("Key {key} already exists."))
-    }
-
-    /// `(a, b)=(1, 2)`
-    pub(crate) fn describe_key(
-        &self,
-        context: &Context,
-        table: &Table,
-        values: &[Datum],
-    ) -> String {
-        let labels = self.definition.keys.iter().map(|key| match &key.value {
-            IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
-            IndexValue::Expression(text) => definition::to_sql(
-                text,
-                table,
-                &Style {
-                    catalog: context,
-                    class_name: &|oid| {
-                        Some(sql_types::quote_ident(
-                            &context.catalog().objects().get(oid)?.name,
-                        ))
-                    },
-                    is_pretty: true,
-                },
-            ),
-        });
-        let values = format_values(
-            context,
-            values.iter().zip(self.keys.iter().map(|key| key.ty)),
-        );
-        format!("({})=({values})", labels.collect::<Vec<_>>().join(", "))
-    }
-
-    /// `None` if the predicate excludes the row.
-    pub(crate) fn values_if_included(
-        &self,
-        context: &Context,
-        row: &[Datum],
-    ) -> Result<Option<Vec<Datum>>> {
-        self.includes(context, row)?
-            .then(|| self.values(context, row))
-            .transpose()
-    }
-
-    pub(crate) fn includes(&self, context: &Context, row: &[Datum]) -> Result<bool> {
-        self.predicate.as_ref().map_or(Ok(true), |predicate| {
-            predicate.is_true(row, &context.eval())
-        })
-    }
-
     pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {
         self.options.nulls_not_distinct || !values.iter().any(Datum::is_null)
-    }
-
-    pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
-        self.keys
-            .iter()
-            .map(|key| key.eval(row, &context.eval()))
-            .collect()
     }
 }
 

@@ -1,7 +1,9 @@
 //! A table's stored expressions in bound form: defaults, checks and index keys.
 
+mod foreign_key;
 mod index;
 mod terms;
+mod trigger;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,14 +11,14 @@ use std::sync::Arc;
 use sql_planner::binder::bind_stored;
 use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
 use sql_planner::{Expr, ExprKind};
-use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, UserKind};
+use sql_types::{Datum, NO_TYPMOD, Result, Type};
 
+pub(crate) use self::foreign_key::Link;
 pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key, index_key};
+pub(crate) use self::trigger::BoundTrigger;
 use super::Catalog;
 use super::partitions::Partitions;
-use crate::evaluation::Context;
-use crate::evaluation::query::access::ScanMethods;
-use crate::statements::dml::{BoundTrigger, Link};
+use crate::foundation::settings::ScanMethods;
 
 pub(crate) const CONDITION: Option<(Type, i32)> = Some((Type::Bool, NO_TYPMOD));
 
@@ -49,9 +51,9 @@ pub(crate) struct Rules {
     has_column_keys: bool,
     pub(crate) scan_methods: ScanMethods,
     /// The columns whose values must meet the constraints of a domain.
-    constrained: Vec<usize>,
-    generated: Vec<(usize, Expr)>,
-    checks: Vec<(String, Expr)>,
+    pub(crate) constrained: Vec<usize>,
+    pub(crate) generated: Vec<(usize, Expr)>,
+    pub(crate) checks: Vec<(String, Expr)>,
 }
 
 pub(crate) enum ColumnDefault {
@@ -62,8 +64,8 @@ pub(crate) enum ColumnDefault {
 
 /// The constraints of a domain, without those of the type under it.
 pub(crate) struct Domain {
-    not_null: bool,
-    checks: Vec<(String, Expr)>,
+    pub(crate) not_null: bool,
+    pub(crate) checks: Vec<(String, Expr)>,
 }
 
 impl Domain {
@@ -220,153 +222,6 @@ impl Rules {
             .chain(named)
             .chain(self.indexes.iter().flat_map(BoundIndex::expressions))
     }
-
-    pub(crate) fn compute_generated(&self, context: &Context, row: &mut [Datum]) -> Result<()> {
-        for (position, expr) in &self.generated {
-            row[*position] = expr.eval(row, &context.eval())?;
-        }
-        Ok(())
-    }
-
-    /// Computes one column, if it is generated.
-    pub(crate) fn compute_column(
-        &self,
-        context: &Context,
-        row: &mut [Datum],
-        position: usize,
-    ) -> Result<()> {
-        if let Some((_, expr)) = self.generated.iter().find(|(own, _)| *own == position) {
-            row[position] = expr.eval(row, &context.eval())?;
-        }
-        Ok(())
-    }
-
-    /// Enforces everything but keys on a new version of a row.
-    pub(crate) fn check(&self, context: &Context, row: &[Datum]) -> Result<()> {
-        self.check_domains(context, row)?;
-        self.check_constraints(context, row, |_| true)?;
-        self.check_bounds(context, row)
-    }
-
-    pub(crate) fn check_domains(&self, context: &Context, row: &[Datum]) -> Result<()> {
-        self.constrained.iter().try_for_each(|position| {
-            context.check_domains(self.table.columns[*position].ty, &row[*position])
-        })
-    }
-
-    /// Enforces `NOT NULL`, and the `CHECK` constraints whose names are `selected`.
-    pub(crate) fn check_constraints(
-        &self,
-        context: &Context,
-        row: &[Datum],
-        selected: impl Fn(&str) -> bool,
-    ) -> Result<()> {
-        let table = &*self.table;
-        let reject = |error| Err(self.rejection(context, row, error));
-        let relation = &table.name;
-        for (Column { name, not_null, .. }, value) in table.columns.iter().zip(row) {
-            if *not_null && value.is_null() {
-                let error = error!(
-                    NOT_NULL_VIOLATION,
-                    "null value in column \"{name}\" of relation \"{relation}\" violates not-null \
-                     constraint"
-                );
-                return reject(error.with_column(name));
-            }
-        }
-        for (name, condition) in &self.checks {
-            if selected(name) && condition.eval(row, &context.eval())?.as_bool() == Some(false) {
-                let error = error!(
-                    CHECK_VIOLATION,
-                    "new row for relation \"{relation}\" violates check constraint \"{name}\""
-                );
-                return reject(error.with_constraint(name));
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn check_bounds(&self, context: &Context, row: &[Datum]) -> Result<()> {
-        if context.is_within_bounds(self, row)? {
-            return Ok(());
-        }
-        let error = error!(
-            CHECK_VIOLATION,
-            "new row for relation \"{}\" violates partition constraint", self.table.name
-        );
-        Err(self.rejection(context, row, error))
-    }
-
-    fn rejection(&self, context: &Context, row: &[Datum], error: Error) -> Error {
-        let values = format_values(
-            context,
-            self.table
-                .visible_columns()
-                .map(|(position, column)| (&row[position], column.ty)),
-        );
-        context.violation(
-            error,
-            &self.table,
-            format!("Failing row contains ({values})."),
-        )
-    }
-}
-
-impl Context {
-    /// Enforces the constraints of every domain within a value of this type.
-    pub(crate) fn check_domains(&self, ty: Type, value: &Datum) -> Result<()> {
-        match ty {
-            _ if !ty.has_domain() => Ok(()),
-            Type::Array(element) => value
-                .as_array()
-                .into_iter()
-                .flatten()
-                .try_for_each(|item| self.check_domains(*element, item)),
-            Type::User(user) if let UserKind::Domain(inner, _) = user.kind => {
-                let domain = self
-                    .check_domains(inner, value)
-                    .and_then(|()| self.catalog().domain(user.oid))?;
-                ensure!(
-                    !(domain.not_null && value.is_null()),
-                    NOT_NULL_VIOLATION,
-                    "domain {ty} does not allow null values"
-                );
-                for (name, condition) in &domain.checks {
-                    if condition
-                        .eval(std::slice::from_ref(value), &self.eval())?
-                        .as_bool()
-                        == Some(false)
-                    {
-                        return Err(error!(
-                            CHECK_VIOLATION,
-                            "value for domain {ty} violates check constraint \"{name}\""
-                        )
-                        .with_constraint(name));
-                    }
-                }
-                Ok(())
-            }
-            _ => ty
-                .attributes()
-                .into_iter()
-                .flatten()
-                .zip(value.fields())
-                .try_for_each(|(attribute, field)| self.check_domains(attribute.ty, &field.value)),
-        }
-    }
-
-    /// Attributes an error to a table. The detail reveals stored values, so it needs the right to
-    /// read every row.
-    pub(crate) fn violation(&self, error: Error, table: &Table, detail: String) -> Error {
-        let error = error.with_schema(&table.schema).with_table(&table.name);
-        if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select)
-            && !self.is_restricted(self.user(), table)
-        {
-            error.with_detail(detail)
-        } else {
-            error
-        }
-    }
 }
 
 pub(crate) fn uses_sequence(expr: &Expr) -> bool {
@@ -409,20 +264,4 @@ fn bind_default(
             .cloned()
             .map_or(ColumnDefault::Expression(expr), ColumnDefault::Sequence),
     ))
-}
-
-pub(crate) fn format_values<'a>(
-    context: &Context,
-    values: impl Iterator<Item = (&'a Datum, Type)>,
-) -> String {
-    values
-        .map(|(value, ty)| {
-            if value.is_null() {
-                "null".to_owned()
-            } else {
-                value.to_text(ty, context)
-            }
-        })
-        .collect::<Vec<_>>()
-        .join(", ")
 }

@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use sql_types::index::{Term, hash_term};
 use sql_types::{Datum, Result};
 
-use super::{BoundIndex, IndexEntry};
-use crate::evaluation::Context;
+use super::BoundIndex;
 use crate::foundation::layout;
 
 /// These follow the storage identifier, like the number of a key part.
@@ -52,45 +51,6 @@ impl BoundIndex {
         key.push(tag);
         key.extend_from_slice(rest);
         key
-    }
-
-    /// Replaces the entries of one version of a row with those of another. Returns how many the new
-    /// one has.
-    pub(crate) fn write_terms(
-        &self,
-        context: &Context,
-        old: Option<&IndexEntry>,
-        new: Option<&IndexEntry>,
-    ) -> Result<usize> {
-        let [before, after] = [old, new]
-            .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
-        let (before, after, has_moved) = (
-            before?,
-            after?,
-            old.map(|old| &old.key) != new.map(|new| &new.key),
-        );
-        let [old, new] = [old, new].map(|entry| {
-            entry
-                .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))
-                .unwrap_or_default()
-        });
-        for term in before
-            .iter()
-            .filter(|term| has_moved || !after.contains(*term))
-        {
-            context
-                .transaction()
-                .delete([term, &old[..]].concat().into())?;
-        }
-        for term in after
-            .iter()
-            .filter(|term| has_moved || !before.contains(*term))
-        {
-            context
-                .transaction()
-                .put([term, &new[..]].concat().into(), new.clone())?;
-        }
-        Ok(after.len())
     }
 
     /// The keys of the entries for these values, without the row's key.

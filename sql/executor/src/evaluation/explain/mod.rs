@@ -10,21 +10,7 @@ use serde_json::Value;
 pub use self::expr::{expr_text, sort_key_text};
 pub use self::meter::PlanReport;
 pub(crate) use self::meter::{Meter, Stage};
-
-/// The options of `EXPLAIN`.
-#[derive(Clone, Copy, Debug)]
-pub struct ExplainOptions {
-    /// Whether the statement is run and measured.
-    pub analyze: bool,
-    /// Whether estimates are shown.
-    pub costs: bool,
-    /// Whether the times of operators are shown.
-    pub timing: bool,
-    /// Whether the time of the whole statement is shown.
-    pub summary: bool,
-    /// JSON rather than text.
-    pub json: bool,
-}
+use crate::syntax::ExplainOptions;
 
 /// The expected size and cost of an operator's result, its inputs included. A unit of cost is about
 /// a microsecond.
@@ -76,19 +62,6 @@ fn milliseconds(time: Duration) -> f64 {
 
 fn rounded(cost: f64) -> Value {
     ((cost * 100.0).round() / 100.0).into()
-}
-
-impl ExplainOptions {
-    /// The defaults, with or without `ANALYZE`.
-    pub fn new(analyze: bool) -> Self {
-        Self {
-            analyze,
-            costs: true,
-            timing: true,
-            summary: analyze,
-            json: false,
-        }
-    }
 }
 
 impl Measurement {

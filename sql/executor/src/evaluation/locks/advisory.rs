@@ -10,7 +10,7 @@ use sql_storage::{Isolation, LockMode, LockWait, Transaction};
 use sql_types::{Datum, Error, Result};
 
 use crate::evaluation::Context;
-use crate::evaluation::activity::HeldLock;
+use crate::evaluation::session_state::activity::HeldLock;
 use crate::foundation::layout::{self, record};
 
 const LOCKS_MAX: usize = 1000;

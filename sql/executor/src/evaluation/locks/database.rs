@@ -13,7 +13,8 @@ use sql_storage::{LockMode, LockWait, Transaction};
 use sql_types::{Result, sqlstate};
 
 use crate::evaluation::Instance;
-use crate::evaluation::instance::{DEFAULT_DATABASE_OID, OpenDatabase, unknown_database};
+use crate::evaluation::databases::{DEFAULT_DATABASE_OID, unknown_database};
+use crate::evaluation::instance::OpenDatabase;
 use crate::foundation::layout::{self, record};
 use crate::foundation::lock;
 

@@ -3,3 +3,4 @@
 pub(crate) mod advisory;
 pub(crate) mod database;
 pub(crate) mod rows;
+mod tables;

@@ -9,14 +9,14 @@ use sql_planner::{Expr, RowLock};
 use sql_storage::{Isolation, LockMode, LockWait, LockedRow};
 use sql_types::{Datum, Error, Result};
 
+use crate::catalog::partitions::convert;
 use crate::evaluation::Context;
-use crate::evaluation::context::restart;
 use crate::evaluation::explain::Stage;
 use crate::evaluation::query::access::{AccessPath, Keys};
-use crate::foundation::layout;
+use crate::evaluation::restart::restart;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 pub(crate) type Request = (LockMode, LockWait);
 
@@ -68,7 +68,7 @@ impl Context {
         });
         holder
             .map(|holder| {
-                Ok(crate::catalog::partitions::convert(
+                Ok(convert(
                     layout::decode_row(holder, &row.key, &row.value, |_| true)?,
                     holder,
                     table,

@@ -19,10 +19,9 @@ use super::table_scan::{REQUEST_COST, Scan};
 use crate::catalog::Catalog;
 use crate::evaluation::Context;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, expr_text};
-use crate::foundation::layout;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::{SHORT_READ_BYTES, are_short};
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 const TABLES_MAX: usize = 16;
 

@@ -1,9 +1,104 @@
-//! Reads rows.
+//! Runs a query: from a cached plan if it has one table or only key lookups, and otherwise in the
+//! query engine.
 
 pub(crate) mod access;
+pub(crate) mod engine;
 pub(crate) mod lookup;
 pub(crate) mod on_demand;
 pub(crate) mod scan;
 pub(crate) mod select;
 pub(crate) mod stored_rows;
 pub(crate) mod table_scan;
+
+use std::sync::Arc;
+
+use sql_planner::Query;
+use sql_types::Result;
+
+use self::lookup::Lookup;
+use self::select::{Attempt, Select};
+use super::continuous::read_views;
+use super::explain::PlanNode;
+use super::{Context, Rows};
+use crate::catalog::Catalog;
+
+/// A query and the engine that runs it.
+pub(crate) enum QueryPlan {
+    Simple(Arc<Select>),
+    Lookup(Box<Lookup>),
+    General(Box<Query>),
+}
+
+impl QueryPlan {
+    pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
+        Ok(match query.as_simple() {
+            Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple, query)?)),
+            None if let Some(lookup) = Lookup::new(catalog, query) => {
+                Self::Lookup(Box::new(lookup))
+            }
+            None => Self::General(Box::new(query.clone())),
+        })
+    }
+
+    pub(crate) async fn run(&self, context: &Context) -> Result<Rows> {
+        let query = match self {
+            Self::Lookup(lookup) => return lookup.run(context).await.map(Rows::Ready),
+            Self::Simple(select) if let Some(lookup) = &select.lookup => {
+                return lookup.run(context).await.map(Rows::Ready);
+            }
+            Self::Simple(select) => match Box::pin(select.run(context)).await? {
+                Attempt::Done(rows) => return Ok(rows),
+                Attempt::TooLarge(query) => query,
+            },
+            Self::General(query) => query,
+        };
+        // The stream may be read after the session's last chance to replan, so the catalog is
+        // verified first.
+        context.transaction().finish_statement().await?;
+        let matched = Box::pin(read_views(context, query)).await?;
+        let (engine, query) = (
+            &context.session().instance.engine,
+            matched.as_ref().unwrap_or(query),
+        );
+        let Some(meter) = context.meter.get() else {
+            return engine
+                .query(query, &context.shared())
+                .await
+                .map(Rows::Stream);
+        };
+        let (rows, report) = engine.measure(query, &context.shared()).await?;
+        meter.add_report(self, report);
+        Ok(Rows::Stream(rows))
+    }
+
+    pub(crate) async fn describe(&self, context: &Context) -> Result<PlanNode> {
+        let query = match self {
+            _ if let Some(report) = context
+                .meter
+                .get()
+                .and_then(|meter| meter.take_report(self)) =>
+            {
+                return report();
+            }
+            Self::Simple(select)
+                if let Some(lookup) = context.meter.get().and(select.lookup.as_ref()) =>
+            {
+                // It is the same plan, whose measurements are in the lookup.
+                return Ok(lookup.describe(context));
+            }
+            Self::Lookup(lookup) => return Ok(lookup.describe(context)),
+            Self::Simple(select) => match select.describe(context).await? {
+                Attempt::Done(plan) => return Ok(plan),
+                Attempt::TooLarge(query) => query,
+            },
+            Self::General(query) => query,
+        };
+        let matched = Box::pin(read_views(context, query)).await?;
+        context
+            .session()
+            .instance
+            .engine
+            .describe(matched.as_ref().unwrap_or(query), &context.shared())
+            .await
+    }
+}

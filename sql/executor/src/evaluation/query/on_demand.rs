@@ -12,11 +12,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sql_planner::{Budget, Query, Subquery, SubqueryKind};
 use sql_types::{Datum, Result};
 
+use super::QueryPlan;
 use super::scan::BATCH_ROWS;
-use crate::evaluation::Context;
-use crate::foundation::lock;
-use crate::statements::outcome::{Row, RowStream, Rows};
-use crate::statements::plan::QueryPlan;
+use crate::evaluation::{Context, Rows};
+use crate::foundation::{Row, RowStream, lock};
 
 /// A statement runs on demand for as long as this exists. The context cannot own it, because its
 /// streams refer to the context.

@@ -15,10 +15,9 @@ use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
 use crate::evaluation::usage::ScanReport;
-use crate::foundation::layout;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 /// The number of rows that are fetched, locked or written together.
 pub(crate) const BATCH_ROWS: usize = 1024;

@@ -16,13 +16,13 @@ use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
 use super::access::AccessPath;
 use super::lookup::Lookup;
 use super::scan::{BATCH_ROWS, Cursor};
+use super::table_scan::Scan;
 use crate::catalog::Catalog;
-use crate::evaluation::Context;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, sort_key_text};
-use crate::evaluation::locks::rows::{self, Request, lock_and_recheck};
-use crate::foundation::layout;
+use crate::evaluation::locks::rows::{Request, lock_and_recheck, request};
+use crate::evaluation::{Context, Rows};
 use crate::foundation::short::are_short;
-use crate::statements::outcome::{Row, Rows};
+use crate::foundation::{Row, layout};
 
 /// The most rows that are sorted or aggregated here, if the query engine can take over.
 const BLOCKING_ROWS_MAX: usize = 2048;
@@ -55,7 +55,7 @@ impl Select {
                 None
             }
         });
-        let lock = locks.map(|lock| row_locks::request(lock.strength, lock.wait));
+        let lock = locks.map(|lock| request(lock.strength, lock.wait));
         let effects = whole.plan.side_effects();
         let Some(table) = &query.table else {
             return Ok(Self {
@@ -222,7 +222,7 @@ impl Select {
         else {
             return Ok(None);
         };
-        let scan = crate::evaluation::query::table_scan::Scan {
+        let scan = Scan {
             path: path.clone(),
             columns: Vec::new(),
         };

@@ -15,8 +15,7 @@ use crate::catalog::partitions::translate;
 use crate::evaluation::Context;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, expr_text};
 use crate::evaluation::statistics::{TableStatistics, selectivity};
-use crate::foundation::layout;
-use crate::statements::outcome::{Row, RowStream};
+use crate::foundation::{Row, RowStream, layout};
 
 /// How many key ranges an estimate counts.
 const SAMPLED_RANGES: usize = 4;

@@ -13,9 +13,9 @@ use sql_types::{Result, Type, quote_ident};
 
 use super::evict;
 use crate::evaluation::Context;
-use crate::evaluation::context::is_temporary_schema;
 use crate::evaluation::query::access::AccessPath;
 use crate::foundation::lock;
+use crate::foundation::names::is_temporary_schema;
 
 const PROPOSALS_MAX: usize = 1000;
 /// A scan counts if it reads at least this many rows, and that many for each one that it returns.

@@ -16,8 +16,7 @@ pub(crate) use self::advice::{Advisor, ScanReport};
 pub(crate) use self::statements::{CachedEntry, Execution, Statements};
 pub use self::statements::{StatementFilter, StatementKey, StatementTotals};
 use super::Context;
-use super::context::is_system_schema;
-use super::privileges::MONITOR;
+use crate::foundation::names::{MONITOR, is_system_schema};
 
 /// The name of the extension, with which the names of its views start.
 const EXTENSION: &str = "pg_stat_statements";

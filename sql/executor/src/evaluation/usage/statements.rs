@@ -13,9 +13,8 @@ use sql_types::Result;
 
 use super::normalize::normalize;
 use super::{EXTENSION, evict};
-use crate::evaluation::{Context, Scope};
-use crate::foundation::lock;
-use crate::statements::outcome::{Outcome, Row, Rows};
+use crate::evaluation::{Context, Rows, Scope};
+use crate::foundation::{Row, lock};
 
 const ENTRIES_MAX: usize = 5000;
 
@@ -144,19 +143,8 @@ impl Execution {
         })
     }
 
-    /// Counts the execution now, or when its rows have been read. That of `COPY FROM` is returned
-    /// for the caller to finish.
-    pub(crate) fn finish_with(self, outcome: &mut Outcome) -> Option<Self> {
-        match outcome {
-            Outcome::Empty => {}
-            Outcome::CopyIn { .. } => return Some(self),
-            Outcome::Rows { rows, .. } | Outcome::CopyOut { rows, .. } => self.finish_after(rows),
-            Outcome::Done(tag) | Outcome::Deallocate(_, tag) => self.finish(tag.rows.unwrap_or(0)),
-        }
-        None
-    }
-
-    fn finish_after(self, rows: &mut Rows) {
+    /// Counts the execution when its rows have been read.
+    pub(crate) fn finish_after(self, rows: &mut Rows) {
         let batches = match rows {
             Rows::Ready(rows) => return self.finish(rows.len() as u64),
             Rows::Stream(batches) => std::mem::replace(batches, stream::empty().boxed()),

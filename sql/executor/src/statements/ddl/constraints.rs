@@ -13,8 +13,9 @@ use sql_syntax::ast::Node;
 use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
 
 use super::{Editor, column_positions, find_constraint};
+use crate::catalog::inheritance::inherited_constraint;
 use crate::catalog::rules::{BoundIndex, CONDITION};
-use crate::evaluation::context::is_temporary_schema;
+use crate::foundation::names::is_temporary_schema;
 use crate::syntax::{
     ConstraintDefinition, ExclusionDefinition, ObjectKind, Reference, Rule, UniqueKey,
 };
@@ -356,13 +357,8 @@ impl Editor {
             "constraint \"{name}\" is not a foreign key constraint"
         );
         for member in catalog.family(table.oid) {
-            let copy = crate::catalog::inheritance::inherited_constraint(
-                &catalog,
-                table,
-                constraint,
-                catalog.require(member)?,
-            )
-            .map(|copy| copy.oid);
+            let copy = inherited_constraint(&catalog, table, constraint, catalog.require(member)?)
+                .map(|copy| copy.oid);
             self.update(member, |table| {
                 for own in table
                     .constraints

@@ -10,9 +10,10 @@ use sql_types::{Error, Result};
 use super::columns::push_column;
 use super::partitions::inherited_column;
 use super::{Editor, column_position};
-use crate::evaluation::context::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
+use crate::evaluation::query::QueryPlan;
+use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
+use crate::foundation::settings::Identity;
 use crate::statements::dml::Writer;
-use crate::statements::plan::QueryPlan;
 use crate::syntax::{
     Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableDefinition,
     TableElement,
@@ -402,16 +403,13 @@ impl Editor {
 
     /// A table's owner chose the functions of its indexes, so they get only that role's privileges.
     /// Returns the identity to restore.
-    pub(super) fn act_as_owner(
-        &mut self,
-        table: &Table,
-    ) -> Result<crate::foundation::settings::Identity> {
+    pub(super) fn act_as_owner(&mut self, table: &Table) -> Result<Identity> {
         let caller = self.context.settings.identity.clone();
         self.act_as(self.context.borrowed_identity(&table.owner))
             .map(|()| caller)
     }
 
-    pub(super) fn act_as(&mut self, identity: crate::foundation::settings::Identity) -> Result<()> {
+    pub(super) fn act_as(&mut self, identity: Identity) -> Result<()> {
         self.context
             .session()
             .variables()

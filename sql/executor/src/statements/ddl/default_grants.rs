@@ -9,7 +9,7 @@ use sql_types::Result;
 
 use super::Editor;
 use super::grants::{Change, object_privileges, privileges};
-use crate::evaluation::privileges::PUBLIC;
+use crate::foundation::names::PUBLIC;
 use crate::syntax::{self, Role, text};
 
 /// What applies without any `ALTER DEFAULT PRIVILEGES`. Those for a schema are added to the others.

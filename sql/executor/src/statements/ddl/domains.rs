@@ -9,6 +9,7 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 
 use super::Editor;
+use crate::catalog::rules::Rules;
 use crate::syntax::Name;
 
 fn position(table: &Table, domain: &str, name: &str) -> Result<usize> {
@@ -138,7 +139,7 @@ impl Editor {
         for (user, _) in users {
             self.update(user, |_| {}).await?;
             if validates {
-                self.check_rows(user, crate::catalog::rules::Rules::check_domains)
+                self.check_rows(user, Rules::check_domains)
                     .await
                     .map_err(|mut error| {
                         error.constraint = None;

@@ -10,8 +10,8 @@ use sql_types::{Result, Type, sqlstate};
 use super::Editor;
 use super::columns::generated_from;
 use super::storage::Transform;
-use crate::catalog::Property;
 use crate::catalog::inheritance::{constraint_of, inherited_constraint, inherited_index};
+use crate::catalog::{Property, stored};
 use crate::foundation::layout::{self, record};
 use crate::syntax::{Name, ObjectKind};
 
@@ -286,9 +286,7 @@ impl Editor {
                     &object.definition,
                     Definition::Trigger(trigger) if is_own && trigger.columns.contains(&position)
                 ) || (object.relation.is_some()
-                    && crate::catalog::stored::object_definitions(object)
-                        .into_iter()
-                        .any(reads))
+                    && stored::object_definitions(object).into_iter().any(reads))
             });
         readers.map(|object| object.oid).collect()
     }

@@ -9,7 +9,7 @@ use sql_types::{Error, Result};
 
 use super::Editor;
 use crate::catalog::Property;
-use crate::evaluation::privileges::PUBLIC;
+use crate::foundation::names::PUBLIC;
 use crate::syntax::{Grant, Name, ObjectKind, Role};
 
 /// What `GRANT` or `REVOKE` does to the privileges on one object.

@@ -15,7 +15,7 @@ use sql_types::Result;
 
 use super::Editor;
 use crate::catalog::{self, Catalog, stored};
-use crate::evaluation::context::restart;
+use crate::evaluation::restart::restart;
 use crate::foundation::layout::{self, FIRST_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, record};
 
 /// What a statement has locked.

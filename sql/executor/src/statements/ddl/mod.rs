@@ -41,14 +41,13 @@ use sql_types::{Error, Result, Type, sqlstate};
 
 pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
-pub(crate) use self::predecessors::heir_name;
 use crate::catalog::Catalog;
-use crate::evaluation::context::{TEMPORARY_SCHEMA, is_temporary_schema};
-use crate::evaluation::{Context, Scope, instance};
+use crate::evaluation::databases::next_oid;
+use crate::evaluation::{Context, Scope};
 use crate::foundation::layout::{self, record};
+use crate::foundation::names::{NAME_BYTES_MAX, TEMPORARY_SCHEMA, is_temporary_schema};
 use crate::syntax::{Ddl, Name, ObjectKind};
 
-const NAME_BYTES_MAX: usize = 63;
 const OBJECTS_MAX: usize = 50_000;
 
 /// Gives `scope` the changed catalog. Returns the number of rows if the statement created a
@@ -184,7 +183,7 @@ impl Editor {
     }
 
     async fn new_oid(&self) -> Result<Oid> {
-        Box::pin(instance::next_oid(self.transaction())).await
+        Box::pin(next_oid(self.transaction())).await
     }
 
     async fn save(&mut self, mut table: Table) -> Result<()> {

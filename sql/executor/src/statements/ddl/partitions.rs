@@ -12,7 +12,7 @@ use sql_types::{NO_TYPMOD, Result};
 use super::{Editor, proofs};
 use crate::catalog::partitions::position_in;
 use crate::catalog::rules::{CONDITION, Rules, bind_key};
-use crate::evaluation::context::is_temporary_schema;
+use crate::foundation::names::is_temporary_schema;
 use crate::syntax::{KeyDefinition, Name, ObjectKind, column_reference};
 
 const KEYS_MAX: usize = 32;

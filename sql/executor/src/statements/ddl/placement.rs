@@ -12,8 +12,9 @@ use sql_types::Result;
 
 use super::Editor;
 use super::storage::Transform;
-use crate::evaluation::context::is_temporary_schema;
 use crate::foundation::layout::{self, DISTRIBUTED_FORMAT, record};
+use crate::foundation::lock;
+use crate::foundation::names::is_temporary_schema;
 
 /// The parameter that limits how many stores new bounds are spread over. With zero, partitions stay
 /// in the home store.
@@ -147,7 +148,7 @@ impl Editor {
     pub(super) async fn pin(&self, oid: Oid, group: Option<&str>) -> Result<()> {
         self.context.require_writable("ALTER TABLE")?;
         let (catalog, session) = (self.catalog(), self.context.session());
-        let origin = crate::foundation::lock(&session.activity)
+        let origin = lock(&session.activity)
             .client
             .unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         let stored = catalog

@@ -8,7 +8,7 @@ use sql_types::Result;
 
 use super::Editor;
 use crate::catalog::rules::CONDITION;
-use crate::evaluation::privileges::PUBLIC;
+use crate::foundation::names::PUBLIC;
 use crate::syntax::{Name, ObjectKind, Role};
 
 impl Editor {

@@ -12,9 +12,10 @@ use sql_planner::objects::{Definition, Object, Role};
 use sql_planner::schema::Grants;
 use sql_types::Result;
 
-use super::{Editor, NAME_BYTES_MAX};
+use super::Editor;
 use crate::catalog::Property;
 use crate::foundation::layout;
+use crate::foundation::names::heir_name;
 
 impl Editor {
     /// Makes a name stand for its present user, unless it does already.
@@ -122,17 +123,4 @@ impl Editor {
         }
         Ok(())
     }
-}
-
-/// No user of the server can have this name, because it contains a space.
-pub(crate) fn heir_name(name: &str, number: usize) -> String {
-    let suffix = if number == 1 {
-        " (deleted)".to_owned()
-    } else {
-        format!(" (deleted {number})")
-    };
-    format!(
-        "{}{suffix}",
-        &name[..name.floor_char_boundary(NAME_BYTES_MAX - suffix.len())]
-    )
 }

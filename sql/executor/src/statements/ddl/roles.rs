@@ -6,7 +6,8 @@ use sql_types::{Error, Result};
 
 use super::Editor;
 use crate::catalog::Property;
-use crate::evaluation::privileges::PUBLIC;
+use crate::foundation::lock;
+use crate::foundation::names::{MONITOR, PUBLIC};
 use crate::syntax::Role;
 
 const ACL_HINT: &str = "A superuser is a user of the server whom ACL SETUSER allows everything.";
@@ -27,10 +28,7 @@ impl Editor {
         let name = self.context.role_name(role).await?;
         match self.catalog().objects().role(&name) {
             Some(known) => Ok(Object::clone(known)),
-            None => {
-                self.new_role(&name, name != crate::evaluation::privileges::MONITOR)
-                    .await
-            }
+            None => self.new_role(&name, name != MONITOR).await,
         }
     }
 
@@ -171,7 +169,7 @@ impl Editor {
         if is_md5 {
             return Err(Error::unsupported("an MD5 password"));
         }
-        let origin = crate::foundation::lock(&session.activity)
+        let origin = lock(&session.activity)
             .client
             .unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         self.transaction().finish_statement().await?;

@@ -1,6 +1,6 @@
 //! Functions, procedures and aggregates.
 
-use sql_planner::Catalog;
+use sql_planner::Catalog as _;
 use sql_planner::binder::{Place, bind_type, define_scalar};
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
@@ -12,6 +12,7 @@ use sql_types::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call}
 use super::Editor;
 use super::objects::{call_label, label, noun};
 use crate::catalog::Property;
+use crate::evaluation::wasm;
 use crate::foundation::settings;
 use crate::statements::routines;
 use crate::syntax::{Name, reject, setting, text};
@@ -284,7 +285,7 @@ impl Editor {
                     .routine()
                     .is_some_and(|routine| routine.language == Language::Wasm) =>
             {
-                routines::wasm::validate(&self.context, object)
+                wasm::validate(&self.context, object)
             }
             Some(object) if self.context.settings.get("check_function_bodies")? == "on" => {
                 routines::validate(&self.context, object)

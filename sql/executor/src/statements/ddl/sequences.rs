@@ -6,7 +6,7 @@ use sql_types::{Result, Type};
 
 use super::{Editor, column_position};
 use crate::catalog::Property;
-use crate::evaluation::functions::sequence_of;
+use crate::evaluation::sequences::sequence_of;
 use crate::syntax::{ObjectKind, SequenceOption};
 
 impl Editor {

@@ -11,6 +11,7 @@ use sql_types::Result;
 
 use super::Editor;
 use super::partitions::conflicts;
+use crate::catalog::partitions::convert;
 use crate::evaluation::query::scan::Cursor;
 use crate::foundation::layout::{self, record};
 use crate::statements::dml::Writer;
@@ -101,10 +102,8 @@ impl Editor {
         let parent = self.catalog().rules(parent)?;
         while let Some(rows) = cursor.next(&self.context).await? {
             let routed = rows.into_iter().map(|row| {
-                self.context.route(
-                    parent.clone(),
-                    crate::catalog::partitions::convert(row, donor, &parent.table),
-                )
+                self.context
+                    .route(parent.clone(), convert(row, donor, &parent.table))
             });
             let mut routed = routed.collect::<Result<Vec<_>>>()?;
             // The new partition may have further columns that are `NOT NULL`.

@@ -10,11 +10,11 @@ use sql_storage::{Isolation, Place};
 use sql_types::{Datum, Result, sqlstate};
 
 use super::Editor;
-use crate::catalog::rules::Rules;
+use crate::catalog::rules::{Link, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::query::scan::Cursor;
 use crate::foundation::layout;
-use crate::statements::dml::{Link, Occasion, Writer, default_values};
+use crate::statements::dml::{Occasion, Writer, default_values};
 use crate::syntax::{Name, ObjectKind, SequenceOption};
 
 /// How a rewrite changes each row.

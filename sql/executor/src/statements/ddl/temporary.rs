@@ -5,9 +5,9 @@ use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 
 use super::Editor;
-use crate::evaluation::context::TEMPORARY_SCHEMA;
-use crate::evaluation::scope::TemporarySchema;
+use crate::evaluation::session_state::TemporarySchema;
 use crate::foundation::layout::{self, record};
+use crate::foundation::names::TEMPORARY_SCHEMA;
 
 impl Editor {
     /// The name of the session's temporary schema, which is created on first use.

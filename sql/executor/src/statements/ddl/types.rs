@@ -9,7 +9,9 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
 
 use super::columns::{push_column, require_storable, require_unused_column_name};
-use super::{Editor, NAME_BYTES_MAX, column_position};
+use super::{Editor, column_position};
+use crate::catalog::stored;
+use crate::foundation::names::NAME_BYTES_MAX;
 use crate::syntax::{self, Name};
 
 const LABELS_MAX: usize = 10_000;
@@ -250,14 +252,14 @@ impl Editor {
         );
         let is_read = |text: &String| text.contains(&selection[1..selection.len() - 1]);
         let in_tables = catalog.tables().any(|table| {
-            crate::catalog::stored::definitions(&mut Table::clone(table))
+            stored::definitions(&mut Table::clone(table))
                 .into_iter()
                 .any(|(text, _)| is_read(text))
         });
         let in_objects = catalog
             .objects()
             .all()
-            .flat_map(|object| crate::catalog::stored::object_definitions(object))
+            .flat_map(|object| stored::object_definitions(object))
             .any(is_read);
         ensure!(
             !in_tables && !in_objects,

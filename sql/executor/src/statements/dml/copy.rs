@@ -9,8 +9,8 @@ use sql_types::{Datum, NO_TYPMOD, Result};
 use super::insert::complete_rows;
 use super::{Returning, Target};
 use crate::evaluation::Context;
+use crate::foundation::{Field, Row};
 use crate::statements::ddl::column_positions;
-use crate::statements::outcome::{Field, Row};
 use crate::syntax::{Name, ObjectKind};
 
 /// The positions of the columns that `COPY` names. Without a list, they are all that are not

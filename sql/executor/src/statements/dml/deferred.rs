@@ -1,137 +1,19 @@
-//! The checks and triggers that a transaction has postponed.
+//! Runs the checks and triggers that a transaction has postponed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::objects::Deferral;
 use sql_planner::schema::Oid;
 use sql_storage::{KeyRange, LockMode, LockWait, ScanOptions, View};
 use sql_types::Result;
 
 use super::exclusion::Exclusion;
-use super::foreign_keys::Event;
-use super::triggers::TriggerCall;
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
-use crate::foundation::layout;
-use crate::statements::outcome::Row;
-
-pub(super) struct Pending {
-    /// The constraint or constraint trigger.
-    pub(super) constraint: Oid,
-    pub(super) deferral: Deferral,
-    /// The table whose change caused it.
-    pub(super) source: Oid,
-    pub(super) work: Work,
-}
-
-pub(super) enum Work {
-    /// The referencing table, and key values of its foreign key.
-    ForeignKey(Oid, Event, BTreeSet<Row>),
-    /// An index, and the keys of rows that may violate its unique or exclusion constraint.
-    Index(Oid, Vec<Bytes>),
-    Trigger(TriggerCall),
-}
-
-/// The effect of `SET CONSTRAINTS`.
-#[derive(Clone, Default)]
-struct Timing {
-    all: Option<bool>,
-    named: BTreeMap<Oid, bool>,
-}
-
-/// The list only grows, so a savepoint is a position in it.
-#[derive(Default)]
-pub(crate) struct DeferredChecks {
-    checks: Vec<Arc<Pending>>,
-    first_pending: usize,
-    timing: Timing,
-}
-
-/// The state of [`DeferredChecks`] at a savepoint.
-#[derive(Clone)]
-pub(crate) struct DeferredMark {
-    pending: std::ops::Range<usize>,
-    timing: Timing,
-}
-
-impl DeferredChecks {
-    pub(crate) fn mark(&self) -> DeferredMark {
-        DeferredMark {
-            pending: self.first_pending..self.checks.len(),
-            timing: self.timing.clone(),
-        }
-    }
-
-    pub(crate) fn restore(&mut self, mark: DeferredMark) {
-        self.checks.truncate(mark.pending.end);
-        (self.first_pending, self.timing) = (mark.pending.start, mark.timing);
-    }
-
-    /// Sets the timing of some constraints, or of all.
-    pub(crate) fn set_timing(&mut self, constraints: Option<Vec<Oid>>, deferred: bool) {
-        match constraints {
-            Some(constraints) => self
-                .timing
-                .named
-                .extend(constraints.into_iter().map(|oid| (oid, deferred))),
-            None => {
-                self.timing = Timing {
-                    all: Some(deferred),
-                    named: BTreeMap::new(),
-                }
-            }
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.first_pending == self.checks.len()
-    }
-
-    pub(crate) fn is_pending_for(&self, table: Oid) -> bool {
-        self.checks[self.first_pending..]
-            .iter()
-            .any(|check| check.source == table)
-    }
-
-    fn defers(
-        &self,
-        Pending {
-            constraint,
-            deferral,
-            ..
-        }: &Pending,
-    ) -> bool {
-        deferral.deferrable
-            && self
-                .timing
-                .named
-                .get(constraint)
-                .copied()
-                .or(self.timing.all)
-                .unwrap_or(deferral.initially_deferred)
-    }
-
-    /// Returns the work if it is due now.
-    pub(super) fn postpone(&mut self, pending: Pending) -> Option<Work> {
-        if !self.defers(&pending) {
-            return Some(pending.work);
-        }
-        self.checks.push(Arc::new(pending));
-        None
-    }
-
-    fn take_due(&mut self) -> Vec<Arc<Pending>> {
-        let (later, due): (Vec<_>, _) = self.checks[self.first_pending..]
-            .iter()
-            .cloned()
-            .partition(|pending| self.defers(pending));
-        self.first_pending = self.checks.len();
-        self.checks.extend(later);
-        due
-    }
-}
+use crate::evaluation::session_state::deferred::Work;
+use crate::foundation::{Row, layout};
+use crate::statements::routines;
 
 /// Does the pending work that is no longer deferred, and then what its triggers cause.
 pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
@@ -167,7 +49,7 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
                         .get(pending.constraint)
                         .is_some() =>
                 {
-                    _ = crate::statements::routines::fire(context, call)?
+                    _ = routines::fire(context, call)?
                 }
                 _ => {}
             }

@@ -18,8 +18,7 @@ use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
-use crate::foundation::layout;
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 /// A check of more rows locks no cells, but all rows with the same values of the equal parts.
 const CELL_LOCKED_ROWS_MAX: usize = 64;

@@ -11,69 +11,32 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use sql_planner::Expr;
 use sql_planner::objects::{self, Deferral, IndexOptions};
-use sql_planner::schema::{
-    Constraint, ConstraintKind, ForeignKey, Index, Oid, Privilege, ReferentialAction, Table,
-};
-use sql_planner::{Budget, Expr};
+use sql_planner::schema::{Index, Privilege, ReferentialAction, Table};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result};
 
-use super::deferred::{Pending, Work, verify_written};
+use super::deferred::verify_written;
 use super::writer::Change;
-use super::{Returning, Target, concurrent_update, default_values};
+use super::{Returning, Target, concurrent_update, default_values, format_values};
 use crate::catalog::Catalog;
 use crate::catalog::inheritance::inherited_index;
 use crate::catalog::partitions::position_in;
-use crate::catalog::rules::{Rules, format_values, index_key};
+use crate::catalog::rules::{Link, Rules, index_key};
 use crate::evaluation::Context;
 use crate::evaluation::query::access::{AccessPath, column_in};
 use crate::evaluation::query::scan::{Cursor, project};
-use crate::foundation::layout;
+use crate::evaluation::session_state::deferred::{KeyEvent, Pending, Work};
+use crate::evaluation::statement_state::KeyChanges;
 use crate::foundation::offload::leave_io_thread;
-use crate::statements::outcome::Row;
-
-/// A foreign key with both of its tables.
-pub(crate) struct Link {
-    pub(super) oid: Oid,
-    name: String,
-    child: Arc<Table>,
-    columns: Vec<usize>,
-    parent: Arc<Table>,
-    key: ForeignKey,
-    index: (Index, IndexOptions),
-    /// For each part of the parent's index, its position in a key value.
-    index_order: Vec<usize>,
-}
+use crate::foundation::{Row, layout};
 
 /// The index entries that some values reference, and the tables of those that are not rows
 /// themselves.
 type ParentKeys = (Vec<Bytes>, Vec<Option<Arc<Table>>>);
 
-/// Why key values need checking.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Event {
-    Referenced,
-    Removed,
-    /// Removed under `RESTRICT`, which no replacement row satisfies.
-    Restricted,
-}
-
-/// The key values that a statement changed in one table.
-pub(super) struct KeyChanges {
-    rules: Arc<Rules>,
-    /// By position in `rules.outgoing`.
-    referenced: BTreeMap<usize, BTreeSet<Row>>,
-    /// By position in `rules.incoming`: old values and their replacements. `None` stands for a
-    /// deletion.
-    removed: BTreeMap<usize, BTreeMap<Row, Option<Row>>>,
-    /// By position in `rules.indexes`, the keys of the rows to check against a deferrable key or an
-    /// exclusion constraint.
-    unchecked: BTreeMap<usize, Vec<Bytes>>,
-    is_enforced: bool,
-    budget: Budget,
-}
 impl KeyChanges {
     pub(super) fn new(context: &Context, rules: Arc<Rules>) -> Self {
         let is_enforced = !rules.skips_foreign_keys && !context.settings.is_replica;
@@ -267,10 +230,10 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                 }
                 match action {
                     ReferentialAction::NoAction | ReferentialAction::SetDefault => {
-                        checks.push((link.clone(), Event::Removed, values))
+                        checks.push((link.clone(), KeyEvent::Removed, values))
                     }
                     ReferentialAction::Restrict => {
-                        checks.push((link.clone(), Event::Restricted, values))
+                        checks.push((link.clone(), KeyEvent::Restricted, values))
                     }
                     ReferentialAction::Cascade | ReferentialAction::SetNull => {}
                 }
@@ -278,17 +241,21 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
         }
         for (position, values) in referenced {
             context.guard(rules.outgoing[position].parent.oid);
-            checks.push((rules.outgoing[position].clone(), Event::Referenced, values));
+            checks.push((
+                rules.outgoing[position].clone(),
+                KeyEvent::Referenced,
+                values,
+            ));
         }
     }
     for (link, event, values) in checks {
-        let source = if event == Event::Referenced {
+        let source = if event == KeyEvent::Referenced {
             link.child.oid
         } else {
             link.parent.oid
         };
         let deferral = Deferral {
-            deferrable: link.key.deferrable && event != Event::Restricted,
+            deferrable: link.key.deferrable && event != KeyEvent::Restricted,
             initially_deferred: link.key.initially_deferred,
         };
         let pending = Pending {
@@ -306,52 +273,12 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
 }
 
 impl Link {
-    pub(crate) fn new(
-        catalog: &Catalog,
-        child: &Arc<Table>,
-        constraint: &Constraint,
-    ) -> Result<Arc<Self>> {
-        let Constraint {
-            oid,
-            name,
-            columns,
-            kind,
-            ..
-        } = constraint.clone();
-        let broken = || Error::internal(format!("\"{name}\" does not reference a unique index"));
-        let ConstraintKind::ForeignKey(key) = kind else {
-            return Err(broken());
-        };
-        let parent = catalog.require(key.table)?.clone();
-        let index = parent
-            .indexes
-            .iter()
-            .find(|index| index.oid == key.index)
-            .ok_or_else(broken)?;
-        let order = index.keys.iter().map(|part| {
-            key.columns
-                .iter()
-                .position(|column| Some(*column) == part.column())
-        });
-        let index_order = order.collect::<Option<_>>().ok_or_else(broken)?;
-        let index = (
-            index.clone(),
-            catalog.objects().index_options(parent.oid, index.oid),
-        );
-        Ok(Arc::new(Self {
-            oid,
-            name,
-            child: child.clone(),
-            columns,
-            parent,
-            key,
-            index,
-            index_order,
-        }))
-    }
-
     /// Checks existing child rows during DDL, which has locked both tables.
-    pub(crate) async fn validate(&self, context: &Context, rows: &[Row]) -> Result<()> {
+    pub(in crate::statements) async fn validate(
+        &self,
+        context: &Context,
+        rows: &[Row],
+    ) -> Result<()> {
         let values: BTreeSet<_> = rows
             .iter()
             .map(|row| project(row, &self.columns))
@@ -366,7 +293,7 @@ impl Link {
             .zip(parents)
             .find(|(_, parent)| parent.is_none());
         orphan.map_or(Ok(()), |(value, _)| {
-            Err(self.violation(context, Event::Referenced, value))
+            Err(self.violation(context, KeyEvent::Referenced, value))
         })
     }
 
@@ -476,12 +403,12 @@ impl Link {
     pub(super) async fn verify(
         &self,
         context: &Context,
-        event: Event,
+        event: KeyEvent,
         mut values: BTreeSet<Row>,
     ) -> Result<()> {
         let (transaction, (keys, tables)) =
             (context.transaction(), self.parent_keys(context, &values)?);
-        if event == Event::Referenced && tables.iter().any(Option::is_some) {
+        if event == KeyEvent::Referenced && tables.iter().any(Option::is_some) {
             // FOR UPDATE locks only the parent's row, not its index entries.
             let entries = transaction.get(&keys, View::Latest).await?;
             let rows: Vec<_> = tables
@@ -493,7 +420,7 @@ impl Link {
                 .lock_keys(&rows, LockMode::KeyShare, LockWait::Block)
                 .await?;
         }
-        if event != Event::Restricted {
+        if event != KeyEvent::Restricted {
             let parents = transaction
                 .lock_keys(&keys, LockMode::KeyShare, LockWait::Block)
                 .await?;
@@ -687,9 +614,9 @@ impl Link {
         Ok(children)
     }
 
-    fn violation(&self, context: &Context, event: Event, value: &[Datum]) -> Error {
+    fn violation(&self, context: &Context, event: KeyEvent, value: &[Datum]) -> Error {
         let (name, child, parent) = (&self.name, &self.child.name, &self.parent.name);
-        let (table, columns, message, problem) = if event == Event::Referenced {
+        let (table, columns, message, problem) = if event == KeyEvent::Referenced {
             let message = format!(
                 "insert or update on table \"{child}\" violates foreign key constraint \"{name}\""
             );

@@ -8,8 +8,7 @@ use std::task::Poll;
 use futures::{StreamExt, stream};
 use sql_types::Result;
 
-use crate::foundation::lock;
-use crate::statements::outcome::{Row, RowStream};
+use crate::foundation::{Row, RowStream, lock};
 
 /// Holds the row that the statement has returned and the reader has not taken.
 #[derive(Clone, Default)]

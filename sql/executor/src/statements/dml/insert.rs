@@ -13,10 +13,11 @@ use crate::catalog::Catalog;
 use crate::catalog::rules::{Rules, uses_sequence};
 use crate::evaluation::Context;
 use crate::evaluation::explain::Stage;
+use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::scan::BATCH_ROWS;
+use crate::foundation::Row;
 use crate::foundation::short::are_short;
-use crate::statements::outcome::Row;
-use crate::statements::plan::{Input, QueryPlan};
+use crate::statements::plan::Input;
 
 pub(crate) struct Insert {
     rules: Arc<Rules>,

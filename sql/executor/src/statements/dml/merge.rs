@@ -15,8 +15,9 @@ use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
 use crate::evaluation::locks::rows::lock_and_recheck;
-use crate::statements::outcome::Row;
-use crate::statements::plan::{Input, QueryPlan};
+use crate::evaluation::query::QueryPlan;
+use crate::foundation::{Row, layout};
+use crate::statements::plan::Input;
 
 pub(crate) struct Merge {
     rules: Arc<Rules>,
@@ -155,7 +156,7 @@ impl Merge {
                 context
                     .transaction()
                     .lock_keys(
-                        &[crate::foundation::layout::row_key(table, &old)?],
+                        &[layout::row_key(table, &old)?],
                         LockMode::Update,
                         LockWait::Block,
                     )

@@ -4,16 +4,19 @@
 //! [`Writer`], which maintains indexes and enforces constraints.
 
 mod compound;
-pub(crate) mod continuous;
 mod copy;
 mod deferred;
+mod derived;
 mod exclusion;
 mod foreign_keys;
 mod handoff;
+mod index_entries;
 mod insert;
 mod interleaving;
 mod merge;
 mod modify;
+mod routing;
+mod row_checks;
 mod target;
 mod triggers;
 mod upsert;
@@ -22,22 +25,21 @@ mod writer;
 use sql_planner::{Assignment, Budget, Expr};
 use sql_types::{Datum, Error, Result};
 
-pub(crate) use self::compound::Compound;
 pub use self::copy::CopyIn;
 pub(crate) use self::copy::copied_columns;
-pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_rows};
-pub(crate) use self::foreign_keys::Link;
+pub(crate) use self::deferred::{verify_deferred, verify_rows};
 pub(crate) use self::handoff::Handoff;
 pub(crate) use self::insert::Insert;
 pub(crate) use self::interleaving::must_interleave;
 pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;
+pub(crate) use self::row_checks::format_values;
 use self::target::Target;
-pub(crate) use self::triggers::{AfterEvents, BoundTrigger, Occasion, TriggerCall};
+pub(crate) use self::triggers::Occasion;
 pub(crate) use self::writer::{Writer, default_values};
-use super::outcome::Row;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::foundation::Row;
 
 /// Counts affected rows and evaluates `RETURNING` on them.
 struct Returning<'a> {

@@ -14,11 +14,12 @@ use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
 use crate::evaluation::locks::rows::lock_and_recheck;
+use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
+use crate::foundation::Row;
 use crate::foundation::short::are_short;
-use crate::statements::outcome::Row;
-use crate::statements::plan::{Input, QueryPlan};
+use crate::statements::plan::Input;
 
 pub(crate) struct Modify {
     rules: Arc<Rules>,

@@ -12,18 +12,18 @@ use sql_planner::schema::Oid;
 use sql_storage::{LockMode, LockWait};
 use sql_types::{Datum, Result};
 
-use super::foreign_keys::{KeyChanges, enforce};
-use super::triggers::{Occasion, Transitions};
+use super::foreign_keys::enforce;
+use super::triggers::Occasion;
 use super::upsert::Upsert;
 use super::writer::Change;
 use super::{Returning, Writer};
 use crate::catalog::partitions::convert;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::statement_state::{KeyChanges, Transitions};
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::are_short;
-use crate::foundation::{layout, lock};
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout, lock};
 
 pub(super) struct Target {
     pub(super) context: Arc<Context>,

@@ -1,48 +1,17 @@
 //! Decides which triggers fire, and when.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use sql_planner::binder::{Place, bind_stored_in};
-use sql_planner::definition::move_columns;
-use sql_planner::objects::{Event, Object, Timing, Trigger};
+use sql_planner::objects::{Event, Timing, Trigger};
 use sql_planner::schema::{Oid, Table};
-use sql_planner::{Budget, Expr};
 use sql_types::{Datum, Result};
 
-use super::deferred::{Pending, Work};
-use crate::catalog::Catalog;
-use crate::catalog::partitions::position_in;
-use crate::catalog::rules::{CONDITION, Rules};
+use crate::catalog::rules::{BoundTrigger, Rules};
 use crate::evaluation::Context;
-use crate::foundation::lock;
-use crate::statements::outcome::Row;
+use crate::evaluation::session_state::deferred::{Pending, Work};
+use crate::evaluation::statement_state::{AfterEvents, Transitions, TriggerCall};
+use crate::foundation::{Row, lock};
 use crate::statements::routines;
-
-pub(crate) struct BoundTrigger {
-    object: Arc<Object>,
-    definition: Trigger,
-    /// Reads the old row and its key, followed by the new row.
-    condition: Option<Expr>,
-}
-
-/// The old and the new rows of all changes of one kind.
-pub(super) type Transitions = Arc<Mutex<[Vec<Datum>; 2]>>;
-
-/// One firing of a trigger.
-pub(crate) struct TriggerCall {
-    pub(crate) trigger: Arc<Object>,
-    pub(crate) table: Arc<Table>,
-    pub(crate) event: Event,
-    pub(crate) old: Option<Row>,
-    pub(crate) new: Option<Row>,
-    pub(crate) transitions: Option<Transitions>,
-}
-
-#[derive(Default)]
-pub(crate) struct AfterEvents {
-    calls: Vec<TriggerCall>,
-    budget: Option<Budget>,
-}
 
 /// What a statement does to one row, or to the table as a whole.
 #[derive(Clone, Copy)]
@@ -54,67 +23,7 @@ pub(crate) struct Occasion<'a> {
     pub(crate) transitions: Option<&'a Transitions>,
 }
 
-fn triggers_of(catalog: &Catalog, table: Oid) -> impl Iterator<Item = (&Arc<Object>, &Trigger)> {
-    catalog
-        .objects()
-        .of_relation(table)
-        .filter_map(|object| Some((object, object.trigger()?)))
-}
-
 impl BoundTrigger {
-    pub(crate) fn compile_all(catalog: &Catalog, table: &Table) -> Result<Vec<Self>> {
-        let mut all = Vec::new();
-        for owner in catalog
-            .objects()
-            .ancestors(table.oid)
-            .filter_map(|oid| catalog.table(oid))
-        {
-            for (object, trigger) in triggers_of(catalog, owner.oid)
-                .filter(|(_, trigger)| trigger.is_per_row || owner.oid == table.oid)
-            {
-                let moved = |position| position_in(table, owner, position);
-                let condition = trigger.condition.as_ref().map(|text| {
-                    bind_stored_in(
-                        &move_columns(text, moved),
-                        table,
-                        CONDITION,
-                        Place::Trigger,
-                        catalog,
-                    )
-                });
-                let definition = Trigger {
-                    columns: trigger.columns.iter().copied().map(moved).collect(),
-                    ..trigger.clone()
-                };
-                all.push(Self {
-                    object: object.clone(),
-                    definition,
-                    condition: condition.transpose()?,
-                });
-            }
-        }
-        all.sort_by(|a, b| a.object.name.cmp(&b.object.name));
-        Ok(all)
-    }
-
-    pub(crate) fn any_before_row(catalog: &Catalog, table: Oid) -> bool {
-        let mut tables = catalog
-            .objects()
-            .ancestors(table)
-            .chain(catalog.family(table));
-        tables.any(|oid| {
-            triggers_of(catalog, oid)
-                .any(|(_, trigger)| trigger.is_per_row && trigger.timing != Timing::After)
-        })
-    }
-
-    pub(super) fn needs_transitions(&self) -> bool {
-        self.definition
-            .transition_tables
-            .iter()
-            .any(Option::is_some)
-    }
-
     fn call(
         &self,
         context: &Context,
@@ -183,7 +92,7 @@ impl BoundTrigger {
 impl Context {
     /// Fires the `BEFORE` and `INSTEAD OF` triggers, which may change `new`. Returns false if the
     /// row is to be skipped.
-    pub(crate) fn fire_before(
+    pub(in crate::statements) fn fire_before(
         &self,
         rules: &Rules,
         occasion: Occasion,
@@ -210,7 +119,7 @@ impl Context {
         Ok(true)
     }
 
-    pub(crate) fn queue_after(
+    pub(in crate::statements) fn queue_after(
         &self,
         rules: &Rules,
         occasion: Occasion,
@@ -245,7 +154,7 @@ impl Context {
     }
 
     /// Fires or postpones the statement's `AFTER` triggers.
-    pub(crate) fn fire_after(&self) -> Result<()> {
+    pub(in crate::statements) fn fire_after(&self) -> Result<()> {
         let AfterEvents {
             calls,
             budget: _reserved,

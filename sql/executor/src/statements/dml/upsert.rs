@@ -15,8 +15,9 @@ use super::{Returning, Target, Writer, assign, concurrent_update};
 use crate::catalog::partitions::{convert, translate};
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
-use crate::evaluation::context::restart;
+use crate::evaluation::restart::restart;
 use crate::foundation::{layout, lock};
+use crate::statements::ddl::find_constraint;
 
 /// One execution of an `ON CONFLICT` clause.
 pub(super) struct Upsert<'a> {
@@ -314,7 +315,7 @@ pub(super) fn arbiters(rules: &Rules, target: &ConflictTarget) -> Result<Vec<usi
                 .collect()
         }
         ConflictTarget::Constraint(name) => {
-            let index = crate::statements::ddl::find_constraint(table, name)?.index();
+            let index = find_constraint(table, name)?.index();
             ensure!(
                 index.is_some(),
                 WRONG_OBJECT_TYPE,

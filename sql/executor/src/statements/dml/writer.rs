@@ -25,11 +25,10 @@ use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
 use super::deferred::verify_written;
-use super::foreign_keys::KeyChanges;
 use crate::catalog::rules::{BoundIndex, ColumnDefault, IndexEntry, Rules};
 use crate::evaluation::Context;
-use crate::foundation::{layout, lock};
-use crate::statements::outcome::Row;
+use crate::evaluation::statement_state::KeyChanges;
+use crate::foundation::{Row, layout, lock};
 
 /// One version of a row, with the keys under which it is stored.
 pub(super) struct Version {

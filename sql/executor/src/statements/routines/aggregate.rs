@@ -3,14 +3,14 @@
 use sql_planner::objects::{Aggregate, Callee};
 use sql_types::{Datum, Function, FunctionKind, Result, Type, cast, resolve_function};
 
-use super::{definition, element_type};
+use super::element_type;
 use crate::evaluation::Context;
 
 fn resolve(context: &Context, callee: &Callee, args: Vec<Type>) -> Result<Function> {
     match callee {
         Callee::Builtin(name) => resolve_function(name, &args),
         Callee::Routine(oid) => {
-            let (_, routine) = definition(context, *oid)?;
+            let (_, routine) = context.catalog().require_routine(*oid)?;
             let result = routine.result_for(element_type(routine, &args))?.base();
             Ok(Function::of_routine(
                 *oid,

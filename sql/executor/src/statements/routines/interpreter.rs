@@ -15,10 +15,9 @@ use super::program::{
 };
 use super::runner::{Consumer, Executed};
 use super::{Control, mismatch};
-use crate::evaluation::context::is_restart;
+use crate::evaluation::restart::is_restart;
 use crate::evaluation::{Context, Scope};
-use crate::foundation::lock;
-use crate::statements::outcome::{Field, Row};
+use crate::foundation::{Field, Row, lock};
 use crate::syntax::{Destination, Statement};
 
 /// How a statement ends.

@@ -12,7 +12,7 @@ use sql_types::{Datum, Function, Result, Type};
 
 use super::frame::Frame;
 use super::runner::{Consumer, Executed};
-use super::{callable, definition, element_type, interpret, result_type};
+use super::{callable, element_type, interpret, result_type};
 use crate::evaluation::Context;
 
 struct LazySet {
@@ -80,7 +80,9 @@ impl LazySet {
         };
         // The caller may itself be a cursor's query, whose fetcher changes from row to row.
         let context = self.caller.fetcher().unwrap_or_else(|| self.caller.clone());
-        let (object, routine) = definition(&context, self.function.routine().unwrap_or(0))?;
+        let (object, routine) = context
+            .catalog()
+            .require_routine(self.function.routine().unwrap_or(0))?;
         let values = interpret(
             &context,
             object,

@@ -13,10 +13,10 @@ use sql_types::{Datum, Result, Type};
 use super::interpreter::{Flow, Interpreter};
 use super::program::{Loop, Path, Source, Sql, Steps};
 use super::runner::Consumer;
-use crate::evaluation::Context;
-use crate::evaluation::context::without_restart;
-use crate::sessions::{Fetched, Window};
-use crate::statements::outcome::{Row, Rows};
+use crate::evaluation::restart::without_restart;
+use crate::evaluation::session_state::cursors::{Fetched, Window};
+use crate::evaluation::{Context, Rows};
+use crate::foundation::Row;
 use crate::syntax::Direction;
 
 /// How many rows PostgreSQL fetches ahead for a loop, at first and then each time.

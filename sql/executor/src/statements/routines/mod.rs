@@ -14,7 +14,6 @@ mod parser;
 mod program;
 mod runner;
 mod trigger;
-pub(crate) mod wasm;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -29,7 +28,7 @@ use self::frame::Frame;
 use self::interpreter::Interpreter;
 use self::program::Program;
 pub(crate) use self::trigger::fire;
-use crate::evaluation::{Context, Scope};
+use crate::evaluation::{Context, Scope, wasm};
 use crate::foundation::lock;
 
 const DEPTH_MAX: u16 = 256;
@@ -49,15 +48,6 @@ pub(crate) trait Control: Send {
 pub(crate) struct RoutineCache(Mutex<HashMap<Oid, Cached>>);
 
 type Cached = (Arc<Object>, Arc<Program>);
-
-fn definition(context: &Context, oid: Oid) -> Result<(&Arc<Object>, &Routine)> {
-    let found = context
-        .catalog()
-        .objects()
-        .get(oid)
-        .and_then(|object| Some((object, object.routine()?)));
-    found.ok_or_else(|| error!(UNDEFINED_FUNCTION, "function with OID {oid} does not exist"))
-}
 
 fn program(context: &Context, object: &Arc<Object>, routine: &Routine) -> Result<Arc<Program>> {
     let cache = &mut *lock(&context.session().routines.0);
@@ -94,7 +84,9 @@ fn callable<'a>(
     context: &'a Context,
     function: &Function,
 ) -> Result<(&'a Arc<Object>, &'a Routine)> {
-    let (object, routine) = definition(context, function.routine().unwrap_or(0))?;
+    let (object, routine) = context
+        .catalog()
+        .require_routine(function.routine().unwrap_or(0))?;
     let may_call = context.holds(
         context.user(),
         object.oid,
@@ -264,7 +256,7 @@ pub(crate) fn run_block(
 
 /// Checks the body of a new routine, as far as that is possible without running it.
 pub(crate) fn validate(context: &Context, object: &Arc<Object>) -> Result<()> {
-    let (_, routine) = definition(context, object.oid)?;
+    let (_, routine) = context.catalog().require_routine(object.oid)?;
     let program = parser::parse(&routine.body, routine.language, &context.session().memory)?;
     if routine
         .parameters

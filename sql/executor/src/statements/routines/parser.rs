@@ -11,6 +11,7 @@ use sql_types::Result;
 
 use self::input::Input;
 use super::program::{Block, Cursor, Declaration, DeclaredType, Program, Source, Sql, Step, Steps};
+use crate::syntax::memory::reserve;
 use crate::syntax::{self, Statement};
 
 const NESTING_MAX: usize = 200;
@@ -24,7 +25,7 @@ struct Parser<'a> {
 }
 
 pub(super) fn parse(body: &str, language: Language, memory: &Memory) -> Result<Program> {
-    let _memory = crate::sessions::reserve(body, memory)?;
+    let _memory = reserve(body, memory)?;
     let parsed = match language {
         Language::Sql => syntax::parse(body).map(|statements| {
             let step = |(range, statement): (std::ops::Range<usize>, _)| Step::Execute {

@@ -10,16 +10,16 @@ use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
 use super::frame::{Bindings, convert};
 use super::interpreter::Interpreter;
 use super::program::{CachedPlan, Source, Sql};
-use crate::evaluation::context::without_restart;
-use crate::evaluation::scope::RESTARTS_MAX;
-use crate::evaluation::{Context, Scope};
-use crate::foundation::lock;
-use crate::sessions::RestartPoint;
+use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
+use crate::evaluation::{Context, Rows, Scope};
+use crate::foundation::{Field, Row, lock};
 use crate::statements::ddl;
-use crate::statements::outcome::{Field, Outcome, Row, Rows};
+use crate::statements::outcome::{Outcome, Tag};
 use crate::statements::plan::{Demand, Plan};
 use crate::statements::suspended::open_cursor;
-use crate::syntax::{Destination, Planned, Statement, Utility};
+use crate::statements::utility::run_utility;
+use crate::syntax::memory::reserve;
+use crate::syntax::{self, Destination, Planned, Statement, TransactionControl, Utility};
 
 const PLANS_PER_STATEMENT_MAX: usize = 16;
 /// Per statement of the client.
@@ -214,8 +214,8 @@ impl Interpreter<'_> {
                     .iter()
                     .map(|value| self.evaluate(value))
                     .collect::<Result<Vec<_>>>()?;
-                let _reserved = crate::sessions::reserve(&text, &self.scope.memory)?;
-                let statements = crate::syntax::parse(&text)?;
+                let _reserved = reserve(&text, &self.scope.memory)?;
+                let statements = syntax::parse(&text)?;
                 let consumer = if statements.len() == 1 {
                     consumer
                 } else {
@@ -356,7 +356,7 @@ impl Interpreter<'_> {
         let mut rows_wanted = usize::MAX;
         let outcome = match &sql.statement {
             Statement::Empty => Outcome::Empty,
-            Statement::Utility(utility) => scope.run_utility(utility).await?,
+            Statement::Utility(utility) => run_utility(scope, utility).await?,
             Statement::Ddl(statement, command) => {
                 scope.bindings = values.is_none().then(|| {
                     Arc::new(Bindings {
@@ -364,7 +364,7 @@ impl Interpreter<'_> {
                         used: None,
                     })
                 });
-                Outcome::Done(crate::statements::outcome::Tag {
+                Outcome::Done(Tag {
                     command,
                     rows: ddl::execute(scope, statement, command).await?,
                 })
@@ -415,7 +415,7 @@ impl Interpreter<'_> {
                     _ => plan.run(&context).await?,
                 }
             }
-            Statement::Transaction(crate::syntax::TransactionControl::Concurrently(_, command)) => {
+            Statement::Transaction(TransactionControl::Concurrently(_, command)) => {
                 bail!(
                     ACTIVE_SQL_TRANSACTION,
                     "{command} CONCURRENTLY cannot be executed from a function"

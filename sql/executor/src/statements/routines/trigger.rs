@@ -4,11 +4,11 @@ use sql_planner::objects::{Callee, Timing, Trigger, row_type};
 use sql_types::{Datum, Error, Result, Type, resolve_function};
 
 use super::frame::Frame;
-use super::{definition, run};
+use super::run;
 use crate::evaluation::Context;
-use crate::foundation::lock;
-use crate::statements::dml::TriggerCall;
-use crate::statements::outcome::Row;
+use crate::evaluation::statement_state::TriggerCall;
+use crate::foundation::settings::Origin;
+use crate::foundation::{Row, lock};
 
 /// Returns the row to go on with, or NULL.
 pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
@@ -30,10 +30,10 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
     let Callee::Routine(oid) = trigger.function else {
         return update_search_column(context, call, trigger).map(|row| record(Some(&row)));
     };
-    if context.settings.identity.origin == crate::foundation::settings::Origin::Server {
+    if context.settings.identity.origin == Origin::Server {
         return Ok(Datum::Null);
     }
-    let (object, routine) = definition(context, oid)?;
+    let (object, routine) = context.catalog().require_routine(oid)?;
     let timing = match trigger.timing {
         Timing::Before => "BEFORE",
         Timing::After => "AFTER",

@@ -23,24 +23,6 @@ const UNION_DEPTH_MAX: usize = 3;
 /// The most plain conjuncts that are tried with each alternative of an `OR`.
 const SHARED_CONJUNCTS_MAX: usize = 32;
 
-/// The settings `enable_seqscan`, `enable_indexscan` and `enable_bitmapscan`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ScanMethods {
-    pub(crate) sequential: bool,
-    /// One B-tree, possibly for its order.
-    pub(crate) index: bool,
-    /// Any indexes, without an order.
-    pub(crate) bitmap: bool,
-}
-
-impl ScanMethods {
-    pub(crate) const ALL: Self = Self {
-        sequential: true,
-        index: true,
-        bitmap: true,
-    };
-}
-
 pub(super) struct Choice {
     /// A row matches if any of them finds it. Without any, the table is scanned.
     pub(super) searches: Vec<IndexSearch>,

@@ -18,7 +18,6 @@ use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::{KeyRange, View};
 use sql_types::{Datum, Result, Type};
 
-pub(crate) use self::choice::ScanMethods;
 use self::choice::{Choice, Demand, Method};
 use self::condition::{Condition, Form, RowComparison};
 use crate::catalog::partitions::{position_in, translate};

@@ -13,8 +13,7 @@ use sql_types::Result;
 use super::build::duplicate_error;
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::{Context, Scope};
-use crate::foundation::layout;
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 /// A batch of B-tree entries is then a small commit.
 const BATCH_ROWS: usize = 500;

@@ -20,9 +20,9 @@ use super::backfill::Backfill;
 use super::reindex::targets;
 use crate::catalog::Catalog;
 use crate::evaluation::Scope;
-use crate::evaluation::context::is_temporary_schema;
-use crate::evaluation::scope::RESTARTS_MAX;
+use crate::evaluation::restart::RESTARTS_MAX;
 use crate::foundation::lock;
+use crate::foundation::names::is_temporary_schema;
 use crate::statements::ddl;
 use crate::syntax::{Ddl, IndexCommand, ReindexTarget};
 

@@ -8,8 +8,8 @@ use sql_types::Result;
 use super::concurrent::is_worthwhile;
 use crate::catalog::inheritance::inherited_index;
 use crate::evaluation::Context;
-use crate::evaluation::context::is_temporary_schema;
 use crate::foundation::layout::{self, record};
+use crate::foundation::names::is_temporary_schema;
 use crate::statements::ddl::Editor;
 use crate::syntax::{IndexCommand, ObjectKind, ReindexTarget};
 

@@ -6,15 +6,14 @@ use bytes::Bytes;
 use sql_storage::{LockMode, LockWait};
 use sql_types::Result;
 
+use super::Writer;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::foundation::layout;
-use crate::statements::dml::Writer;
-use crate::statements::outcome::Row;
+use crate::foundation::{Row, layout};
 
 impl Writer {
     /// Inserts rows, and returns their keys.
-    pub(super) async fn insert_derived(
+    pub(in crate::statements) async fn insert_derived(
         context: &Context,
         rules: &Arc<Rules>,
         rows: Vec<Row>,
@@ -29,7 +28,7 @@ impl Writer {
     }
 
     /// Deletes the rows with these keys.
-    pub(super) async fn delete_derived(
+    pub(in crate::statements) async fn delete_derived(
         context: &Context,
         rules: &Arc<Rules>,
         keys: &[Bytes],

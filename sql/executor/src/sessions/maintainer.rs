@@ -4,26 +4,27 @@
 //! position lets one process work at a time, and the others skip the view. Each pins the history
 //! that the views still need, so any of them can continue when another fails.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use sql_planner::schema::{Database, Oid};
 use sql_storage::{Isolation, LockMode, LockWait, Transaction, User, View};
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, Result};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Definition, Groups, Position, position_key, positions};
+use super::{Login, Session};
 use crate::catalog::Catalog;
-use crate::evaluation::scope::SessionState;
-use crate::evaluation::{Context, Instance};
+use crate::evaluation::Instance;
+use crate::evaluation::continuous::maintainers::REGISTRATIONS;
+use crate::evaluation::continuous::{HistoryPin, Maintainers, Position, position_key, positions};
 use crate::foundation::layout::{self, record};
 use crate::foundation::lock;
 use crate::foundation::offload::{leave_io_thread, return_to_io_thread, with_offloading};
-use crate::sessions::{Login, Session};
+use crate::statements::continuous::advance;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after a failure doubles up to this. A view that has failed for so long no longer pins
@@ -32,160 +33,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How often a position follows the changes of other tables, so that their history can be
 /// compacted.
 const ADVANCE_INTERVAL_MICROS: u64 = 5_000_000;
-/// How long a new view's history stays pinned for a maintainer to take over.
-const HANDOVER_TIME: Duration = Duration::from_secs(5);
 
-type HistoryPin = Box<dyn Send + Sync>;
 /// The result of [`attempt`] for some views.
 type Attempts = Vec<(Oid, Result<Option<HistoryPin>>)>;
-
-/// By the start time of the instance, and the database.
-static REGISTRATIONS: Mutex<BTreeMap<(i64, Oid), Registration>> = Mutex::new(BTreeMap::new());
-
-/// The maintainers of the process.
-pub(crate) struct Maintainers;
-
-#[derive(Default)]
-struct Registration {
-    /// The catalog version for which a maintainer was last started.
-    version: Option<u64>,
-    is_running: bool,
-    /// The catalog has changed since the maintainer last listed the views, so it must not end yet.
-    is_requested: bool,
-    /// For each view, the last time at which it was known to be current.
-    current_at: HashMap<Oid, i64>,
-    /// For each view, the time of the position from which an attempt last failed, and the cause.
-    failures: HashMap<Oid, (i64, String)>,
-    /// The open transactions that have populated a view, by session and start time.
-    awaited: HashSet<(i32, i64)>,
-}
-
-impl Maintainers {
-    /// Makes sure that a maintainer runs, if the catalog is new and can have continuous views. It
-    /// ends when it finds none.
-    pub(crate) fn start(session: &SessionState, catalog: &Catalog) {
-        if catalog.objects().count() > 0 {
-            Self::request(
-                &session.instance,
-                &session.database.store,
-                catalog.database(),
-                catalog.version,
-            );
-        }
-    }
-
-    fn request(
-        instance: &Arc<Instance>,
-        store: &sql_storage::Database,
-        database: &Database,
-        version: Option<u64>,
-    ) {
-        let mut all = lock(&REGISTRATIONS);
-        let own = all.entry((instance.start_time, database.oid)).or_default();
-        if version.is_some() && version <= own.version {
-            return;
-        }
-        (own.version, own.is_requested) = (version, true);
-        if !std::mem::replace(&mut own.is_running, true) {
-            let (instance, database, store) =
-                (Arc::downgrade(instance), database.clone(), store.clone());
-            let (views, running) = Default::default();
-            tokio::spawn(with_offloading(
-                Maintainer {
-                    instance,
-                    database,
-                    store,
-                    views,
-                    running,
-                    settled_at: None,
-                }
-                .run(),
-            ));
-        }
-    }
-
-    /// Starts a maintainer when the transaction that has populated a view ends, even if its session
-    /// then leaves.
-    pub(super) fn start_after(context: &Context, view: Oid, pin: HistoryPin) {
-        let (instance, store) = (
-            context.session().instance.clone(),
-            context.session().database.store.clone(),
-        );
-        let database = context.catalog().database().clone();
-        let (key, transaction) = (
-            (instance.start_time, database.oid),
-            (context.session().process_id, context.scope.transaction_time),
-        );
-        // The transaction's first lock is the last to be released, and its first pin is the oldest.
-        if !lock(&REGISTRATIONS)
-            .entry(key)
-            .or_default()
-            .awaited
-            .insert(transaction)
-        {
-            return;
-        }
-        tokio::spawn(async move {
-            let waiter = store.begin(Isolation::ReadCommitted);
-            _ = waiter
-                .lock_keys(
-                    &[layout::catalog_key(record::TABLE, view)],
-                    LockMode::KeyShare,
-                    LockWait::Block,
-                )
-                .await;
-            lock(&REGISTRATIONS)
-                .entry(key)
-                .or_default()
-                .awaited
-                .remove(&transaction);
-            waiter.rollback().await;
-            Self::request(&instance, &store, &database, None);
-            tokio::time::sleep(HANDOVER_TIME).await;
-            drop(pin);
-        });
-    }
-
-    pub(super) fn current_at(instance: &Instance, database: Oid, view: Oid) -> Option<i64> {
-        lock(&REGISTRATIONS)
-            .get(&(instance.start_time, database))?
-            .current_at
-            .get(&view)
-            .copied()
-    }
-
-    pub(super) fn failure_at(
-        instance: &Instance,
-        database: Oid,
-        position: &Position,
-    ) -> Option<String> {
-        let all = lock(&REGISTRATIONS);
-        let (time, cause) = all
-            .get(&(instance.start_time, database))?
-            .failures
-            .get(&position.view)?;
-        (*time == position.time).then(|| cause.clone())
-    }
-
-    /// Returns the cause as it is stored, unless the error is transient.
-    fn note_failure(
-        instance: &Instance,
-        database: Oid,
-        position: &Position,
-        error: &Error,
-    ) -> Option<String> {
-        if is_transient(error) {
-            return None;
-        }
-        let cause = format!("{}: {}", error.code, error.message);
-        let mut all = lock(&REGISTRATIONS);
-        all.entry((instance.start_time, database))
-            .or_default()
-            .failures
-            .insert(position.view, (position.time, cause.clone()));
-        Some(cause)
-    }
-}
 
 struct Maintainer {
     instance: Weak<Instance>,
@@ -421,14 +271,6 @@ async fn attempt(
     Err(error)
 }
 
-fn is_transient(error: &Error) -> bool {
-    matches!(&error.code[..2], "08" | "40")
-        || matches!(
-            error.code,
-            sqlstate::CANNOT_CONNECT_NOW | sqlstate::LOCK_NOT_AVAILABLE
-        )
-}
-
 /// Locks a view against DDL and other maintainers, and returns its position. `None` if another
 /// process has it or has just advanced it.
 async fn claim(
@@ -449,57 +291,4 @@ async fn claim(
         .and_then(|locked| locked.value)
         .map(|value| layout::decode_record(&value))
         .transpose()
-}
-
-/// Does nothing if the snapshot is at no revision of the table, which the next one may be.
-async fn advance(context: &Context, old: Position) -> Result<Option<HistoryPin>> {
-    let (definition, transaction, time) = (
-        Definition::new(context.catalog(), old.view)?,
-        context.transaction(),
-        sql_types::now(),
-    );
-    context.authorize(&definition.accesses).await?;
-    // Beyond this, computing the view again takes less memory.
-    let (bytes_max, mut budget) = (context.memory().limit() / 8, context.budget());
-    let (revision, keys) = old
-        .changes(context.catalog(), transaction, bytes_max)
-        .await?;
-    if revision == 0 {
-        return Ok(None);
-    }
-    budget.charge_bytes(
-        keys.iter()
-            .flatten()
-            .map(|key| size_of::<Bytes>() + key.len())
-            .sum(),
-    )?;
-    let changes = match &keys {
-        Some(keys) => {
-            match Groups::of_changes(context, &definition, keys, [old.revision, revision]).await {
-                // The store still lists the changes of its oldest revision, but no longer has the
-                // rows that they replaced.
-                Err(error) if error.code == sqlstate::SERIALIZATION_FAILURE => None,
-                result => Some(result?),
-            }
-        }
-        None => None,
-    };
-    let recomputes = changes.is_none();
-    let groups = if let Some(changes) = changes {
-        changes
-    } else {
-        Groups::of_table(context, &definition).await?
-    };
-    groups.store(recomputes).await?;
-    let recomputations = old.recomputations + u64::from(recomputes);
-    let new = Position {
-        source_storage: definition.source.storage,
-        revision,
-        time,
-        recomputations,
-        error: None,
-        ..old
-    };
-    transaction.put(position_key(&definition.view), layout::encode_record(&new)?)?;
-    Ok(Some(transaction.pin_history(new.source_storage, revision)))
 }

@@ -15,18 +15,18 @@ use crate::catalog::Catalog;
 
 /// A view's query. Expressions over the table read its row, and the others read the keys followed
 /// by the results of the calls.
-pub(super) struct Definition {
-    pub(super) view: Arc<Table>,
-    pub(super) source: Arc<Table>,
-    pub(super) accesses: Vec<Access>,
-    pub(super) filter: Vec<Expr>,
+pub(crate) struct Definition {
+    pub(crate) view: Arc<Table>,
+    pub(crate) source: Arc<Table>,
+    pub(crate) accesses: Vec<Access>,
+    pub(crate) filter: Vec<Expr>,
     /// Without grouping, each row is a group. Its keys are then its storage key and its values, and
     /// only the first identifies it.
-    pub(super) keys: Vec<Expr>,
-    pub(super) is_grouped: bool,
-    pub(super) calls: Vec<AggregateCall>,
-    pub(super) having: Option<Expr>,
-    pub(super) outputs: Vec<Expr>,
+    pub(crate) keys: Vec<Expr>,
+    pub(crate) is_grouped: bool,
+    pub(crate) calls: Vec<AggregateCall>,
+    pub(crate) having: Option<Expr>,
+    pub(crate) outputs: Vec<Expr>,
 }
 
 fn refuse<T>(what: impl std::fmt::Display) -> Result<T> {
@@ -58,7 +58,7 @@ pub(super) fn to_positions(expr: &mut Expr, scan: &TableScan) {
 }
 
 impl Definition {
-    pub(super) fn new(catalog: &Catalog, view: Oid) -> Result<Self> {
+    pub(crate) fn new(catalog: &Catalog, view: Oid) -> Result<Self> {
         let view = catalog.require(view)?.clone();
         let bound = bind_view(&view, catalog)?;
         let BoundStatement::Query(query) = &bound.statement else {
@@ -141,7 +141,7 @@ impl Definition {
     }
 
     /// For each position in the table's row, whether the query reads it.
-    pub(super) fn wanted(&self) -> Vec<bool> {
+    pub(crate) fn wanted(&self) -> Vec<bool> {
         let mut wanted = vec![false; self.source.key_position() + 1];
         let operands = self
             .calls

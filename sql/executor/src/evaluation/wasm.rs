@@ -13,7 +13,7 @@ use sql_planner::objects::{Object, Routine, RoutineKind};
 use sql_planner::schema::Oid;
 use sql_types::{Datum, Error, Result, Type};
 
-use crate::evaluation::Context;
+use super::Context;
 use crate::foundation::lock;
 
 /// Per session. A full cache is emptied.
@@ -66,7 +66,7 @@ fn value_type(ty: Type) -> Option<ValType> {
 
 /// Checks that the module of a new function is valid, and has an export of the right type.
 pub(crate) fn validate(context: &Context, object: &Object) -> Result<()> {
-    let (_, routine) = super::definition(context, object.oid)?;
+    let (_, routine) = context.catalog().require_routine(object.oid)?;
     let has_pseudo_type = routine.inputs().any(|input| input.ty.is_pseudo())
         || (routine.result.is_pseudo() && routine.result != Type::Void);
     ensure!(
@@ -104,7 +104,7 @@ pub(crate) fn validate(context: &Context, object: &Object) -> Result<()> {
         .map_err(|error| convert_error(error, object))
 }
 
-pub(super) fn call(
+pub(crate) fn call(
     context: &Context,
     object: &Arc<Object>,
     routine: &Routine,

@@ -7,11 +7,11 @@ use sql_planner::schema::Oid;
 use sql_types::{Error, Result};
 use tokio::sync::Notify;
 
-use super::Context;
-use super::notifications::Notification;
-use super::scope::SessionState;
-use crate::foundation::lock;
-use crate::sessions::Status;
+use super::{SessionState, Status};
+use crate::evaluation::Context;
+use crate::evaluation::notifications::Notification;
+use crate::foundation::names::MONITOR;
+use crate::foundation::{layout, lock};
 
 /// A session that lets more notifications than this wait is ended.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
@@ -139,7 +139,7 @@ impl Context {
                 let tables = transaction
                     .guarded_keys()
                     .into_iter()
-                    .filter_map(|key| crate::foundation::layout::split_catalog_key(&key));
+                    .filter_map(|key| layout::split_catalog_key(&key));
                 activity
                     .locks
                     .extend(tables.map(|(_, oid)| HeldLock::Relation(oid)));
@@ -149,9 +149,7 @@ impl Context {
                 .locks
                 .iter()
                 .any(|held| matches!(held, HeldLock::Advisory(.., false)));
-            if !self.may_signal(&session)
-                && !self.inherits(self.user(), crate::evaluation::privileges::MONITOR)
-            {
+            if !self.may_signal(&session) && !self.inherits(self.user(), MONITOR) {
                 (activity.query, activity.client) = ("<insufficient privilege>".to_owned(), None);
             }
             activity

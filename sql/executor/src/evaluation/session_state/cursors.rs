@@ -7,9 +7,9 @@ use std::sync::Arc;
 use sql_planner::{Budget, Memory};
 use sql_types::{Error, Result};
 
-use crate::evaluation::Scope;
-use crate::evaluation::context::without_restart;
-use crate::statements::outcome::{Field, Row, Rows};
+use crate::evaluation::restart::without_restart;
+use crate::evaluation::{Rows, Scope};
+use crate::foundation::{Field, Row};
 use crate::syntax::Direction;
 
 const CURSORS_MAX: usize = 1000;
@@ -22,7 +22,7 @@ pub(crate) struct Cursors {
 
 /// How many cursors a session has declared, and how many fetches it has run.
 #[derive(Clone, Copy, Default)]
-pub(super) struct CursorActivity {
+pub(crate) struct CursorActivity {
     declared: u64,
     fetches: u64,
 }
@@ -96,7 +96,7 @@ impl Scope {
     }
 
     /// Computes the remaining rows of a cursor that outlives its transaction.
-    pub(super) async fn complete_cursor(&self, name: &str) -> Result<()> {
+    pub(crate) async fn complete_cursor(&self, name: &str) -> Result<()> {
         let (number, _, mut window) = self.session.variables().cursors.take_window(name)?;
         let _fetching = self.begin_fetch();
         window.complete().await.map_err(without_restart)?;
@@ -267,7 +267,7 @@ impl Cursors {
     }
 
     /// The oldest cursor `WITH HOLD` whose query has not ended.
-    pub(super) fn next_incomplete(&self) -> Option<String> {
+    pub(crate) fn next_incomplete(&self) -> Option<String> {
         let is_running = |cursor: &Cursor| {
             cursor
                 .window
@@ -298,12 +298,12 @@ impl Cursors {
         self.activity.declared
     }
 
-    pub(super) fn activity(&self) -> CursorActivity {
+    pub(crate) fn activity(&self) -> CursorActivity {
         self.activity
     }
 
     /// Whether a cursor that was open at that point has been fetched from since.
-    pub(super) fn has_moved_since(&self, point: CursorActivity) -> bool {
+    pub(crate) fn has_moved_since(&self, point: CursorActivity) -> bool {
         self.open
             .values()
             .any(|cursor| cursor.number < point.declared && cursor.last_fetch > point.fetches)

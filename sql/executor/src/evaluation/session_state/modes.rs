@@ -10,7 +10,7 @@ use crate::syntax::{Statement, TransactionControl, Utility};
 pub(crate) struct ModeLimits {
     /// Whether it has run a statement for which PostgreSQL takes a snapshot.
     has_queried: bool,
-    pub(super) has_savepoint: bool,
+    pub(crate) has_savepoint: bool,
 }
 
 impl ModeLimits {

@@ -12,11 +12,10 @@ use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::encoding::{decode_value, encode_value};
 use sql_types::{Datum, Error, Result, Tally};
 
-use super::{Definition, GROUPS, view_key};
 use crate::evaluation::Context;
-use crate::foundation::layout;
+use crate::evaluation::continuous::{Definition, GROUPS, view_key};
+use crate::foundation::{Row, layout};
 use crate::statements::dml::Writer;
-use crate::statements::outcome::Row;
 
 /// The number of groups that are read or written together.
 const BATCH_GROUPS: usize = 256;

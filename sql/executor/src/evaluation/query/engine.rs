@@ -1,0 +1,61 @@
+//! The interface of `sql/analytics`, which runs the queries that this crate does not.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use sql_planner::Query;
+use sql_planner::schema::{Oid, Table};
+use sql_types::{Datum, Result};
+
+use crate::evaluation::Context;
+use crate::evaluation::explain::{PlanNode, PlanReport};
+use crate::foundation::RowStream;
+
+/// Runs the queries that involve more than one table scan, and provides the system catalogs.
+#[async_trait]
+pub trait QueryEngine: Send + Sync {
+    /// Starts a query.
+    async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream>;
+
+    /// Describes the plan of a query, after running it if `analyze` is set.
+    async fn explain(
+        &self,
+        query: &Query,
+        context: &Arc<Context>,
+        analyze: bool,
+        verbose: bool,
+    ) -> Result<Vec<String>>;
+
+    /// Like [`Self::explain`] without running the query, as a tree.
+    #[doc(hidden)]
+    async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
+        Ok(PlanNode::new(
+            &self.explain(query, context, false, false).await?.join("\n"),
+            Default::default(),
+            Vec::new(),
+        ))
+    }
+
+    /// Like [`Self::query`], and measures the operators.
+    #[doc(hidden)]
+    async fn measure(
+        &self,
+        query: &Query,
+        context: &Arc<Context>,
+    ) -> Result<(RowStream, PlanReport)> {
+        let plan = self.describe(query, context).await?;
+        Ok((self.query(query, context).await?, Box::new(|| Ok(plan))))
+    }
+
+    /// Looks up a table of `pg_catalog` or `information_schema`.
+    fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
+
+    /// Looks up a system table that a stored view refers to.
+    #[doc(hidden)]
+    fn system_table_by_oid(&self, _oid: Oid) -> Option<Arc<Table>> {
+        None
+    }
+
+    /// Evaluates a function that reads the catalog.
+    fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum>;
+}

@@ -1,0 +1,170 @@
+//! Computes the entries that a row has in an index.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use sql_planner::definition::{self, Style};
+use sql_planner::schema::{IndexValue, Table};
+use sql_types::{Datum, Error, Result};
+
+use super::format_values;
+use crate::catalog::rules::{BoundIndex, IndexEntry};
+use crate::evaluation::Context;
+use crate::foundation::layout;
+
+impl BoundIndex {
+    /// The entry for a row stored at `row_key`, unless the predicate excludes it.
+    pub(in crate::statements) fn entry(
+        &self,
+        context: &Context,
+        row: &[Datum],
+        row_key: &Bytes,
+    ) -> Result<Option<IndexEntry>> {
+        if self.definition.primary {
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: true,
+                values: Vec::new(),
+            }));
+        }
+        let Some(values) = self.values_if_included(context, row)? else {
+            return Ok(None);
+        };
+        if self.has_terms() {
+            return Ok(Some(IndexEntry {
+                key: row_key.clone(),
+                unique: false,
+                values,
+            }));
+        }
+        let unique = self.definition.unique && self.can_conflict(&values);
+        let mut key = self.prefix(&values);
+        if !unique {
+            key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
+        }
+        Ok(Some(IndexEntry {
+            key: key.into(),
+            unique,
+            values: Vec::new(),
+        }))
+    }
+
+    pub(in crate::statements) fn duplicate_error(
+        &self,
+        context: &Context,
+        table: &Table,
+        row: &[Datum],
+    ) -> Error {
+        let (name, key) = (
+            &self.definition.name,
+            self.describe_key(
+                context,
+                table,
+                &self.values(context, row).unwrap_or_default(),
+            ),
+        );
+        let error = error!(
+            UNIQUE_VIOLATION,
+            "duplicate key value violates unique constraint \"{name}\""
+        )
+        .with_constraint(name);
+        context.violation(error, table, format!("Key {key} already exists."))
+    }
+
+    /// `(a, b)=(1, 2)`
+    pub(in crate::statements) fn describe_key(
+        &self,
+        context: &Context,
+        table: &Table,
+        values: &[Datum],
+    ) -> String {
+        let labels = self.definition.keys.iter().map(|key| match &key.value {
+            IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
+            IndexValue::Expression(text) => definition::to_sql(
+                text,
+                table,
+                &Style {
+                    catalog: context,
+                    class_name: &|oid| {
+                        Some(sql_types::quote_ident(
+                            &context.catalog().objects().get(oid)?.name,
+                        ))
+                    },
+                    is_pretty: true,
+                },
+            ),
+        });
+        let values = format_values(
+            context,
+            values.iter().zip(self.keys.iter().map(|key| key.ty)),
+        );
+        format!("({})=({values})", labels.collect::<Vec<_>>().join(", "))
+    }
+
+    /// `None` if the predicate excludes the row.
+    pub(in crate::statements) fn values_if_included(
+        &self,
+        context: &Context,
+        row: &[Datum],
+    ) -> Result<Option<Vec<Datum>>> {
+        self.includes(context, row)?
+            .then(|| self.values(context, row))
+            .transpose()
+    }
+
+    pub(in crate::statements) fn includes(&self, context: &Context, row: &[Datum]) -> Result<bool> {
+        self.predicate.as_ref().map_or(Ok(true), |predicate| {
+            predicate.is_true(row, &context.eval())
+        })
+    }
+
+    pub(in crate::statements) fn values(
+        &self,
+        context: &Context,
+        row: &[Datum],
+    ) -> Result<Vec<Datum>> {
+        self.keys
+            .iter()
+            .map(|key| key.eval(row, &context.eval()))
+            .collect()
+    }
+
+    /// Replaces the entries of one version of a row with those of another. Returns how many the new
+    /// one has.
+    pub(in crate::statements) fn write_terms(
+        &self,
+        context: &Context,
+        old: Option<&IndexEntry>,
+        new: Option<&IndexEntry>,
+    ) -> Result<usize> {
+        let [before, after] = [old, new]
+            .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
+        let (before, after, has_moved) = (
+            before?,
+            after?,
+            old.map(|old| &old.key) != new.map(|new| &new.key),
+        );
+        let [old, new] = [old, new].map(|entry| {
+            entry
+                .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))
+                .unwrap_or_default()
+        });
+        for term in before
+            .iter()
+            .filter(|term| has_moved || !after.contains(*term))
+        {
+            context
+                .transaction()
+                .delete([term, &old[..]].concat().into())?;
+        }
+        for term in after
+            .iter()
+            .filter(|term| has_moved || !before.contains(*term))
+        {
+            context
+                .transaction()
+                .put([term, &new[..]].concat().into(), new.clone())?;
+        }
+        Ok(after.len())
+    }
+}
