@@ -2,6 +2,18 @@
 //!
 //! A [`Session`] parses, plans and runs statements. It executes single-table queries and all writes
 //! itself, and passes other queries to a [`QueryEngine`], which reads tables through [`Scan`].
+//!
+//! The crate has these layers, lowest first. Each imports only those before it, which
+//! `cargo xtask tidy` checks.
+//!
+//! | Layer | Contents |
+//! | --- | --- |
+//! | `foundation` | The stored format, settings, cancellation and threads |
+//! | `syntax` | Statements as the parser's trees declare them |
+//! | `catalog` | Snapshots of a database's definitions, and their bound forms |
+//! | `evaluation` | A statement's [`Context`]: expressions, queries, privileges and locks |
+//! | `statements` | Plans, DML, DDL and routines |
+//! | `sessions` | Transaction blocks, prepared statements and the entry points |
 
 /// Builds an error from a SQLSTATE condition name and a format string.
 macro_rules! error {

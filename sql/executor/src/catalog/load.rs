@@ -10,9 +10,8 @@ use sql_storage::{Transaction, View};
 use sql_types::Result;
 
 use super::log::RecordId;
-use super::stored::{self, Relations};
+use super::stored::{self, Relations, SystemTables};
 use super::{Catalog, PUBLIC_SCHEMA};
-use crate::evaluation::query::engine::QueryEngine;
 use crate::foundation::layout::{self, record};
 
 /// `None` stands for a record that does not exist.
@@ -24,7 +23,7 @@ impl Catalog {
         &self,
         transaction: &Transaction,
         version: u64,
-        engine: &dyn QueryEngine,
+        system_tables: &dyn SystemTables,
     ) -> Result<Self> {
         if version == 0 {
             return Ok(Self {
@@ -49,7 +48,7 @@ impl Catalog {
         if !self.is_stored() {
             catalog.remove_schema(PUBLIC_SCHEMA);
         }
-        catalog.apply(records, engine)?;
+        catalog.apply(records, system_tables)?;
         Ok(Self {
             version: Some(version),
             log,
@@ -77,7 +76,7 @@ impl Catalog {
         Ok(records)
     }
 
-    fn apply(&mut self, records: Records, engine: &dyn QueryEngine) -> Result<()> {
+    fn apply(&mut self, records: Records, system_tables: &dyn SystemTables) -> Result<()> {
         let mut decoded = Vec::new();
         for (id @ (kind, oid), value) in counted(records.into_iter()) {
             if self.records.get(&id) == value.as_ref() {
@@ -95,7 +94,7 @@ impl Catalog {
         for oid in decoded {
             if let Some(table) = (Relations {
                 catalog: self,
-                engine,
+                system_tables,
             })
             .upgrade(&self.tables[&oid])
             {

@@ -19,7 +19,6 @@ use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ide
 
 use super::Catalog;
 use super::rules::CONDITION;
-use crate::evaluation::query::engine::QueryEngine;
 use crate::foundation::layout;
 
 /// The type that the value of an expression is assigned to.
@@ -176,10 +175,17 @@ pub(crate) fn decode(record: &[u8]) -> Result<Table> {
     Ok(table)
 }
 
+/// The tables of `pg_catalog` and `information_schema`, to which a stored view may refer.
+pub(crate) trait SystemTables: Sync {
+    fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
+
+    fn system_table_by_oid(&self, oid: Oid) -> Option<Arc<Table>>;
+}
+
 /// User and system relations, outside any session.
 pub(crate) struct Relations<'a> {
     pub(crate) catalog: &'a Catalog,
-    pub(crate) engine: &'a dyn QueryEngine,
+    pub(crate) system_tables: &'a dyn SystemTables,
 }
 
 impl Relations<'_> {
@@ -187,7 +193,7 @@ impl Relations<'_> {
         self.catalog
             .table(oid)
             .cloned()
-            .or_else(|| self.engine.system_table_by_oid(oid))
+            .or_else(|| self.system_tables.system_table_by_oid(oid))
     }
 
     /// The relation that a name in the plain query of a view meant, with the names that it had.
@@ -203,7 +209,10 @@ impl Relations<'_> {
             .iter()
             .find(|source| source.schema.as_deref() == schema && source.name == name)
         else {
-            let system = |default| self.engine.system_table(schema.unwrap_or(default), name);
+            let system = |default| {
+                self.system_tables
+                    .system_table(schema.unwrap_or(default), name)
+            };
             return system("pg_catalog").or_else(|| system("information_schema"));
         };
         let mut table = Table::clone(self.catalog.table(source.oid)?);

@@ -74,7 +74,7 @@ impl Context {
     pub(crate) fn relations(&self) -> Relations<'_> {
         Relations {
             catalog: self.catalog(),
-            engine: &*self.session().instance.engine,
+            system_tables: &*self.session().instance,
         }
     }
 

@@ -15,7 +15,6 @@ use super::{Context, Rows};
 use crate::foundation::names::is_temporary_schema;
 use crate::foundation::settings::SERVER_VERSION;
 use crate::foundation::{Row, lock};
-use crate::statements::routines;
 
 /// Whether a function has an effect that stays when its statement is undone.
 fn is_irreversible(name: &str) -> bool {
@@ -57,7 +56,8 @@ impl Env for Context {
         } else {
             None
         };
-        routines::call(fetcher.as_deref().unwrap_or(self), function, args, None)
+        let caller = fetcher.as_deref().unwrap_or(self);
+        caller.session().routines.call(caller, function, args)
     }
 
     fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {

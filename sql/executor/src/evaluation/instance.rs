@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use sql_planner::schema::{Database, Oid};
+use sql_planner::schema::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
 use sql_types::{MemoryPool, Result};
 
+use super::callbacks::Callbacks;
 use super::databases::unknown_database;
 use super::locks::database::DatabaseLock;
 use super::notifications::Listeners;
@@ -16,6 +17,7 @@ use super::statistics::Samples;
 use super::usage::{Advisor, Statements};
 use super::wasm::PendingMetrics;
 use crate::catalog::Catalog;
+use crate::catalog::stored::SystemTables;
 use crate::foundation::lock;
 use crate::foundation::offload::leave_io_thread;
 
@@ -36,6 +38,7 @@ pub struct Limits {
 pub struct Instance {
     pub(crate) storage: Storage,
     pub(crate) engine: Arc<dyn QueryEngine>,
+    pub(crate) callbacks: Callbacks,
     pub(crate) limits: Limits,
     pub(crate) pool: Arc<MemoryPool>,
     /// The most recently opened come last.
@@ -71,32 +74,26 @@ impl KnownDatabase {
 }
 
 impl Instance {
-    /// Does no I/O.
-    pub fn new(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits) -> Arc<Self> {
-        Self::with_pool(storage, engine, limits, MemoryPool::new(usize::MAX / 2))
-    }
-
-    /// Also limits the memory of all sessions together.
-    #[doc(hidden)]
-    pub fn with_pool(
+    pub(crate) fn with_callbacks(
         storage: Storage,
         engine: Arc<dyn QueryEngine>,
+        callbacks: Callbacks,
         limits: Limits,
         pool: Arc<MemoryPool>,
     ) -> Arc<Self> {
-        let (open, sessions, statements, advisor, samples, custom_metrics) = Default::default();
         Arc::new(Self {
             storage,
             engine,
+            callbacks,
             limits,
             pool,
-            open,
-            sessions,
+            open: Mutex::default(),
+            sessions: Mutex::default(),
             start_time: sql_types::now(),
-            statements,
-            advisor,
-            samples,
-            custom_metrics,
+            statements: Mutex::default(),
+            advisor: Mutex::default(),
+            samples: Samples::default(),
+            custom_metrics: PendingMetrics::default(),
         })
     }
 
@@ -171,7 +168,7 @@ impl Instance {
             return Ok(cached);
         }
         leave_io_thread().await;
-        let loaded = Arc::new(cached.reload(transaction, version, &*self.engine).await?);
+        let loaded = Arc::new(cached.reload(transaction, version, self).await?);
         let mut cached = lock(&database.catalog);
         if loaded.is_newer_than(&cached) {
             *cached = loaded.clone();
@@ -197,5 +194,15 @@ impl Instance {
             session.events.end("its database was dropped");
             session.canceller.cancel();
         }
+    }
+}
+
+impl SystemTables for Instance {
+    fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {
+        self.engine.system_table(schema, name)
+    }
+
+    fn system_table_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.engine.system_table_by_oid(oid)
     }
 }

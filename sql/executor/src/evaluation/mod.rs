@@ -1,5 +1,18 @@
 //! Evaluates expressions and queries.
+//!
+//! Everything here starts from a [`Context`], which leads to state of ever longer lifetime:
+//!
+//! | Type | Lives as long as |
+//! | --- | --- |
+//! | [`Context`], with [`statement_state`] | One execution of a statement |
+//! | [`Scope`] | A statement with its restarts, or a routine's call |
+//! | [`session_state::SessionState`] | The session |
+//! | [`Instance`] | The process |
+//!
+//! This layer writes no rows and changes no definitions. It reaches the layers that do only
+//! through [`callbacks`].
 
+pub(crate) mod callbacks;
 pub(crate) mod context;
 pub(crate) mod continuous;
 pub(crate) mod databases;

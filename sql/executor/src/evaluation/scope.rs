@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::Memory;
+use sql_planner::{Memory, binder};
 use sql_storage::{Isolation, Transaction, User};
 use sql_types::Result;
 
@@ -15,7 +15,6 @@ use crate::catalog::Catalog;
 use crate::foundation::interrupt::{Canceller, Interrupt};
 use crate::foundation::lock;
 use crate::foundation::settings::Settings;
-use crate::statements::routines::Bindings;
 
 #[derive(Clone)]
 pub(crate) struct Scope {
@@ -29,7 +28,7 @@ pub(crate) struct Scope {
     /// How many routines are running, and how many of those are triggers.
     pub(crate) depth: (u16, u16),
     /// Set while a routine's statement is bound.
-    pub(crate) bindings: Option<Arc<Bindings>>,
+    pub(crate) bindings: Option<Arc<dyn binder::Variables + Send + Sync>>,
 }
 
 impl Scope {
@@ -58,8 +57,7 @@ impl Scope {
             idle: Some(Status::Idle),
             ..Activity::default()
         };
-        let (interrupt, (events, routines, wasm_instances, temporary_schema)) =
-            (canceller.start_statement(None), Default::default());
+        let interrupt = canceller.start_statement(None);
         let session = Arc::new(SessionState {
             instance: instance.clone(),
             database,
@@ -68,11 +66,11 @@ impl Scope {
             memory: memory.clone(),
             variables: Mutex::new(Variables::new(settings)),
             canceller,
-            events,
+            events: Default::default(),
             activity: Mutex::new(activity),
-            routines,
-            wasm_instances,
-            temporary_schema,
+            routines: (instance.callbacks.new_routine_runner)(),
+            wasm_instances: Default::default(),
+            temporary_schema: Default::default(),
             fetcher: Mutex::default(),
         });
         Self {

@@ -43,7 +43,7 @@ pub(crate) const FOURTH_FORMAT: u32 = 4;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
-/// The state of [continuous views](crate::evaluation::continuous).
+/// The state of continuous views.
 pub(crate) const CONTINUOUS: u32 = 3;
 pub(crate) const PLACEMENT: u32 = 4;
 pub(crate) const PREFIX_BYTES: usize = 4;

@@ -9,8 +9,6 @@ use std::time::Duration;
 use sql_storage::{Isolation, User};
 use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
-use crate::evaluation::query::access::choice::Choice;
-
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
 const SETTINGS_MAX: usize = 1000;

@@ -19,10 +19,8 @@ use tokio::time::Instant;
 use super::{Login, Session};
 use crate::catalog::Catalog;
 use crate::evaluation::Instance;
-use crate::evaluation::continuous::maintainers::REGISTRATIONS;
 use crate::evaluation::continuous::{HistoryPin, Maintainers, Position, position_key, positions};
 use crate::foundation::layout::{self, record};
-use crate::foundation::lock;
 use crate::foundation::offload::{leave_io_thread, return_to_io_thread, with_offloading};
 use crate::statements::continuous::advance;
 
@@ -56,29 +54,32 @@ struct Progress {
     failure: Option<(Instant, Instant)>,
 }
 
+pub(super) fn spawn(instance: &Arc<Instance>, store: &sql_storage::Database, database: &Database) {
+    let maintainer = Maintainer {
+        instance: Arc::downgrade(instance),
+        database: database.clone(),
+        store: store.clone(),
+        views: HashMap::new(),
+        running: HashMap::new(),
+        settled_at: None,
+    };
+    tokio::spawn(with_offloading(maintainer.run()));
+}
+
 impl Maintainer {
     async fn run(mut self) {
         while let Some(instance) = self.instance.upgrade() {
-            let (transaction, key) = (
-                self.store.begin(Isolation::RepeatableRead),
-                (instance.start_time, self.database.oid),
-            );
-            lock(&REGISTRATIONS).entry(key).or_default().is_requested = false;
+            let transaction = self.store.begin(Isolation::RepeatableRead);
+            Maintainers::begin_poll(&instance, self.database.oid);
             let result = self.poll(&instance, &transaction).await;
             transaction.rollback().await;
-            {
-                let mut all = lock(&REGISTRATIONS);
-                let own = all.entry(key).or_default();
-                own.current_at = self
-                    .views
-                    .iter()
-                    .map(|(view, progress)| (*view, progress.current_at))
-                    .collect();
-                own.failures.retain(|view, _| self.views.contains_key(view));
-                if result.is_ok() && self.views.is_empty() && !own.is_requested {
-                    own.is_running = false;
-                    return;
-                }
+            let views = self.views.iter();
+            let current_at = views
+                .map(|(view, progress)| (*view, progress.current_at))
+                .collect();
+            let is_idle = result.is_ok() && self.views.is_empty();
+            if Maintainers::end_poll(&instance, self.database.oid, current_at, is_idle) {
+                return;
             }
             drop(instance);
             return_to_io_thread();

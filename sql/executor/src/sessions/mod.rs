@@ -3,6 +3,7 @@
 //! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement
 //! early.
 
+mod instance;
 mod maintainer;
 mod parsing;
 mod predecessors;

@@ -1,4 +1,7 @@
-//! Plans and runs statements.
+//! Plans and runs statements: queries, DML, DDL, and the routines that contain more of them.
+//!
+//! These call each other freely, because DML fires triggers and a trigger can run any statement.
+//! Methods that this layer adds to the types of lower ones are visible only inside it.
 
 pub(crate) mod continuous;
 pub(crate) mod ddl;

@@ -14,8 +14,6 @@ use crate::evaluation::session_state::SessionState;
 use crate::evaluation::{Context, Instance};
 use crate::foundation::layout::{self, record};
 use crate::foundation::lock;
-use crate::foundation::offload::with_offloading;
-use crate::sessions::maintainer::Maintainer;
 
 /// How long a new view's history stays pinned for a maintainer to take over.
 const HANDOVER_TIME: Duration = Duration::from_secs(5);
@@ -70,20 +68,7 @@ impl Maintainers {
         }
         (own.version, own.is_requested) = (version, true);
         if !std::mem::replace(&mut own.is_running, true) {
-            let (instance, database, store) =
-                (Arc::downgrade(instance), database.clone(), store.clone());
-            let (views, running) = Default::default();
-            tokio::spawn(with_offloading(
-                Maintainer {
-                    instance,
-                    database,
-                    store,
-                    views,
-                    running,
-                    settled_at: None,
-                }
-                .run(),
-            ));
+            (instance.callbacks.spawn_maintainer)(instance, store, database);
         }
     }
 
@@ -127,6 +112,32 @@ impl Maintainers {
             tokio::time::sleep(HANDOVER_TIME).await;
             drop(pin);
         });
+    }
+
+    /// The maintainer is about to list the views, which satisfies all earlier requests.
+    pub(crate) fn begin_poll(instance: &Instance, database: Oid) {
+        let mut all = lock(&REGISTRATIONS);
+        let own = all.entry((instance.start_time, database)).or_default();
+        own.is_requested = false;
+    }
+
+    /// Records when each of the database's views was last current. Returns whether the maintainer
+    /// must end, which it does if it `is_idle` and has not been requested again meanwhile.
+    pub(crate) fn end_poll(
+        instance: &Instance,
+        database: Oid,
+        current_at: HashMap<Oid, i64>,
+        is_idle: bool,
+    ) -> bool {
+        let mut all = lock(&REGISTRATIONS);
+        let own = all.entry((instance.start_time, database)).or_default();
+        own.failures.retain(|view, _| current_at.contains_key(view));
+        own.current_at = current_at;
+        let must_end = is_idle && !own.is_requested;
+        if must_end {
+            own.is_running = false;
+        }
+        must_end
     }
 
     pub(super) fn current_at(instance: &Instance, database: Oid, view: Oid) -> Option<i64> {

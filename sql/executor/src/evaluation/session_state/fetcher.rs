@@ -1,5 +1,5 @@
-//! The statement that is reading from a [suspended](crate::statements::suspended) query, to which
-//! the side effects of that query belong.
+//! The *fetcher*: the statement that is reading from a cursor or another suspended query. The side
+//! effects of that query belong to the fetcher, and so to the session's transaction.
 
 use std::sync::{Arc, Weak};
 

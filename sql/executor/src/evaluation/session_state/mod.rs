@@ -18,6 +18,7 @@ use self::activity::{Activity, Events};
 use self::cursors::Cursors;
 use self::deferred::{DeferredChecks, DeferredMark};
 use self::modes::ModeLimits;
+use super::callbacks::RoutineRunner;
 use super::instance::OpenDatabase;
 use super::locks::advisory::SessionLocks;
 use super::notifications::Signal;
@@ -26,7 +27,6 @@ use crate::catalog::Catalog;
 use crate::foundation::interrupt::Canceller;
 use crate::foundation::lock;
 use crate::foundation::settings::{Settings, Values};
-use crate::statements::routines::RoutineCache;
 
 /// Per statement. They are sent when it ends.
 const NOTICES_MAX: usize = 10_000;
@@ -45,10 +45,10 @@ pub(crate) struct SessionState {
     pub(crate) canceller: Canceller,
     pub(crate) events: Events,
     pub(crate) activity: Mutex<Activity>,
-    pub(crate) routines: RoutineCache,
+    pub(crate) routines: Box<dyn RoutineRunner>,
     pub(crate) wasm_instances: wasm::Instances,
     pub(crate) temporary_schema: OnceLock<TemporarySchema>,
-    /// The statement that is reading from a [suspended](crate::statements::suspended) query.
+    /// The statement that is reading from a suspended query.
     pub(crate) fetcher: Mutex<Weak<Context>>,
 }
 

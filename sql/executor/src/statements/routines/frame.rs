@@ -38,7 +38,7 @@ pub(super) struct Frame {
 }
 
 /// A frame as the binder sees it.
-pub(crate) struct Bindings {
+pub(super) struct Bindings {
     pub(super) frame: Frame,
     /// The position of the variable behind each parameter. `None` turns variables into constants.
     pub(super) used: Option<Mutex<Vec<usize>>>,

@@ -15,6 +15,7 @@ mod program;
 mod runner;
 mod trigger;
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -23,11 +24,11 @@ use sql_planner::objects::{Language, Object, Routine, RoutineKind};
 use sql_planner::schema::{Oid, Privilege};
 use sql_types::{Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call};
 
-pub(crate) use self::frame::Bindings;
 use self::frame::Frame;
 use self::interpreter::Interpreter;
 use self::program::Program;
 pub(crate) use self::trigger::fire;
+use crate::evaluation::callbacks::RoutineRunner;
 use crate::evaluation::{Context, Scope, wasm};
 use crate::foundation::lock;
 
@@ -45,12 +46,33 @@ pub(crate) trait Control: Send {
 
 /// A session's parsed routines, which hold the plans of their statements.
 #[derive(Default)]
-pub(crate) struct RoutineCache(Mutex<HashMap<Oid, Cached>>);
+struct SessionRoutines {
+    programs: Mutex<HashMap<Oid, Cached>>,
+}
 
 type Cached = (Arc<Object>, Arc<Program>);
 
+pub(crate) fn new_runner() -> Box<dyn RoutineRunner> {
+    Box::<SessionRoutines>::default()
+}
+
+impl SessionRoutines {
+    fn of(context: &Context) -> &Self {
+        let runner: &dyn Any = &*context.session().routines;
+        runner
+            .downcast_ref()
+            .expect("every session's runner comes from `new_runner`")
+    }
+}
+
+impl RoutineRunner for SessionRoutines {
+    fn call(&self, context: &Context, function: &Function, args: &[Datum]) -> Result<Datum> {
+        call(context, function, args, None)
+    }
+}
+
 fn program(context: &Context, object: &Arc<Object>, routine: &Routine) -> Result<Arc<Program>> {
-    let cache = &mut *lock(&context.session().routines.0);
+    let cache = &mut *lock(&SessionRoutines::of(context).programs);
     if let Some((_, program)) = cache
         .get(&object.oid)
         .filter(|(known, _)| Arc::ptr_eq(known, object))

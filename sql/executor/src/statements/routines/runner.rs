@@ -362,7 +362,7 @@ impl Interpreter<'_> {
                     Arc::new(Bindings {
                         frame: self.frame.clone(),
                         used: None,
-                    })
+                    }) as _
                 });
                 Outcome::Done(Tag {
                     command,
