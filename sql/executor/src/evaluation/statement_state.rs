@@ -1,6 +1,7 @@
 //! What the parts of a running statement record for its end: `AFTER` triggers and changed keys.
 //!
-//! The statements layer acts on these records. They are defined here because a [`Context`] owns them.
+//! The statements layer acts on these records. They are defined here because a [`Context`] owns
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::Ordering;

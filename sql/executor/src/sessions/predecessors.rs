@@ -1,5 +1,5 @@
-//! When a session retires the [predecessor](crate::evaluation::Context::has_predecessor) of a user outside of
-//! DDL.
+//! When a session retires the [predecessor](crate::evaluation::Context::has_predecessor) of a user
+//! outside of DDL.
 
 use std::time::Duration;
 

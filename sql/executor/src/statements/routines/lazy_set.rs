@@ -1,8 +1,8 @@
 //! A set-returning SQL function in a select list.
 //!
 //! PostgreSQL runs its last query only as far as the caller reads. If that query has side effects,
-//! it is [suspended](crate::statements::suspended) like a cursor's, and each row is fetched under the
-//! function's role and settings.
+//! it is [suspended](crate::statements::suspended) like a cursor's, and each row is fetched
+//! under the function's role and settings.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
