@@ -8,10 +8,11 @@ use stack::Stack;
 
 mod engine;
 mod shards;
+mod sql;
 mod stack;
 
 /// The crates that are layered as a stack.
-const STACKS: &[Stack] = &[shards::STACK];
+const STACKS: &[Stack] = &[shards::STACK, sql::EXECUTOR];
 
 pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -21,5 +22,6 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     for stack in STACKS {
         stack.check(files, &mut found);
     }
+    sql::check(files, &mut found);
     found
 }
