@@ -113,7 +113,8 @@ impl Host for Server {
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let address = arguments.next().expect("the address of a server");
-    let (mut reference, mut host) = (Server::connect(&address), Server::connect(&address));
+    let mut reference = Server::connect(&address);
+    let mut host = Server::connect(&address);
     let mut runtime = Runtime::new(
         &Settings {
             version: "7.0.15".to_string(),
@@ -121,7 +122,8 @@ fn main() {
         },
         1,
     );
-    let (mut count, mut differing) = (0, 0);
+    let mut count = 0;
+    let mut differing = 0;
     for path in arguments {
         let text = std::fs::read_to_string(&path).expect("a file of scripts");
         for script in text.split("\n--\n") {

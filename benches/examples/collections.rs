@@ -68,7 +68,8 @@ struct Prepared {
 
 impl Prepared {
     fn new(words: &[Vec<u8>]) -> Prepared {
-        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut spans = Vec::new();
         for word in words {
             spans.push(Span {
                 start: bytes.len() as u32,

@@ -171,7 +171,8 @@ impl Pauses {
     fn print(&self, name: &str) {
         let all: u64 = self.counts.iter().sum();
         for share in [0.5, 0.99, 0.999, 0.9999, 0.99999] {
-            let (mut left, mut at) = ((all as f64 * (1.0 - share)) as u64, self.counts.len());
+            let mut left = (all as f64 * (1.0 - share)) as u64;
+            let mut at = self.counts.len();
             while at > 1 && left >= self.counts[at - 1] {
                 at -= 1;
                 left -= self.counts[at];
@@ -209,7 +210,8 @@ fn read(shard: &mut Shard, keys: u64, prefetch: bool) {
                 })
             })
             .collect();
-        let (start, mut hits) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut hits = 0;
         for bytes in &batches {
             let batch: [Key<'_>; BATCH] = std::array::from_fn(|index| shard.key(&bytes[index]));
             if prefetch {
@@ -273,7 +275,9 @@ fn delete(shard: &mut Shard, keys: u64) {
 
 /// Advances the clock by 70 minutes in ticks, as fast as they can be processed.
 fn expire(shard: &mut Shard, keys: u64) {
-    let (mut pauses, mut late_max, mut now) = (Pauses::new(), 0, START_MS);
+    let mut pauses = Pauses::new();
+    let mut late_max = 0;
+    let mut now = START_MS;
     let start = Instant::now();
     while shard.len(Db(0)) > 0 {
         now = shard.next_deadline().map_or(now, |next| next.0.max(now));
@@ -313,7 +317,8 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
         run(shard, &words, &mut reply);
         run(shard, &[b"HSET", &key, b"stays", b"here"], &mut reply);
     }
-    let (mut pauses, start) = (Pauses::new(), Instant::now());
+    let mut pauses = Pauses::new();
+    let start = Instant::now();
     while shard.counts().expired_fields < fields {
         let begun = Instant::now();
         shard.tick(START_MS + 1000, 1024);
@@ -331,7 +336,8 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
 
 /// Runs one command as the engine does.
 fn run(shard: &mut Shard, words: &[&[u8]], reply: &mut Vec<u8>) {
-    let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
     for word in words {
         spans.push(Span {
             start: bytes.len() as u32,

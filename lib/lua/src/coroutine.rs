@@ -164,7 +164,8 @@ impl ScriptCoroutine {
         lua.push_copy(-1);
         lua.add_ref();
         sandbox::push_environment(lua, vm);
-        let (environment, globals) = (lua.top() - 1, lua.top());
+        let environment = lua.top() - 1;
+        let globals = lua.top();
         lua.push_copy(environment);
         lua.push_pointer(self);
         let names = field::push_names(lua);

@@ -304,7 +304,8 @@ impl Encoder {
     /// The highest key of the table on top, if all keys are positive integers and the table is not
     /// too sparse.
     fn array_length(self) -> Option<i32> {
-        let (mut key_max, mut count) = (0.0_f64, 0.0);
+        let mut key_max = 0.0_f64;
+        let mut count = 0.0;
         self.lua.push_nil();
         while self.lua.next(-2) {
             self.lua.pop(1);
@@ -472,7 +473,8 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     fn fail(&self, expected: &str, found: &Token) -> ! {
-        let (found, position) = (found.kind.name(), found.position + 1);
+        let position = found.position + 1;
+        let found = found.kind.name();
         self.lua.fail(format_args!(
             "Expected {expected} but found {found} at character {position}"
         ))
@@ -630,7 +632,8 @@ impl Decoder<'_> {
     fn descend(&mut self) {
         self.depth += 1;
         if self.depth > self.settings.decode_depth_max.min(DEPTH_MAX) || !self.lua.reserve(4) {
-            let (depth, position) = (self.depth, self.position);
+            let depth = self.depth;
+            let position = self.position;
             self.lua.fail(format_args!(
                 "Found too many nested data structures ({depth}) at character {position}"
             ));
@@ -711,14 +714,12 @@ fn is_invalid_number(text: &[u8]) -> bool {
 /// is no number.
 fn number_prefix(text: &[u8]) -> (f64, usize) {
     let sign_length = usize::from(matches!(text.first(), Some(b'+' | b'-')));
-    let (sign, body) = (
-        if text.first() == Some(&b'-') {
-            -1.0
-        } else {
-            1.0
-        },
-        &text[sign_length..],
-    );
+    let sign = if text.first() == Some(&b'-') {
+        -1.0
+    } else {
+        1.0
+    };
+    let body = &text[sign_length..];
     for (word, value) in [
         ("infinity", f64::INFINITY),
         ("inf", f64::INFINITY),

@@ -90,7 +90,8 @@ impl Format<'_> {
             else {
                 lua.fail(format_args!("integral size overflow"));
             };
-            (number, self.rest) = (next, rest);
+            number = next;
+            self.rest = rest;
         }
         number as usize
     }

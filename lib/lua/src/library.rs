@@ -322,7 +322,9 @@ pub(crate) fn parse_header(code: &[u8]) -> Result<Header<'_>, String> {
     let Line { words, bytes } = shebang::split(code)
         .ok_or("Missing library metadata")?
         .map_err(invalid)?;
-    let (mut name, mut options, is_wasm) = (None, Vec::new(), Library::is_wasm(code));
+    let mut name = None;
+    let mut options = Vec::new();
+    let is_wasm = Library::is_wasm(code);
     for word in &words[1..] {
         if word
             .get(..5)

@@ -147,10 +147,8 @@ fn write_verbatim(lua: Lua, options: EncodeOptions, out: &mut Vec<u8>) -> bool {
     Field::String.get(lua, -2);
     let written = lua.kind(-1) == Kind::String && lua.kind(-2) == Kind::String;
     if written {
-        let (format, text) = (
-            lua.bytes(-2).unwrap_or_default(),
-            lua.bytes(-1).unwrap_or_default(),
-        );
+        let format = lua.bytes(-2).unwrap_or_default();
+        let text = lua.bytes(-1).unwrap_or_default();
         if options.client_resp3 {
             // Pad or truncate the format to three bytes.
             let letters = [0, 1, 2].map(|at| format.get(at).copied().unwrap_or(b' '));

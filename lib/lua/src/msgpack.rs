@@ -122,7 +122,9 @@ fn write_table(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
 /// Returns the number of entries in the table on top, and whether its keys are exactly 1 to that
 /// number.
 fn measure(lua: Lua) -> (usize, bool) {
-    let (mut pairs, mut key_max, mut whole) = (0, 0.0_f64, true);
+    let mut pairs = 0;
+    let mut key_max = 0.0_f64;
+    let mut whole = true;
     lua.push_nil();
     while lua.next(-2) {
         lua.pop(1);

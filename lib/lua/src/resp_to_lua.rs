@@ -96,7 +96,8 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
         b'(' => push_single(lua, Field::BigNumber, |lua| lua.push_bytes(line)),
         b'=' => {
             let count = length(line).expect("a verbatim string has a length");
-            let (format, text) = (&rest[..3], &rest[4..count]);
+            let format = &rest[..3];
+            let text = &rest[4..count];
             push_single(lua, Field::Verbatim, |lua| {
                 lua.push_table(0, 2);
                 Field::String.push(lua);

@@ -595,7 +595,8 @@ fn random(lua: Lua) -> i32 {
             (sample * to).floor() + 1.0
         }
         2 => {
-            let (from, to) = (integer(1), integer(2));
+            let from = integer(1);
+            let to = integer(2);
             if from > to {
                 lua.arg_error(2, format_args!("interval is empty"));
             }

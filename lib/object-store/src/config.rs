@@ -279,7 +279,8 @@ mod tests {
 
     #[test]
     fn requests_go_through_the_configured_proxy() {
-        let ((_store, url), (proxy, proxy_url)) = (mock(), mock());
+        let (_store, url) = mock();
+        let (proxy, proxy_url) = mock();
         let server = thread::spawn(move || serve_put(&proxy, 1, Duration::ZERO));
         put(
             &open_with(&url, &[("AWS_PROXY_URL", &proxy_url)]).unwrap(),

@@ -57,7 +57,8 @@ impl StoreError {
         error: &object_store::Error,
     ) -> StoreError {
         let text = chain(error);
-        let (response, provider) = (answer(&text), Provider::of(place).unwrap_or(Provider::S3));
+        let response = answer(&text);
+        let provider = Provider::of(place).unwrap_or(Provider::S3);
         StoreError::new(match error {
             _ if text.contains("Account must be specified") => {
                 format!("cannot {what} {place}: set AZURE_STORAGE_ACCOUNT_NAME")

@@ -142,7 +142,8 @@ impl Held {
     fn put(&self, mode: PutMode) -> Result<Put, StoreError> {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         *count += 1;
-        let (inner, path) = (&self.bucket.inner, self.bucket.path(&self.name));
+        let inner = &self.bucket.inner;
+        let path = self.bucket.path(&self.name);
         let payload = PutPayload::from(format!("{} {count}", self.owner).into_bytes());
         let put = |mode| {
             inner.runtime.block_on(inner.store.put_opts(

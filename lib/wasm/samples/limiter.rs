@@ -15,7 +15,8 @@ use host::Buffer;
 /// The default window is a second.
 #[unsafe(no_mangle)]
 pub extern "C" fn allow() {
-    let (mut key, mut argument) = (Buffer::uninit(), Buffer::uninit());
+    let mut key = Buffer::uninit();
+    let mut argument = Buffer::uninit();
     let (Some(key), Some(limit)) = (host::key(0, &mut key), host::arg(0, &mut argument)) else {
         host::fail("usage: FCALL allow 1 KEY LIMIT [WINDOW_MS]")
     };
@@ -52,7 +53,8 @@ pub extern "C" fn slug() {
     let Some(text) = host::arg(0, &mut buffer) else {
         return;
     };
-    let (mut length, mut is_in_word) = (0, false);
+    let mut length = 0;
+    let mut is_in_word = false;
     for index in 0..text.len() {
         let byte = text[index];
         let was_in_word = std::mem::replace(&mut is_in_word, byte.is_ascii_alphanumeric());
@@ -114,7 +116,8 @@ mod host {
         index: u32,
         buffer: &mut Buffer,
     ) -> Option<&mut [u8]> {
-        let (start, capacity) = (buffer.as_mut_ptr().cast::<u8>(), size_of::<Buffer>());
+        let start = buffer.as_mut_ptr().cast::<u8>();
+        let capacity = size_of::<Buffer>();
         // SAFETY: the import writes at most `capacity` bytes.
         let length = usize::try_from(unsafe { import(index, start, capacity) }).ok()?;
         if length > capacity {

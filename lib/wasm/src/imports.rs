@@ -44,18 +44,17 @@ pub(crate) enum Request {
 
 impl State {
     pub(crate) fn new(limiter: Limiter) -> State {
-        let (inputs, input_bytes, command, result, reply, metrics) = Default::default();
         State {
             limiter,
             memory: None,
-            inputs,
-            input_bytes,
+            inputs: Default::default(),
+            input_bytes: Default::default(),
             key_count: 0,
             request: None,
-            command,
-            result,
-            reply,
-            metrics,
+            command: Default::default(),
+            result: Default::default(),
+            reply: Default::default(),
+            metrics: Default::default(),
         }
     }
 
@@ -215,7 +214,8 @@ fn request_command(
                     .expect("the range was checked"),
             )
         };
-        let (from, length) = (number(pair), number(pair + 4));
+        let from = number(pair);
+        let length = number(pair + 4);
         state.command.push(memory.range(from, length)?);
     }
     // The arguments may overlap.

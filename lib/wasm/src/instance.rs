@@ -150,8 +150,10 @@ impl Instance {
         state.result.clear();
         state.reply.reset(resp3);
         state.metrics.drain().for_each(drop);
-        (state.key_count, state.limiter.has_refused) = (key_count, false);
-        (self.step, self.started_seconds) = (Step::Starting(function, params), None);
+        state.key_count = key_count;
+        state.limiter.has_refused = false;
+        self.step = Step::Starting(function, params);
+        self.started_seconds = None;
         refuel(&mut self.store, SLICE_FUEL);
         Ok(())
     }

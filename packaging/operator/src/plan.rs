@@ -94,7 +94,8 @@ fn replace(_: &Cluster, _: &State, group: &Group) -> Option<Step> {
 /// Removes the last member. Retiring its claim commits to that, even if the spec is reverted.
 fn shrink(cluster: &Cluster, _: &State, group: &Group) -> Option<Step> {
     let (leader, view) = group.leader()?;
-    let (last, wanted) = (group.members.len() - 1, cluster.spec.replicas);
+    let last = group.members.len() - 1;
+    let wanted = cluster.spec.replicas;
     let remove = |ordinal| {
         let address = cluster.peer_address(&cluster.pod_name(group.index, ordinal));
         let peer = view

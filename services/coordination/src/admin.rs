@@ -23,7 +23,8 @@ pub(crate) fn set_retention(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Resul
 }
 
 pub(crate) fn status(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Value> {
-    let (stats, retention) = (ctx.stats(), ctx.retention());
+    let stats = ctx.stats();
+    let retention = ctx.retention();
     Ok(Value::Map(vec![
         ("revision", ctx.revision().into()),
         ("compacted", ctx.compacted().into()),

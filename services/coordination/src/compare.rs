@@ -51,7 +51,8 @@ pub(crate) struct Evaluator<'a> {
 
 impl Comparison {
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<Comparison> {
-        let (field, KeyRange { start, end }) = (Field::parse(args)?, parse_range(args)?);
+        let field = Field::parse(args)?;
+        let KeyRange { start, end } = parse_range(args)?;
         let operator = args
             .one_of(&["=", "!=", "<", ">"])
             .ok_or_else(|| Error::syntax("expected =, !=, < or >"))?;
@@ -118,7 +119,8 @@ impl<'a> Evaluator<'a> {
         ctx: &mut Context<'_>,
         comparison: &'a Comparison,
     ) -> Result<bool> {
-        let (view, range) = (View::of(ctx)?, comparison.range());
+        let view = View::of(ctx)?;
+        let range = comparison.range();
         let first: Vec<Entry<'_>> = match range.as_key() {
             Some(key) => view.get(key).into_iter().collect(),
             None => view.range(&range).take(SMALL_RANGE_KEYS + 1).collect(),
@@ -144,7 +146,9 @@ impl<'a> Evaluator<'a> {
         comparison: &'a Comparison,
         earlier: Option<Progress>,
     ) -> Result<Option<bool>> {
-        let (view, range, revision) = (View::of(ctx)?, comparison.range(), ctx.revision());
+        let view = View::of(ctx)?;
+        let range = comparison.range();
+        let revision = ctx.revision();
         let mut unchecked = Some(range.start.clone());
         if let Some(earlier) = earlier
             && let Some(changes) = ctx
@@ -173,11 +177,13 @@ impl<'a> Evaluator<'a> {
             start,
             end: range.end,
         });
-        let (mut outcome, mut unchecked) = (Some(true), None);
+        let mut outcome = Some(true);
+        let mut unchecked = None;
         for entry in rest.iter().flat_map(|rest| view.range(rest)) {
             let holds = comparison.holds_for(entry);
             if !holds || self.is_spent() {
-                (outcome, unchecked) = ((!holds).then_some(false), Some(entry.key.to_vec()));
+                outcome = (!holds).then_some(false);
+                unchecked = Some(entry.key.to_vec());
                 break;
             }
             self.keys += 1;

@@ -6,7 +6,10 @@ use store::{Args, Context, Error, Result, Value, array};
 
 pub(crate) fn increment(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let key = kv::parse_key(args)?;
-    let (mut by, mut min, mut max, mut ttl_ms) = (1, i64::MIN, i64::MAX, None);
+    let mut by = 1;
+    let mut min = i64::MIN;
+    let mut max = i64::MAX;
+    let mut ttl_ms = None;
     loop {
         match args.one_of(&["BY", "MIN", "MAX", "TTL"]) {
             Some("BY") => by = args.integer("increment")?,

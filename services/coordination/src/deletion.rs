@@ -105,7 +105,8 @@ impl<'a> View<'a> {
 
     /// The parts of `range` that are not hidden, in order.
     pub(crate) fn parts(self, range: &KeyRange) -> Vec<KeyRange> {
-        let (mut parts, mut start) = (Vec::new(), Some(&range.start[..]));
+        let mut parts = Vec::new();
+        let mut start = Some(&range.start[..]);
         for bounds in self.hidden.iter().filter(|bounds| bounds.overlaps(range)) {
             parts.extend(start.map(|start| KeyRange {
                 start: start.to_vec(),
@@ -153,7 +154,8 @@ pub(crate) fn defer(ctx: &mut Context<'_>, range: &KeyRange) -> Result<()> {
     ctx.feature_level()
         .require(FeatureLevel::V4, "deleting it at once")
         .map_err(|error| too_large(&format!("split it: {}", error.message)))?;
-    let (view, revision) = (View::of(ctx)?, ctx.next_revision());
+    let view = View::of(ctx)?;
+    let revision = ctx.next_revision();
     if !view.hidden.is_empty() && view.revision != revision {
         return Err(in_progress());
     }
@@ -182,14 +184,12 @@ pub(crate) fn begin(ctx: &mut Context<'_>) -> Result<()> {
 }
 
 pub(crate) fn apply_slice(ctx: &mut Context<'_>) -> Result<()> {
-    let (
-        View {
-            store,
-            revision,
-            hidden,
-        },
-        mut bytes,
-    ) = (View::of(ctx)?, 0);
+    let View {
+        store,
+        revision,
+        hidden,
+    } = View::of(ctx)?;
+    let mut bytes = 0;
     let mut entries = hidden
         .iter()
         .flat_map(|bounds| store.range(&bounds.to_range()))

@@ -114,7 +114,8 @@ fn begin(ctx: &mut Context<'_>, source: &[u8]) -> Result<Import> {
             "the source's name exceeds {SOURCE_BYTES_MAX} bytes"
         )));
     }
-    let (keys, leases) = (ctx.count(&KeyRange::ALL), lease::count(ctx));
+    let keys = ctx.count(&KeyRange::ALL);
+    let leases = lease::count(ctx);
     if keys + leases > 0 || ctx.row(PENDING).is_some() {
         return Err(Error::syntax(format!(
             "an import needs an empty namespace, but this one has {keys} versioned keys and \
@@ -154,20 +155,19 @@ pub(crate) fn ingest(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
         .ok_or_else(|| Error::syntax("expected LOAD, APPLY or LEASE"))?;
     let import = Import::of(ctx)?;
     if kind == "LEASE" {
-        let (id, ttl_ms) = (
-            args.integer("lease ID")?,
-            if args.keyword("0") {
-                None
-            } else {
-                Some(lease::parse_ttl(args)?)
-            },
-        );
+        let id = args.integer("lease ID")?;
+        let ttl_ms = if args.keyword("0") {
+            None
+        } else {
+            Some(lease::parse_ttl(args)?)
+        };
         return args
             .finish()
             .and_then(|()| lease::import(ctx, id, ttl_ms))
             .map(Value::from);
     }
-    let (revision, current) = (args.unsigned("revision")?, ctx.revision());
+    let revision = args.unsigned("revision")?;
+    let current = ctx.revision();
     if kind == "LOAD" {
         if !(current..=REVISION_MAX).contains(&revision) {
             return Err(Error::syntax(format!(
@@ -206,12 +206,12 @@ fn for_each_change<'a>(
             None => return args.finish(),
             Some("DEL") => change(parse_key(args)?, None)?,
             Some(_) => {
-                let (key, value) = (parse_key(args)?, args.bytes("value")?);
-                let (create_revision, mod_revision) = (
-                    args.unsigned("create revision")?,
-                    args.unsigned("mod revision")?,
-                );
-                let (version, tag) = (args.unsigned("version")?, args.integer("lease ID")?);
+                let key = parse_key(args)?;
+                let value = args.bytes("value")?;
+                let create_revision = args.unsigned("create revision")?;
+                let mod_revision = args.unsigned("mod revision")?;
+                let version = args.unsigned("version")?;
+                let tag = args.integer("lease ID")?;
                 if ![1, create_revision, mod_revision, revision].is_sorted()
                     || !(1..=REVISION_MAX).contains(&version)
                 {

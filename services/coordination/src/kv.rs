@@ -164,9 +164,8 @@ impl Operation<'_> for Delete {
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
         budget.check_write(|| self.range.clone())?;
         let view = View::of(ctx)?;
-        let (count, entries) = (view.count(&self.range), || {
-            view.range(&self.range).take(self.limit)
-        });
+        let count = view.count(&self.range);
+        let entries = || view.range(&self.range).take(self.limit);
         let deleted = count.min(self.limit);
         let keys = if deleted > 1 { deleted } else { 0 };
         let bytes = if budget.allows(keys, 0) {

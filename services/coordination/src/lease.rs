@@ -65,7 +65,8 @@ pub(crate) fn revoke(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 }
 
 pub(crate) fn time_to_live(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (id, lists_keys) = (args.integer("lease ID")?, args.keyword("KEYS"));
+    let id = args.integer("lease ID")?;
+    let lists_keys = args.keyword("KEYS");
     args.finish()?;
     let Some(deadline) = ctx.deadline(&id.to_be_bytes()) else {
         return Ok(array![ctx.revision(), -1, 0, array![]]);
@@ -268,7 +269,8 @@ fn attached_keys(ctx: &Context<'_>, id: i64, access: Access) -> Result<Vec<Vec<u
 }
 
 fn attached(store: &store::Store, id: i64) -> Result<impl Iterator<Item = &[u8]>> {
-    let (view, prefix) = (View::of(store)?, attached_row(id, b""));
+    let view = View::of(store)?;
+    let prefix = attached_row(id, b"");
     Ok(store
         .rows(&KeyRange::prefix(&prefix))
         .map(move |(row, _)| &row[prefix.len()..])

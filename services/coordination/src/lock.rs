@@ -83,7 +83,8 @@ struct Contender<'a> {
 
 impl<'a> Contender<'a> {
     fn parse(args: &mut Args<'a>, has_value: bool) -> Result<Contender<'a>> {
-        let (queue, lease) = (parse_queue(args)?, args.integer("lease ID")?);
+        let queue = parse_queue(args)?;
+        let lease = args.integer("lease ID")?;
         // Go formats a negative number with a sign.
         let suffix = format!(
             "{}{:x}",

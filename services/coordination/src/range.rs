@@ -210,7 +210,8 @@ impl Range {
         let is_single = self.keys.as_key().is_some();
         let is_paged = !is_single
             && (self.accepts_cursor || !(budget.in_txn || self.needs_sort() || is_backward));
-        let (mut page, mut within_budget) = (Page::default(), Ok(()));
+        let mut page = Page::default();
+        let mut within_budget = Ok(());
         let mut visit = |key: &[u8], entry: Option<Entry<'_>>| {
             if (total.is_some() && (page.more || self.count_only))
                 || page.cursor.is_some()

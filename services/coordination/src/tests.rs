@@ -120,10 +120,8 @@ fn a_watch_returns_whole_revisions() {
 #[test]
 fn a_quiet_watch_outlives_compaction() {
     let mut host = host("KV.RETENTION REVISIONS 2 => OK");
-    let (woken, idle) = (
-        host.start("KV.WATCH a FROM 2 BLOCK 0"),
-        host.start("KV.WATCH z BLOCK 50"),
-    );
+    let woken = host.start("KV.WATCH a FROM 2 BLOCK 0");
+    let idle = host.start("KV.WATCH z BLOCK 50");
     (0..10).for_each(|_| _ = host.run("KV.INCR other"));
     check(
         &mut host,
@@ -429,8 +427,10 @@ fn a_watcher_mirrors_random_requests_and_leases_own_their_keys() {
         "LOCK.RELEASE @ #",
     ];
     for seed in 0..10 {
-        let (mut rng, mut host) = (Rng::new(seed), host("KV.RETENTION REVISIONS 20 => OK"));
-        let (mut mirror, mut next) = (BTreeMap::new(), Value::from(1));
+        let mut rng = Rng::new(seed);
+        let mut host = host("KV.RETENTION REVISIONS 20 => OK");
+        let mut mirror = BTreeMap::new();
+        let mut next = Value::from(1);
         for _ in 0..400 {
             let template = rng.pick(REQUESTS);
             let fill = |arg| match arg {

@@ -40,13 +40,11 @@ fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {
     if !(may_write || (writes.puts.is_empty() && writes.deletes.is_empty())) {
         return Err(Error::syntax("KV.TXN_RO cannot contain PUT or DEL"));
     }
-    let (mut budget, mut path) = (
-        Budget {
-            in_txn: true,
-            ..Budget::default()
-        },
-        Vec::new(),
-    );
+    let mut budget = Budget {
+        in_txn: true,
+        ..Budget::default()
+    };
+    let mut path = Vec::new();
     txn.decide(ctx, &mut Evaluator::default(), &mut path)?;
     let reply = txn.run(ctx, &mut budget, &mut path.into_iter())?;
     deletion::begin(ctx).map(|()| reply)

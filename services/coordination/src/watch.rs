@@ -51,7 +51,8 @@ pub(crate) fn watch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
     let held_at = View::of(ctx)?
         .pending_in(&watch.range)
         .filter(|revision| *revision >= from);
-    let (end, mut events) = (held_at.unwrap_or(ctx.next_revision()), Events::default());
+    let end = held_at.unwrap_or(ctx.next_revision());
+    let mut events = Events::default();
     if let Some(after) = &watch.after {
         let cursor = if from < end {
             watch.read_page(ctx, from, after, &mut events)?
@@ -126,7 +127,8 @@ impl Watch {
         };
         let mut next = from;
         'seek: while let Some(start) = candidate(next).filter(|start| *start < end) {
-            let (mut revision, mut earlier_events) = (0, 0);
+            let mut revision = 0;
+            let mut earlier_events = 0;
             for change in ctx
                 .changes(start)?
                 .take_while(|change| change.revision < end)
@@ -142,7 +144,8 @@ impl Watch {
                         next = change.revision;
                         continue 'seek;
                     }
-                    (revision, earlier_events) = (change.revision, events.replies.len());
+                    revision = change.revision;
+                    earlier_events = events.replies.len();
                 }
                 if !change.is_deferred() {
                     self.add(ctx, change, events)?;
@@ -259,7 +262,9 @@ impl Watch {
 }
 
 pub(crate) fn history(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (key, mut from, mut limit) = (parse_key(args)?, 0, DEFAULT_LIMIT);
+    let key = parse_key(args)?;
+    let mut from = 0;
+    let mut limit = DEFAULT_LIMIT;
     loop {
         match args.one_of(&["FROM", "LIMIT"]) {
             Some("FROM") => from = args.unsigned("revision")?,
@@ -268,13 +273,12 @@ pub(crate) fn history(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
         }
     }
     let is_discarded = View::of(ctx)?.at(ctx.compacted()).hides(key);
-    let (mut versions, mut entries, mut bytes) = (
-        ctx.versions(key, from)
-            .take_while(|_| !is_discarded)
-            .peekable(),
-        Vec::new(),
-        0,
-    );
+    let mut versions = ctx
+        .versions(key, from)
+        .take_while(|_| !is_discarded)
+        .peekable();
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     while let Some(entry) = versions.next_if(|_| entries.len() < limit && bytes < PAGE_BYTES) {
         bytes += size(entry);
         entries.push(reply(entry));

@@ -204,7 +204,8 @@ impl Job {
         self.update(ctx, |job| {
             match delay_ms.filter(|_| job.attempt < job.policy.max_attempts) {
                 Some(delay_ms) => {
-                    (job.state, job.run_at) = (State::waiting(now + delay_ms, now), now + delay_ms)
+                    job.state = State::waiting(now + delay_ms, now);
+                    job.run_at = now + delay_ms;
                 }
                 None => job.state = State::Dead,
             }

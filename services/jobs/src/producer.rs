@@ -10,7 +10,10 @@ use store::{Args, Context, Error, KeyRange, Result, Value};
 pub(crate) fn add(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     args.text("the queue name")?;
     let payload = limits::bytes(args, "payload", PAYLOAD_BYTES_MAX)?;
-    let (now, mut policy, mut run_at, mut key) = (ctx.now(), Policy::default(), None, None);
+    let now = ctx.now();
+    let mut policy = Policy::default();
+    let mut run_at = None;
+    let mut key = None;
     while !args.is_empty() {
         match args.one_of(&["KEY", "DELAY", "AT"]) {
             Some("KEY") => key = Some(limits::bytes(args, "deduplication key", KEY_BYTES_MAX)?),
@@ -49,7 +52,8 @@ pub(crate) fn cancel(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 }
 
 pub(crate) fn retry(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (job, run_at) = (load_existing(ctx, args)?, ctx.now());
+    let job = load_existing(ctx, args)?;
+    let run_at = ctx.now();
     let attempt = match job.state {
         State::Delayed => job.attempt,
         State::Dead | State::Cancelled => 0,
@@ -76,7 +80,9 @@ pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 
 pub(crate) fn purge(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     args.bytes("queue")?;
-    let (state, bytes, mut deleted) = (State::parse(args)?, ctx.stats().bytes, 0);
+    let state = State::parse(args)?;
+    let bytes = ctx.stats().bytes;
+    let mut deleted = 0;
     while deleted < PAGE_ITEMS_MAX
         && bytes.abs_diff(ctx.stats().bytes) < PAGE_BYTES
         && let Some(job) = Job::first(ctx, state)?

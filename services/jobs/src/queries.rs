@@ -87,7 +87,8 @@ fn page(
     prefix: u8,
     describe: impl Fn(&[u8], &[u8]) -> Result<Fields>,
 ) -> Result<Value> {
-    let (mut range, mut limit) = (KeyRange::prefix(&[prefix]), 100);
+    let mut range = KeyRange::prefix(&[prefix]);
+    let mut limit = 100;
     while let Some(option) = args.one_of(&["CURSOR", "LIMIT"]) {
         match option {
             "CURSOR" => range.start = named_row(prefix, &parse_cursor(args.text(option)?)?),
@@ -95,7 +96,9 @@ fn page(
         }
     }
     args.finish()?;
-    let (mut rows, mut items, mut bytes) = (ctx.rows(&range), Vec::new(), 0);
+    let mut rows = ctx.rows(&range);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     while items.len() < limit
         && bytes < PAGE_BYTES
         && let Some((key, row)) = rows.next()

@@ -46,15 +46,15 @@ impl Schedule {
 
 pub(crate) fn put(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     args.text("the queue name")?;
-    let (name, expression) = (
-        limits::text(args, "schedule name")?.as_bytes(),
-        limits::text(args, "cron expression")?,
-    );
+    let name = limits::text(args, "schedule name")?.as_bytes();
+    let expression = limits::text(args, "cron expression")?;
     if name.is_empty() {
         return Err(Error::syntax("the schedule name is empty"));
     }
     let payload = limits::bytes(args, "payload", SCHEDULE_PAYLOAD_BYTES_MAX)?;
-    let (mut zone, mut missed, mut policy) = ("UTC", "ALL", Policy::default());
+    let mut zone = "UTC";
+    let mut missed = "ALL";
+    let mut policy = Policy::default();
     while !args.is_empty() {
         match args.one_of(&["TZ", "MISSED"]) {
             Some("TZ") => zone = limits::text(args, "time zone")?,
@@ -111,11 +111,9 @@ pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
 
 /// Enqueues one occurrence. If the next is overdue too, its deadline fires at once.
 pub(crate) fn fire(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
-    let (mut schedule, name, now) = (
-        Schedule::decode(ctx.row(key).unwrap_or_default())?,
-        &key[1..],
-        ctx.now(),
-    );
+    let mut schedule = Schedule::decode(ctx.row(key).unwrap_or_default())?;
+    let name = &key[1..];
+    let now = ctx.now();
     let starts_window = schedule.enqueued.is_multiple_of(WINDOW_JOBS);
     if starts_window
         && Job::load(ctx, schedule.window_first_job)?
@@ -135,7 +133,8 @@ pub(crate) fn fire(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
         .to_vec();
     let id = Job::create(ctx, &payload, schedule.policy, occurrence, occurrence)?;
     ctx.put_row(&job_row(layout::SCHEDULE_NAME, id), name)?;
-    (schedule.last_run_at, schedule.next_run_at) = (occurrence, cron.after(occurrence)?);
+    schedule.next_run_at = cron.after(occurrence)?;
+    schedule.last_run_at = occurrence;
     schedule.enqueued += 1;
     if starts_window {
         schedule.window_first_job = id;

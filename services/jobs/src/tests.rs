@@ -248,7 +248,8 @@ fn one_job_wakes_one_worker_and_an_unused_wakeup_passes_on() {
             .map(|(number, _)| number)
             .collect::<Vec<_>>()
     };
-    let (stores, waiters) = (&mut Stores::new(&[SERVICE]), &mut Waiters::default());
+    let stores = &mut Stores::new(&[SERVICE]);
+    let waiters = &mut Waiters::default();
     for number in 0..100 {
         let Outcome::Wait(id, wait) =
             execute(stores, "job.claim", &[b"q", b"LEASE", b"9", b"BLOCK", b"0"])
@@ -432,7 +433,9 @@ fn errors_name_their_cause_and_create_no_queue() {
 
 #[test]
 fn random_cron_expressions_are_rejected_or_lie_ahead() {
-    let (host, mut rng, mut accepted) = (&mut Harness::new(&SERVICE), Rng::new(1), 0);
+    let host = &mut Harness::new(&SERVICE);
+    let mut rng = Rng::new(1);
+    let mut accepted = 0;
     let atoms = [
         "*", "0", "1", "5", "31", "65535", "-", "/", ",", "L", "W", "#", "?", "+", "MON", "FEB",
         "@", "é",
@@ -465,7 +468,8 @@ fn random_cron_expressions_are_rejected_or_lie_ahead() {
 
 #[test]
 fn random_arguments_leave_the_queue_consistent() {
-    let (host, mut rng) = (&mut Harness::new(&SERVICE), Rng::new(2));
+    let host = &mut Harness::new(&SERVICE);
+    let mut rng = Rng::new(2);
     let atoms: Vec<_> = "1 2 0 -1 9223372036854775807 3155760000000 LEASE DELAY AT KEY KEEP \
         BACKOFF CURSOR ready é @daily"
         .split(' ')
@@ -487,7 +491,8 @@ fn random_arguments_leave_the_queue_consistent() {
 
 #[test]
 fn unreliable_workers_complete_every_job_once_and_leave_no_rows() {
-    let (host, mut rng) = (&mut Harness::new(&SERVICE), Rng::new(3));
+    let host = &mut Harness::new(&SERVICE);
+    let mut rng = Rng::new(3);
     for key in 0..200 {
         host.run(&format!(
             "JOB.ADD q x KEY {key} ATTEMPTS 9999 BACKOFF 0 DELAY {} KEEP {}",
@@ -495,8 +500,9 @@ fn unreliable_workers_complete_every_job_once_and_leave_no_rows() {
             rng.pick(&[0, 500])
         ));
     }
-    let (mut attempts, mut latest, mut completed) =
-        (vec!["0 0".to_owned()], BTreeMap::new(), BTreeSet::new());
+    let mut attempts = vec!["0 0".to_owned()];
+    let mut latest = BTreeMap::new();
+    let mut completed = BTreeSet::new();
     let id = |attempt: &str| attempt.split(' ').next().unwrap().to_owned();
     for _ in 0..10_000 {
         let attempt = attempts[attempts.len() - 1 - rng.below(attempts.len().min(10))].clone();

@@ -14,7 +14,8 @@ const BATCH_JOBS: usize = 32;
 
 /// Makes the deadline of the job's state fire in time for it.
 pub(crate) fn arm(ctx: &mut Context<'_>, job: &Job) -> Result<()> {
-    let (id, at) = ([job.state as u8], job.index_time());
+    let id = [job.state as u8];
+    let at = job.index_time();
     if matches!(job.state, State::Ready | State::Dead)
         || ctx.deadline(&id).is_some_and(|armed| armed <= at)
     {
@@ -27,7 +28,8 @@ pub(crate) fn fire(ctx: &mut Context<'_>, id: &[u8]) -> Result<()> {
     let Some(state) = State::ALL.into_iter().find(|state| id == [*state as u8]) else {
         return schedule::fire(ctx, id);
     };
-    let (mut count, bytes) = (0, ctx.stats().bytes);
+    let mut count = 0;
+    let bytes = ctx.stats().bytes;
     while let Some(job) = Job::first(ctx, state)? {
         if job.index_time() > ctx.now()
             || count == BATCH_JOBS

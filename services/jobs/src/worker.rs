@@ -7,7 +7,8 @@ use store::{Args, Context, Error, Result, Value, Wake, array};
 
 pub(crate) fn claim(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     args.bytes("queue")?;
-    let (mut lease_ms, mut block_ms) = (None, None);
+    let mut lease_ms = None;
+    let mut block_ms = None;
     while let Some(option) = args.one_of(&["LEASE", "BLOCK"]) {
         match option {
             "LEASE" => lease_ms = Some(parse_lease(args)?),
@@ -42,7 +43,8 @@ pub(crate) fn claim(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
 }
 
 pub(crate) fn heartbeat(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (id, token) = (parse_id(args)?, args.unsigned("token")?);
+    let id = parse_id(args)?;
+    let token = args.unsigned("token")?;
     let lease_ms = args
         .keyword("LEASE")
         .then(|| parse_lease(args))
@@ -63,7 +65,8 @@ pub(crate) fn heartbeat(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Va
 }
 
 pub(crate) fn acknowledge(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (id, token) = (parse_id(args)?, args.unsigned("token")?);
+    let id = parse_id(args)?;
+    let token = args.unsigned("token")?;
     let result = args
         .keyword("RESULT")
         .then(|| limits::bytes(args, "result", PAYLOAD_BYTES_MAX))
@@ -80,8 +83,11 @@ pub(crate) fn acknowledge(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<
 }
 
 pub(crate) fn fail(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (id, token) = (parse_id(args)?, args.unsigned("token")?);
-    let (mut error, mut delay_ms, mut is_dead) = (&b"failed"[..], None, false);
+    let id = parse_id(args)?;
+    let token = args.unsigned("token")?;
+    let mut error = &b"failed"[..];
+    let mut delay_ms = None;
+    let mut is_dead = false;
     while let Some(option) = args.one_of(&["ERROR", "DELAY", "DEAD"]) {
         match option {
             "ERROR" => error = args.bytes("error text")?,

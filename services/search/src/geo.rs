@@ -135,7 +135,8 @@ impl Circle {
             latitude,
         } = self.center;
         let height = (self.meters / EARTH_RADIUS_METERS).to_degrees() + MARGIN_DEGREES;
-        let (south, north) = (band(latitude - height), band(latitude + height));
+        let south = band(latitude - height);
+        let north = band(latitude + height);
         if north - south >= BANDS_MAX || latitude.abs() + height >= 89.0 {
             return vec![key(south, -180.0)..=key(north, 180.0)];
         }
@@ -170,13 +171,11 @@ mod tests {
             let mut near = |center: f64, spread: f64| {
                 center + spread * (rng.below(2001) as f64 / 1000.0 - 1.0)
             };
-            let (center, spread) = (
-                Point {
-                    longitude: near(0.0, 180.0),
-                    latitude: near(0.0, 90.0),
-                },
-                10_f64.powf(near(-0.5, 2.5)),
-            );
+            let center = Point {
+                longitude: near(0.0, 180.0),
+                latitude: near(0.0, 90.0),
+            };
+            let spread = 10_f64.powf(near(-0.5, 2.5));
             let longitude = (near(center.longitude, spread) + 180.0).rem_euclid(360.0) - 180.0;
             let point = Point {
                 longitude,

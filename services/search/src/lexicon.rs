@@ -49,7 +49,8 @@ impl Lexicon {
             NAME_BYTES_MAX,
             "bytes in a word or in the name of its group",
         )?;
-        let (group, word): (Arc<[u8]>, Arc<[u8]>) = (group.into(), word.into());
+        let group: Arc<[u8]> = group.into();
+        let word: Arc<[u8]> = word.into();
         if self.by_group.contains(&(group.clone(), word.clone())) {
             return Ok(false);
         }
@@ -122,7 +123,8 @@ impl Lexicon {
 
     /// Parses the stored form.
     pub fn decode(bytes: &[u8]) -> Result<Lexicon> {
-        let (mut lexicon, mut parts) = (Lexicon::default(), items(bytes));
+        let mut lexicon = Lexicon::default();
+        let mut parts = items(bytes);
         while let (Some(word), Some(group)) = (parts.next(), parts.next()) {
             lexicon.insert(group, word)?;
         }

@@ -100,7 +100,8 @@ impl Schema {
             DEFINITION_BYTES_MAX,
             "bytes in an index definition",
         )?;
-        let (args, is_level_4) = (&mut Args::new(arguments), rules == FeatureLevel::V4);
+        let args = &mut Args::new(arguments);
+        let is_level_4 = rules == FeatureLevel::V4;
         let stored = LEVEL_4_RULES.iter().filter(|_| is_level_4).chain(arguments);
         let stop_words = DEFAULT_STOP_WORDS
             .split(' ')

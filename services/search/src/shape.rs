@@ -118,7 +118,8 @@ impl Shape {
         };
         let projected;
         let [stored, query] = if self.is_spherical {
-            let ((a, a_radius), (b, b_radius)) = (stored.cap(), self.cap());
+            let (a, a_radius) = stored.cap();
+            let (b, b_radius) = self.cap();
             if angle(a, b) > a_radius + b_radius + 1e-9 {
                 return relation == Relation::Disjoint;
             }
@@ -204,7 +205,8 @@ impl Shape {
             })
         };
         [0, 1].into_iter().all(|axis| {
-            let ([low, high], [other_low, other_high]) = (span(self, axis), span(other, axis));
+            let [low, high] = span(self, axis);
+            let [other_low, other_high] = span(other, axis);
             let margin = TOLERANCE * (low.abs() + high.abs());
             low - margin <= other_high && other_low <= high + margin
         })
@@ -337,7 +339,8 @@ fn margin([a, b]: [Vertex; 2]) -> f64 {
 
 /// 1 if a point is left of an edge's line, -1 if it is right, and 0 if it is on it.
 fn side([a, b]: [Vertex; 2], point: Vertex) -> i8 {
-    let (dx, dy) = (b[0] - a[0], b[1] - a[1]);
+    let dx = b[0] - a[0];
+    let dy = b[1] - a[1];
     let area = dx * (point[1] - a[1]) - dy * (point[0] - a[0]);
     if area.abs() <= margin([a, b]) * (dx.abs() + dy.abs()) {
         0
@@ -394,10 +397,9 @@ mod tests {
     use crate::tests::Rng;
 
     fn relations(stored: &str, query: &str, is_spherical: bool) -> [bool; 4] {
-        let ([stored, query], mut encoded) = (
-            [stored, query].map(|text| Shape::parse(text.as_bytes(), is_spherical).unwrap()),
-            Vec::new(),
-        );
+        let [stored, query] =
+            [stored, query].map(|text| Shape::parse(text.as_bytes(), is_spherical).unwrap());
+        let mut encoded = Vec::new();
         stored.encode(&mut encoded);
         [
             Relation::Within,
@@ -414,8 +416,10 @@ mod tests {
         let mut rng = Rng(8);
         for _ in 0..3000 {
             let [(a, a_points), (b, b_points)] = [(); 2].map(|()| {
-                let (x, y, size, has_hole) =
-                    (rng.below(4), rng.below(4), rng.below(6), rng.below(2) == 0);
+                let x = rng.below(4);
+                let y = rng.below(4);
+                let size = rng.below(6);
+                let has_hole = rng.below(2) == 0;
                 let ring = |x: usize, y: usize, size| {
                     format!(
                         "({x} {y}, {0} {y}, {0} {1}, {x} {1}, {x} {y})",

@@ -250,7 +250,8 @@ impl Fixture {
     /// The share of exact results that the graph finds. `query` has `OPTIONS` where vector options
     /// go.
     fn recall(&self, query: &str, rng: &mut Rng) -> f64 {
-        let (mut found, mut expected) = (0, 0);
+        let mut found = 0;
+        let mut expected = 0;
         for vector in (0..20).map(|_| rng.vector()) {
             let exact = self.keys(&query.replace("OPTIONS", "HYBRID_POLICY ADHOC_BF"), &vector);
             found += self
@@ -604,7 +605,9 @@ fn splice<T: Copy>(rng: &mut Rng, a: &[T], b: &[T]) -> Vec<T> {
 
 #[test]
 fn mutated_requests_never_panic() {
-    let (shop, mut rng, mut answered) = (Fixture::shop(), Rng(1), 0);
+    let shop = Fixture::shop();
+    let mut rng = Rng(1);
+    let mut answered = 0;
     let definition = words(
         "i ON JSON FILTER @b>1 SCORE_FIELD s STOPWORDS 1 x LANGUAGE german PREFIX 1 p SCHEMA g GEO \
          NOINDEX a AS b TAG SEPARATOR ; t TEXT WEIGHT 2 v VECTOR HNSW 8 M 4 TYPE FLOAT32 DIM 2 \
@@ -613,10 +616,8 @@ fn mutated_requests_never_panic() {
     for _ in 0..5000 {
         let [a, b] = [(); 2].map(|()| FILTERS[rng.below(FILTERS.len())].0.as_bytes());
         let [c, d] = [(); 2].map(|()| PIPELINES[rng.below(PIPELINES.len())]);
-        let (query, options) = (
-            splice(&mut rng, a, b),
-            splice(&mut rng, &words(c.2), &words(d.2)).join(&b' '),
-        );
+        let query = splice(&mut rng, a, b);
+        let options = splice(&mut rng, &words(c.2), &words(d.2)).join(&b' ');
         answered += usize::from(
             !shop
                 .show(
@@ -636,16 +637,15 @@ fn mutated_requests_never_panic() {
 #[test]
 fn writes_between_slices_neither_hide_nor_repeat_a_document() {
     for query in ["@n:[0 499]", "@t:{low*}", "-@n>=500"] {
-        let (mut fixture, mut rng) = (Fixture::new("n NUMERIC t TAG"), Rng(2));
+        let mut fixture = Fixture::new("n NUMERIC t TAG");
+        let mut rng = Rng(2);
         let empty_bytes = fixture.index.bytes();
         // Even keys always match. Odd ones come, go and change sides.
         let mut write = |fixture: &mut Fixture, key: Option<usize>| {
             let key = key.unwrap_or_else(|| rng.below(1000));
             let n = rng.below(if key.is_multiple_of(2) { 500 } else { 1000 });
-            let (number, tag) = (
-                n.to_string(),
-                format!("{}{n}", if n < 500 { "low" } else { "high" }),
-            );
+            let number = n.to_string();
+            let tag = format!("{}{n}", if n < 500 { "low" } else { "high" });
             fixture.put(
                 &key.to_string(),
                 &[("n", number.as_bytes()), ("t", tag.as_bytes())][..if n < 750 { 2 } else { 0 }],
@@ -763,10 +763,8 @@ fn distances_follow_the_metric() {
         );
         let options =
             vector::VectorOptions::parse(&mut store::Args::new(&words(&definition))).unwrap();
-        let (bytes, (b, _)) = (
-            &*blob(&[3.0, 4.0]),
-            options.decode(&blob(&[2.0, 0.0])).unwrap(),
-        );
+        let bytes = &*blob(&[3.0, 4.0]);
+        let (b, _) = options.decode(&blob(&[2.0, 0.0])).unwrap();
         let a = vector::Encoded {
             bytes,
             element: options.element,
@@ -786,7 +784,8 @@ fn the_graph_keeps_its_recall_through_updates_and_deletions() {
         let mut fixture = Fixture::new(&format!(
             "t TAG v VECTOR HNSW 8 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC {metric}"
         ));
-        let (mut rng, empty_bytes) = (Rng(3), fixture.index.bytes());
+        let mut rng = Rng(3);
+        let empty_bytes = fixture.index.bytes();
         let range = format!("@v:[VECTOR_RANGE {radius} $v OPTIONS]");
         for phase in ["insert", "update", "delete"] {
             for key in 0..1200 {
@@ -824,10 +823,9 @@ fn the_graph_keeps_its_recall_through_updates_and_deletions() {
 
 #[test]
 fn unlinked_and_identical_vectors_are_found() {
-    let (mut fixture, mut rng) = (
-        Fixture::new("v VECTOR HNSW 8 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC L2"),
-        Rng(4),
-    );
+    let mut fixture =
+        Fixture::new("v VECTOR HNSW 8 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC L2");
+    let mut rng = Rng(4);
     let common = rng.vector();
     (0..600).for_each(|key| {
         fixture.put(

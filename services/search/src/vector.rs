@@ -131,10 +131,8 @@ fn sum<const N: usize>(
     term: impl Fn(f32, f32) -> f32,
 ) -> f32 {
     const LANES: usize = 16;
-    let ((own, own_rest), (other, other_rest)) = (
-        vector.bytes.as_chunks::<N>().0.as_chunks::<LANES>(),
-        other.as_chunks::<LANES>(),
-    );
+    let (own, own_rest) = vector.bytes.as_chunks::<N>().0.as_chunks::<LANES>();
+    let (other, other_rest) = other.as_chunks::<LANES>();
     let mut lanes = [0.0; LANES];
     for (own, other) in own.iter().zip(other) {
         for lane in 0..LANES {
@@ -180,7 +178,8 @@ impl VectorOptions {
         let Some(algorithm) = args.one_of(&["FLAT", "HNSW", "SVS-VAMANA"]) else {
             return refuse(args, "vector algorithm");
         };
-        let (is_hnsw, is_vamana) = (algorithm != "FLAT", algorithm == "SVS-VAMANA");
+        let is_hnsw = algorithm != "FLAT";
+        let is_vamana = algorithm == "SVS-VAMANA";
         let own: &[&str] = match algorithm {
             "FLAT" => &[],
             "HNSW" => &["M", "EF_CONSTRUCTION", "EF_RUNTIME", "EPSILON"],
@@ -196,8 +195,13 @@ impl VectorOptions {
         };
         let attributes = counted(args, algorithm, 32)?;
         let args = &mut Args::new(&attributes);
-        let (mut element, mut dimensions, mut metric) = (None, None, None);
-        let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 64, 0.01);
+        let mut element = None;
+        let mut dimensions = None;
+        let mut metric = None;
+        let mut m = 16;
+        let mut ef_construction = 200;
+        let mut ef_runtime = 64;
+        let mut epsilon = 0.01;
         while !args.is_empty() {
             let common = args.one_of(&[
                 "TYPE",
@@ -269,7 +273,8 @@ impl VectorOptions {
 
     /// Like [`VectorOptions::decode`], for the vector of a query.
     pub(crate) fn decode_query(&self, bytes: &[u8]) -> Result<Box<[f32]>> {
-        let (actual, expected) = (bytes.len(), self.bytes());
+        let actual = bytes.len();
+        let expected = self.bytes();
         if actual != expected {
             let why = format!(
                 "query vector blob size ({actual}) does not match index's expected size \
@@ -285,7 +290,8 @@ impl VectorOptions {
     /// Decodes and normalizes little-endian components. Also returns the result of
     /// [`VectorOptions::normalize`].
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<(Box<[f32]>, Option<f32>)> {
-        let (actual, expected) = (bytes.len(), self.bytes());
+        let actual = bytes.len();
+        let expected = self.bytes();
         if actual != expected {
             return Err(Error::syntax(format!(
                 "the vector has {actual} bytes, but DIM {} needs {expected}",

@@ -87,7 +87,8 @@ pub(crate) fn configure(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Ob
     let age_ms = request
         .number("HISTORYAGE")?
         .unwrap_or(ctx.retention().age_ms);
-    let (wanted, (_, count)) = (request.number::<u64>("STORES")?, position(ctx.name()));
+    let wanted = request.number::<u64>("STORES")?;
+    let (_, count) = position(ctx.name());
     if wanted.is_some_and(|wanted| !(1..=STORES_MAX.into()).contains(&wanted)) {
         return Err(bad_request(format!(
             "STORES must be between 1 and {STORES_MAX}"
@@ -162,7 +163,11 @@ pub(crate) fn flush(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
             .map(|(key, value)| (key.to_vec(), value.len()))
     };
     let index = index_key("", "", "");
-    let (mut instances, mut keys, mut machines, mut bytes, mut is_done) = (0, 0, 0, 0, false);
+    let mut instances = 0;
+    let mut keys = 0;
+    let mut machines = 0;
+    let mut bytes = 0;
+    let mut is_done = false;
     while !is_done && instances + keys + machines < FLUSH_ITEMS_MAX && bytes < PAGE_BYTES {
         let definition = ctx
             .range(&KeyRange::prefix(MACHINES))
@@ -172,14 +177,17 @@ pub(crate) fn flush(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
             let id = text(&row[index.len()..])?;
             let (record, _) = copy_instance(ctx, id)?;
             instances::remove(ctx, id, &Instance::read(&record)?, "")?;
-            (instances, bytes) = (instances + 1, bytes + record.len());
+            instances += 1;
+            bytes += record.len();
         } else if let Some((row, size)) = first_row(ctx, IDEMPOTENCY_KEYS) {
             ctx.delete_row(&row);
             ctx.clear_deadline(&row);
-            (keys, bytes) = (keys + 1, bytes + size);
+            keys += 1;
+            bytes += size;
         } else if let Some((key, size)) = definition {
             ctx.delete(&key);
-            (machines, bytes) = (machines + 1, bytes + size);
+            machines += 1;
+            bytes += size;
         } else {
             is_done = true;
         }

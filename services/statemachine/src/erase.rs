@@ -9,10 +9,8 @@ use serde::Deserialize;
 use store::{Context, Erasure, KeyRange, Result, Tally};
 
 pub(crate) fn erase(ctx: &mut Context<'_>, erasure: &mut Erasure<'_>) -> Result<bool> {
-    let (instances, machines) = (
-        [INSTANCES, erasure.prefix()].concat(),
-        [MACHINES, erasure.prefix()].concat(),
-    );
+    let instances = [INSTANCES, erasure.prefix()].concat();
+    let machines = [MACHINES, erasure.prefix()].concat();
     match erasure.phase() {
         0 => erasure.scan_keys(ctx, &instances, erase_instance)?,
         1 => erasure.scan_keys(ctx, &machines, erase_machine)?,

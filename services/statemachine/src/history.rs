@@ -53,7 +53,8 @@ fn collect<'a>(
     request: &Request<'_>,
     render: impl Fn(Entry<'_>) -> Result<Option<Object>>,
 ) -> Result<(Page, Option<Revision>)> {
-    let (mut page, mut bytes) = (Page::new(request.limit(DEFAULT_LIMIT)?), 0);
+    let mut page = Page::new(request.limit(DEFAULT_LIMIT)?);
+    let mut bytes = 0;
     for (examined, (offset, entry)) in steps.enumerate() {
         if page.is_full() || examined >= SCAN_KEYS_MAX || bytes >= SCAN_BYTES_MAX {
             return Ok((page, Some(offset)));

@@ -47,7 +47,8 @@ pub(crate) fn import(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Objec
         &["ID", "MACHINE", "VERSION", "STATE", "CTX"],
         &["CREATED", "UPDATED", "EVENTID", "REPLACE"],
     )?;
-    let (id, context) = (request.text("ID"), request.context()?);
+    let id = request.text("ID");
+    let context = request.context()?;
     let machine = Machine::load(ctx, request.text("MACHINE"), request.number("VERSION")?)?;
     let new = first_version(&request, &machine, &context, ctx.now())?;
     let stored = copy_instance(ctx, id).ok();
@@ -143,11 +144,9 @@ pub(crate) fn apply(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
         &["ID", "EVENT"],
         &["PAYLOAD", "EVENTID", "IFSTATE", "IFOFFSET", "KEY"],
     )?;
-    let (id, event, payload) = (
-        request.text("ID"),
-        request.text("EVENT"),
-        &request.payload()?,
-    );
+    let id = request.text("ID");
+    let event = request.text("EVENT");
+    let payload = &request.payload()?;
     once(ctx, &request, Cause::Event, |ctx| {
         let (bytes, offset) = copy_instance(ctx, id)?;
         let old = Instance::read(&bytes)?.live(id)?;
@@ -181,7 +180,8 @@ pub(crate) fn migrate(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Obje
         &["ID", "VERSION"],
         &["STATE", "PAYLOAD", "IFSTATE", "IFOFFSET", "KEY"],
     )?;
-    let (id, payload) = (request.text("ID"), &request.payload()?);
+    let id = request.text("ID");
+    let payload = &request.payload()?;
     once(ctx, &request, Cause::Migrate, |ctx| {
         let (bytes, offset) = copy_instance(ctx, id)?;
         let old = Instance::read(&bytes)?.live(id)?;
@@ -341,10 +341,8 @@ fn save(
 ) -> Result<Revision> {
     let key = instance_key(id);
     ctx.put(&key, &record::encode(new), 0)?;
-    let (before, after) = (
-        old.map(Instance::index_entries).unwrap_or_default(),
-        new.index_entries(),
-    );
+    let before = old.map(Instance::index_entries).unwrap_or_default();
+    let after = new.index_entries();
     for (machine, state) in before.iter().filter(|entry| !after.contains(entry)) {
         ctx.delete_row(&index_key(machine, state, id));
     }

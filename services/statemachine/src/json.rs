@@ -21,7 +21,9 @@ pub(crate) fn normalize(text: &str, what: &str, bytes_max: usize) -> Result<Stri
             "the {what} is nested more than {JSON_DEPTH_MAX} levels deep"
         )));
     }
-    let (mut compact, mut in_string, mut is_escaped) = (text.to_owned(), false, false);
+    let mut compact = text.to_owned();
+    let mut in_string = false;
+    let mut is_escaped = false;
     compact.retain(|c| {
         in_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;

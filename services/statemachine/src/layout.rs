@@ -106,8 +106,9 @@ impl<'a> Instance<'a> {
 
     /// The basis of the next version.
     pub(crate) fn successor(&self, cause: Cause, now: u64) -> Instance<'a> {
-        let (from_version, from_state, updated_at) =
-            (self.version, self.state, now.max(self.updated_at));
+        let from_version = self.version;
+        let from_state = self.state;
+        let updated_at = now.max(self.updated_at);
         Instance {
             cause,
             from_version,

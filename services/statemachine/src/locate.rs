@@ -29,7 +29,8 @@ pub(crate) fn store_of(id: &[u8], count: u8) -> u8 {
 }
 
 pub(crate) fn locate(command: &str, args: &[&[u8]], layout: Layout) -> Result<Target> {
-    let (operation, is_spread) = (command.trim_start_matches("sm."), layout.count > 1);
+    let operation = command.trim_start_matches("sm.");
+    let is_spread = layout.count > 1;
     if let Some(id) = instance_of(operation, args) {
         return Ok(Target::Store(if is_spread {
             store_of(id, layout.count)

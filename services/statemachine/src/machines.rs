@@ -55,10 +55,8 @@ impl Machine {
             return Ok(machine.clone());
         }
         let entry = find(ctx, name, version)?;
-        let (machine, bytes) = (
-            Arc::new(Machine::compile(entry).ok_or_else(corrupt)?),
-            entry.value.len(),
-        );
+        let machine = Arc::new(Machine::compile(entry).ok_or_else(corrupt)?);
+        let bytes = entry.value.len();
         let cache = ctx.cache::<Cache>();
         if cache.bytes + bytes > CACHED_BYTES_MAX {
             *cache = Cache::default();
@@ -95,8 +93,8 @@ impl Machine {
         }
         for timeout in &definition.timeouts {
             let state = states.get_mut(&timeout.state)?;
-            (state.duration_ms, state.timeout_event) =
-                (Some(timeout.after.0), Some(timeout.event.clone()));
+            state.duration_ms = Some(timeout.after.0);
+            state.timeout_event = Some(timeout.event.clone());
         }
         for name in &definition.finals {
             states.get_mut(name)?.duration_ms = definition.retention.map(|retention| retention.0);
@@ -134,7 +132,8 @@ impl Machine {
         payload: &str,
     ) -> Result<&str> {
         let inputs = LazyCell::new(|| (json::parse(instance.context), json::parse(payload)));
-        let (state, mut failed) = (instance.state, Vec::new());
+        let state = instance.state;
+        let mut failed = Vec::new();
         let leaving = self
             .state(state)?
             .transitions
@@ -205,10 +204,8 @@ fn define_with(
     options: &[&'static str],
 ) -> Result<Object> {
     let request = Request::parse(args, &["MACHINE", "VERSION", "DEFINITION"], options)?;
-    let (name, version) = (
-        request.text("MACHINE"),
-        request.number("VERSION")?.unwrap_or_default(),
-    );
+    let name = request.text("MACHINE");
+    let version = request.number("VERSION")?.unwrap_or_default();
     let unknown_fields = if request.has("LENIENT") {
         Severity::Warning
     } else {
@@ -233,10 +230,8 @@ fn define_with(
         return claim::claim(ctx, 1);
     }
     claim::check(ctx)?;
-    let (key, canonical) = (
-        machine_key(name, version),
-        definition.canonical().into_bytes(),
-    );
+    let key = machine_key(name, version);
+    let canonical = definition.canonical().into_bytes();
     let is_same = ctx.get(&key).map(|existing| existing.value == canonical);
     let versions = ctx.count(&versions_of(name)) as u64;
     match is_same {
@@ -310,11 +305,9 @@ pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object>
         ctx.range(&KeyRange::prefix(MACHINES).after(&machine_key(name, u32::MAX)))
             .next()
     };
-    let (mut next, mut page, mut examined) = (
-        following(request.text("AFTER")),
-        Page::new(SCAN_KEYS_MAX),
-        0,
-    );
+    let mut next = following(request.text("AFTER"));
+    let mut page = Page::new(SCAN_KEYS_MAX);
+    let mut examined = 0;
     while let Some(entry) = next.filter(|_| !page.is_full() && examined < SCAN_KEYS_MAX) {
         let (name, _) = split_machine_key(entry.key)?;
         let versions = ctx

@@ -37,7 +37,8 @@ pub struct Problem {
 impl Problem {
     /// Wraps a parser's error, without the position that its message repeats.
     pub(crate) fn syntax(error: &dyn fmt::Display, position: Option<(u64, u64)>) -> Problem {
-        let (mut message, (line, column)) = (error.to_string(), position.unzip());
+        let mut message = error.to_string();
+        let (line, column) = position.unzip();
         message.truncate(message.rfind(" at line ").unwrap_or(message.len()));
         Problem {
             severity: Severity::Error,
@@ -71,8 +72,8 @@ pub(crate) fn locate(problems: &mut [Problem], text: &str) {
             .path
             .split(['.', '[', ']'])
             .fold(&root, |node, step| node.value.0.get(step).unwrap_or(node));
-        (problem.line, problem.column) =
-            (Some(node.referenced.line()), Some(node.referenced.column()));
+        problem.line = Some(node.referenced.line());
+        problem.column = Some(node.referenced.column());
     }
 }
 

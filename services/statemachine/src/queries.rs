@@ -34,7 +34,8 @@ pub(crate) fn check_offset(store: &Store, offset: Revision, newest: Revision) ->
 
 pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
     let request = Request::parse(args, &["ID"], &["OFFSET", "TIME"])?;
-    let (id, key) = (request.text("ID"), instance_key(request.text("ID")));
+    let id = request.text("ID");
+    let key = instance_key(request.text("ID"));
     let at = match (request.number("OFFSET")?, request.number("TIME")?) {
         (Some(_), Some(_)) => return Err(bad_request("give either an offset or a time")),
         (Some(offset), None) => offset,
@@ -61,11 +62,9 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> 
     let Some(deadline) = ctx.deadline(&key).filter(|_| at == ctx.revision()) else {
         return Ok(reply);
     };
-    let (machine, version, state) = (
-        instance.machine.to_owned(),
-        instance.version,
-        instance.state.to_owned(),
-    );
+    let machine = instance.machine.to_owned();
+    let version = instance.version;
+    let state = instance.state.to_owned();
     let is_timeout = Machine::load(ctx, &machine, Some(version))?
         .state(&state)?
         .timeout_event
@@ -99,14 +98,16 @@ pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object>
         &["MACHINE", "STATE", "AFTER", "SKIP", "LIMIT", "STORE"],
     )?;
     let key = |id| index_key(request.text("MACHINE"), request.text("STATE"), id);
-    let (prefix, skipped) = (key(""), request.number("SKIP")?.unwrap_or(0));
+    let prefix = key("");
+    let skipped = request.number("SKIP")?.unwrap_or(0);
     let range = KeyRange::prefix(&prefix);
     let total = ctx.rows(&range).len();
     let mut rows = ctx
         .rows(&range.after(&key(request.text("AFTER"))))
         .skip(total.min(skipped))
         .peekable();
-    let (mut page, mut bytes) = (Page::new(request.limit(100)?), 0);
+    let mut page = Page::new(request.limit(100)?);
+    let mut bytes = 0;
     while let Some((row, _)) = rows.next_if(|_| !page.is_full() && bytes < SCAN_BYTES_MAX) {
         let id = text(&row[prefix.len()..])?;
         let entry = ctx.get(&instance_key(id)).ok_or_else(corrupt)?;
@@ -134,11 +135,9 @@ pub(crate) fn counts(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Objec
     prefix.pop();
     // The machine's rows are grouped by state, starting with the empty one. Visit the first row of
     // each group.
-    let (mut rows, mut states, mut skipped) = (
-        ctx.rows(&KeyRange::prefix(&prefix)),
-        BTreeMap::new(),
-        count(""),
-    );
+    let mut rows = ctx.rows(&KeyRange::prefix(&prefix));
+    let mut states = BTreeMap::new();
+    let mut skipped = count("");
     while let Some((row, _)) = rows.nth(skipped).filter(|_| states.len() < SCAN_KEYS_MAX) {
         let (state, _) = text(&row[prefix.len()..])?
             .split_once('\0')

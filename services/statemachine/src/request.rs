@@ -54,7 +54,8 @@ impl<'a> Request<'a> {
         options: &[&'static str],
         lists: &[&'static str],
     ) -> Result<Request<'a>> {
-        let (mut request, mut positional) = (Request(Vec::new()), positional.iter().copied());
+        let mut request = Request(Vec::new());
+        let mut positional = positional.iter().copied();
         while let Some(field) = positional
             .next()
             .or_else(|| args.one_of(options))

@@ -170,10 +170,8 @@ impl<'a> Checker<'a> {
     fn transitions(&mut self, definition: &'a Definition, unknown_fields: Severity) {
         let mut alternatives = BTreeMap::new();
         for (index, transition) in definition.transitions.iter().enumerate() {
-            let (path, event) = (
-                |field: &str| format!("transitions[{index}].{field}"),
-                transition.event.as_str(),
-            );
+            let path = |field: &str| format!("transitions[{index}].{field}");
+            let event = transition.event.as_str();
             self.fields(&transition.unknown, &path(""), unknown_fields);
             self.reference(&path("to"), &transition.to);
             if let Some(Err(error)) = transition.guard.as_deref().map(Guard::parse) {
@@ -224,11 +222,9 @@ impl<'a> Checker<'a> {
     fn timeouts(&mut self, definition: &'a Definition) {
         let mut seen = BTreeSet::new();
         for (index, timeout) in definition.timeouts.iter().enumerate() {
-            let (path, state, event) = (
-                |field| format!("timeouts[{index}].{field}"),
-                timeout.state.as_str(),
-                timeout.event.as_str(),
-            );
+            let path = |field| format!("timeouts[{index}].{field}");
+            let state = timeout.state.as_str();
+            let event = timeout.event.as_str();
             self.reference(&path("state"), state);
             self.duration(&path("after"), timeout.after);
             if !seen.insert(state) {
@@ -254,7 +250,8 @@ impl<'a> Checker<'a> {
         definition
             .edges()
             .for_each(|(from, transition)| targets.entry(from).or_default().push(&transition.to));
-        let (mut reached, mut pending) = (BTreeSet::new(), vec![definition.initial.as_str()]);
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![definition.initial.as_str()];
         while let Some(state) = pending.pop() {
             if reached.insert(state) {
                 pending.extend(targets.get(state).into_iter().flatten());

@@ -255,18 +255,11 @@ impl Store {
 
     /// The store's size. O(1).
     pub fn stats(&self) -> Stats {
-        let [keys, changes, rows, deadlines] = [
-            Table::Current,
-            Table::Changes,
-            Table::Rows,
-            Table::Deadlines,
-        ]
-        .map(|of| self.table(of).len());
         Stats {
-            keys,
-            changes,
-            rows,
-            deadlines,
+            keys: self.table(Table::Current).len(),
+            changes: self.table(Table::Changes).len(),
+            rows: self.table(Table::Rows).len(),
+            deadlines: self.table(Table::Deadlines).len(),
             bytes: STORE_OVERHEAD_BYTES + self.tables.iter().map(Tree::bytes).sum::<usize>(),
         }
     }
@@ -484,10 +477,8 @@ impl Store {
     /// Counts a range at a retained revision by undoing the later changes. `None` if a scan is
     /// cheaper or there are too many.
     pub(crate) fn count_by_changes(&self, range: &KeyRange, revision: Revision) -> Option<usize> {
-        let (count, changes) = (
-            self.count(range),
-            self.changes(revision.saturating_add(1)).ok()?,
-        );
+        let count = self.count(range);
+        let changes = self.changes(revision.saturating_add(1)).ok()?;
         (changes.len() <= SCAN_KEYS_MAX.min(count)).then(|| {
             changes
                 .rev()
@@ -518,7 +509,8 @@ impl Store {
     pub fn revision_at(&self, time_ms: u64) -> Revision {
         let changes = self.table(Table::Changes);
         let change = |rank| changes.iter().nth(rank).map(Change::of);
-        let (mut low, mut high) = (0, changes.len());
+        let mut low = 0;
+        let mut high = changes.len();
         while low < high {
             let middle = low.midpoint(high);
             if change(middle).is_some_and(|change| change.time_ms <= time_ms) {

@@ -79,7 +79,8 @@ impl Snapshot {
     pub fn next_chunk(&mut self) -> Option<(StoreId, Vec<u8>, Option<Location>)> {
         let store = self.stores.last_mut()?;
         while let Some(table) = store.tables.len().checked_sub(1) {
-            let (mut chunk, leaves) = (vec![table as u8], &mut store.tables[table]);
+            let mut chunk = vec![table as u8];
+            let leaves = &mut store.tables[table];
             // A chunk ends early rather than wait for the disk.
             while chunk.len() < CHUNK_BYTES
                 && (leaves.prefetch(self.is_incremental) || chunk.len() == 1)
@@ -183,7 +184,10 @@ pub(crate) fn load_cold(
 
 fn take_header(input: &mut &[u8]) -> Option<Header> {
     let mut number = || take_number(input);
-    let (revision, compacted, purged, time_ms) = (number()?, number()?, number()?, number()?);
+    let revision = number()?;
+    let compacted = number()?;
+    let purged = number()?;
+    let time_ms = number()?;
     let retention = Retention {
         revisions: number()?,
         age_ms: number()?,

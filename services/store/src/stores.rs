@@ -104,12 +104,11 @@ pub struct Stores {
 impl Stores {
     /// No stores yet.
     pub fn new(services: &'static [Service]) -> Stores {
-        let (slots, schedule, accounts) = Default::default();
         Stores {
             services,
-            slots,
-            schedule,
-            accounts,
+            slots: Default::default(),
+            schedule: Default::default(),
+            accounts: Default::default(),
             version: 0,
             effects: Vec::new(),
             wal_wait: WalWait::ByPolicy,
@@ -534,12 +533,15 @@ impl Stores {
                 ..Slot::default()
             }));
             let header = &mut slot.store.header;
-            (header.retention, header.revision, header.compacted) =
-                (retention, floor.unwrap_or(1), floor.unwrap_or(0));
+            header.retention = retention;
+            header.revision = floor.unwrap_or(1);
+            header.compacted = floor.unwrap_or(0);
             slot
         });
-        let (base, name) = (slot.store.revision(), id.split().1);
-        let (transaction, cache) = (Transaction::begin(&mut slot.store), &mut slot.cache);
+        let base = slot.store.revision();
+        let name = id.split().1;
+        let transaction = Transaction::begin(&mut slot.store);
+        let cache = &mut slot.cache;
         let mut ctx = Context {
             transaction,
             name,
@@ -626,12 +628,10 @@ impl Stores {
             })
         });
         let is_new = slot.version == 0;
-        (
-            slot.cache,
-            slot.renewals,
-            slot.needs_resume,
-            slot.deferred_before,
-        ) = (None, Renewals::default(), true, None);
+        slot.cache = None;
+        slot.renewals = Renewals::default();
+        slot.needs_resume = true;
+        slot.deferred_before = None;
         let result = change(&mut slot.store);
         self.reindex(id, result.unwrap_or(is_new));
         if self.cold.is_used {

@@ -32,15 +32,14 @@ impl Harness {
     /// A host without data.
     pub fn new(service: &'static Service) -> Harness {
         let stores = || Stores::new(std::slice::from_ref(service));
-        let (waiters, blocked, replies) = Default::default();
         Harness {
             service,
             leader: stores(),
             follower: stores(),
             now: Harness::START_MS,
-            waiters,
-            blocked,
-            replies,
+            waiters: Default::default(),
+            blocked: Default::default(),
+            replies: Default::default(),
             requests: 0,
         }
     }
@@ -145,7 +144,8 @@ impl Harness {
                 .load(&id, &chunk)
                 .expect("the snapshot is valid");
         }
-        (self.waiters, self.blocked) = Default::default();
+        self.waiters = Default::default();
+        self.blocked = Default::default();
         self.now += downtime_ms;
         self.settle();
     }

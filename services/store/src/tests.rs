@@ -28,8 +28,10 @@ fn random_range(rng: &mut Rng) -> KeyRange {
 #[test]
 fn tree_matches_a_btree_map_and_clones_are_isolated() {
     for seed in 0..8 {
-        let (mut rng, mut tree, mut model, mut clones) =
-            (Rng::new(seed), Tree::default(), BTreeMap::new(), Vec::new());
+        let mut rng = Rng::new(seed);
+        let mut tree = Tree::default();
+        let mut model = BTreeMap::new();
+        let mut clones = Vec::new();
         for step in 0..4000 {
             let key = random_key(&mut rng, 4);
             let inserts = rng.below(10) < if step / 1000 % 2 == 0 { 8 } else { 1 };
@@ -79,12 +81,12 @@ fn tree_matches_a_btree_map_and_clones_are_isolated() {
 
 #[test]
 fn bulk_changes_to_a_tree_equal_single_ones() {
-    let (mut rng, mut bulk, mut single) = (Rng::new(1), Tree::default(), Tree::default());
+    let mut rng = Rng::new(1);
+    let mut bulk = Tree::default();
+    let mut single = Tree::default();
     for step in 0..1500 {
-        let (prefix, value) = (
-            random_key(&mut rng, 3),
-            vec![step as u8; rng.pick(&[0, 3, 9, 40, 900])],
-        );
+        let prefix = random_key(&mut rng, 3);
+        let value = vec![step as u8; rng.pick(&[0, 3, 9, 40, 900])];
         let mut keys: Vec<_> = (0..rng.below(40))
             .map(|_| [&prefix[..], &random_key(&mut rng, 3)].concat())
             .collect();
@@ -130,7 +132,8 @@ fn bulk_changes_to_a_tree_equal_single_ones() {
 
 #[test]
 fn batched_operations_equal_single_ones_and_roll_back() {
-    let (mut rng, mut store) = (Rng::new(1), Store::default());
+    let mut rng = Rng::new(1);
+    let mut store = Store::default();
     for step in 0..400 {
         let mut keys: Vec<_> = (0..rng.below(60))
             .map(|_| [vec![(step / 3) as u8], random_key(&mut rng, 4)].concat())
@@ -177,7 +180,8 @@ fn batched_operations_equal_single_ones_and_roll_back() {
 fn every_key_of_a_range_has_its_common_prefix() {
     let mut rng = Rng::new(1);
     for _ in 0..20_000 {
-        let (range, key) = (random_range(&mut rng), random_key(&mut rng, 4));
+        let range = random_range(&mut rng);
+        let key = random_key(&mut rng, 4);
         assert!(
             !range.contains(&key) || key.starts_with(range.common_prefix()),
             "{range:?} {key:?}"
@@ -238,14 +242,14 @@ fn execute(stores: &mut Stores, args: &[Vec<u8>], now: u64) -> bool {
 
 /// Runs a random transaction, which sometimes fails at its end. `states` is indexed by revision.
 fn random_transaction(rng: &mut Rng, stores: &mut Stores, states: &mut Vec<State>) {
-    let (revision, before) = (states.len() as u64, &states[states.len() - 1]);
-    let (mut state, mut args, mut wrote) = (
-        before.clone(),
-        vec![b"row".to_vec(), random_key(rng, 2)],
-        false,
-    );
+    let revision = states.len() as u64;
+    let before = &states[states.len() - 1];
+    let mut state = before.clone();
+    let mut args = vec![b"row".to_vec(), random_key(rng, 2)];
+    let mut wrote = false;
     for _ in 0..rng.below(6) {
-        let (key, operation) = (random_key(rng, 2), rng.pick(&["put", "delete"]));
+        let key = random_key(rng, 2);
+        let operation = rng.pick(&["put", "delete"]);
         if operation == "put" {
             state.insert(
                 key.clone(),
@@ -268,7 +272,8 @@ fn random_transaction(rng: &mut Rng, stores: &mut Stores, states: &mut Vec<State
 }
 
 fn check_revision(store: &Store, states: &[State], revision: u64, range: &KeyRange) {
-    let (before, state) = (&states[revision as usize - 1], &states[revision as usize]);
+    let before = &states[revision as usize - 1];
+    let state = &states[revision as usize];
     let mut found = Vec::new();
     let scanned = store.scan_at(range, revision, |key, entry| {
         assert!(entry.is_none_or(|entry| entry.value == entry.mod_revision.to_be_bytes()));
@@ -331,12 +336,11 @@ fn check_revision(store: &Store, states: &[State], revision: u64, range: &KeyRan
 fn history_matches_a_copy_per_revision_and_survives_snapshot_plus_log() {
     for seed in 0..20 {
         println!("seed {seed}");
-        let (mut rng, mut stores, mut states) = (
-            Rng::new(seed),
-            Stores::new(&[SERVICE]),
-            vec![State::new(); 2],
-        );
-        let (mut snapshot, mut log) = (stores.snapshot(|_| true), Vec::new());
+        let mut rng = Rng::new(seed);
+        let mut stores = Stores::new(&[SERVICE]);
+        let mut states = vec![State::new(); 2];
+        let mut snapshot = stores.snapshot(|_| true);
+        let mut log = Vec::new();
         for step in 0..300 {
             let recent = (states.len() - 1).saturating_sub(rng.below(20)).max(1) as u64;
             match rng.below(30) {
@@ -358,7 +362,8 @@ fn history_matches_a_copy_per_revision_and_survives_snapshot_plus_log() {
                 &random_range(&mut rng),
             );
             if step == 200 {
-                (snapshot, log) = (stores.snapshot(|_| true), Vec::new());
+                snapshot = stores.snapshot(|_| true);
+                log = Vec::new();
             }
         }
         let mut recovered = Stores::new(&[SERVICE]);
@@ -388,8 +393,9 @@ fn history_matches_a_copy_per_revision_and_survives_snapshot_plus_log() {
 
 #[test]
 fn damaged_data_never_panics_and_a_damaged_snapshot_is_rejected() {
-    let (mut rng, mut stores, mut states) =
-        (Rng::new(1), Stores::new(&[SERVICE]), vec![State::new(); 2]);
+    let mut rng = Rng::new(1);
+    let mut stores = Stores::new(&[SERVICE]);
+    let mut states = vec![State::new(); 2];
     let mut log = Vec::new();
     for _ in 0..10 {
         random_transaction(&mut rng, &mut stores, &mut states);

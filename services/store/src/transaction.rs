@@ -107,10 +107,8 @@ impl<'a> Op<'a> {
     fn decode(input: &mut &'a [u8]) -> Option<Op<'a>> {
         Some(match input.split_off_first()? {
             1 => {
-                let (key, value) = (
-                    take_bytes(input, KEY_BYTES_MAX)?,
-                    take_bytes(input, VALUE_BYTES_MAX)?,
-                );
+                let key = take_bytes(input, KEY_BYTES_MAX)?;
+                let value = take_bytes(input, VALUE_BYTES_MAX)?;
                 Op::Put {
                     key,
                     value,
@@ -376,11 +374,12 @@ impl<'a> Transaction<'a> {
             .get_disjoint_mut([Table::Changes as usize, Table::History as usize]);
         let [changes, history] = tables.expect("the tables differ");
         let removable = changes.rank(&compacted.to_be_bytes());
-        let (mut unpurged, mut removed) =
-            (changes.iter().skip(*purged as usize).map(Change::of), 0);
+        let mut unpurged = changes.iter().skip(*purged as usize).map(Change::of);
+        let mut removed = 0;
         while budget > 0 {
             if *purged > 0 && removed < removable {
-                (removed, *purged) = (removed + 1, *purged - 1);
+                removed += 1;
+                *purged -= 1;
             } else if let Some(change) = unpurged
                 .next()
                 .filter(|change| change.revision <= *compacted)

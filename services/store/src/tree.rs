@@ -154,7 +154,8 @@ impl Tree {
 
     /// The number of keys below `key`.
     pub(crate) fn rank(&self, key: &[u8]) -> usize {
-        let (mut node, mut rank) = (&*self.root, 0);
+        let mut node = &*self.root;
+        let mut rank = 0;
         loop {
             match node {
                 Node::Inner(children) => {
@@ -172,7 +173,8 @@ impl Tree {
 
     /// The leaf node that holds `rank`, and the rank of its first row.
     fn node_at(&self, rank: usize) -> (&Node, usize) {
-        let (mut node, mut first) = (&*self.root, 0);
+        let mut node = &*self.root;
+        let mut first = 0;
         loop {
             match node {
                 Node::Inner(children) => {
@@ -475,8 +477,9 @@ impl Leaf {
     }
 
     fn resize_row(&mut self, index: usize, len: usize) -> &mut [u8] {
-        let (start, end, old_total) =
-            (self.offset(index), self.offset(index + 1), self.bytes.len());
+        let start = self.offset(index);
+        let end = self.offset(index + 1);
+        let old_total = self.bytes.len();
         let total = old_total - (end - start) + len;
         if total > self.bytes.capacity() || total + 2 * LEAF_SLACK_BYTES < self.bytes.capacity() {
             // Not `shrink_to`: the allocator keeps a block that is still half used.

@@ -57,7 +57,8 @@ impl Group {
 impl Waiters {
     /// Adds a command that has just asked to wait.
     pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
-        let (version, revision) = (stores.version_of(&id), stores.revision_of(&id));
+        let version = stores.version_of(&id);
+        let revision = stores.revision_of(&id);
         let group = self.groups.entry(id).or_insert_with(|| Group {
             version,
             revision,
@@ -130,7 +131,8 @@ impl Waiters {
                 self.ready.insert(number, since);
                 // The consumer may have disconnected, and then leaves its row to the next one
                 // without changing the store.
-                (self.version, group.version) = (UNSEEN, UNSEEN);
+                self.version = UNSEEN;
+                group.version = UNSEEN;
             }
             !group.is_empty()
         });

@@ -72,7 +72,8 @@ fn largest_cycle(files: &[File]) -> usize {
             .extend(paths(code, "crate").into_iter().map(|path| path.first));
     }
     let reachable = |start: &str| {
-        let (mut seen, mut queue) = (BTreeSet::new(), vec![start]);
+        let mut seen = BTreeSet::new();
+        let mut queue = vec![start];
         while let Some(next) = queue.pop() {
             queue.extend(
                 imports

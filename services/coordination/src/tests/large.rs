@@ -19,7 +19,8 @@ fn large_host() -> Harness {
 
 /// The keys of the events of one revision, read in pages.
 fn event_keys(host: &mut Harness, range: &str, revision: u64) -> Vec<String> {
-    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = call(
             host,
@@ -63,10 +64,8 @@ fn a_large_delete_is_atomic_while_it_is_applied_in_slices() {
         "LEASE.GRANT 9000 ID 1 => [121 1 9000]\nKV.TXN THEN PUT k11000 w LEASE 1 PUT z 1 LEASE 1 \
          => [122 1 [[122 nil] [122 nil]]]",
     );
-    let (late_key, unrelated) = (
-        host.start("KV.WATCH k11999 BLOCK 0"),
-        host.start("KV.WATCH a BLOCK 0"),
-    );
+    let late_key = host.start("KV.WATCH k11999 BLOCK 0");
+    let unrelated = host.start("KV.WATCH a BLOCK 0");
     check(
         &mut host,
         "
@@ -171,7 +170,8 @@ fn a_large_comparison_sees_the_writes_between_its_attempts() {
 
 #[test]
 fn a_narrow_watch_far_behind_skips_other_keys() {
-    let (mut host, mut rng) = (large_host(), Rng::new(1));
+    let mut host = large_host();
+    let mut rng = Rng::new(1);
     for _ in 0..1500 {
         let key = rng.pick(&["a", "a\0", "ab", "b"]);
         host.run(&match rng.below(40) {

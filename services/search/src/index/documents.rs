@@ -95,16 +95,16 @@ fn spread(hash: u32) -> u64 {
 
 impl Documents {
     pub(super) fn new(seed: u64) -> Documents {
-        let (live, free) = Default::default();
-        let (tables, hasher) = (vec![HashTable::new(); 256], FixedState::with_seed(seed));
+        let tables = vec![HashTable::new(); 256];
+        let hasher = FixedState::with_seed(seed);
         let by_partition = vec![RoaringBitmap::new(); 256];
         Documents {
             slots: Slots::new(),
             tables,
             hasher,
-            live,
+            live: Default::default(),
             by_partition,
-            free,
+            free: Default::default(),
             len: 0,
             cell_bytes: 0,
             total_length: 0,
@@ -170,7 +170,8 @@ impl Documents {
     pub(super) fn update(&mut self, id: DocId, cells: &[u8], expires_at: u64, length: u32) {
         let document = self.slots.get_mut(id).expect("the ID is in use");
         self.total_length = self.total_length + u64::from(length) - u64::from(document.length);
-        (document.expires_at, document.length) = (expires_at, length);
+        document.expires_at = expires_at;
+        document.length = length;
         if document.cells.len() == cells.len() {
             document.cells.copy_from_slice(cells);
         } else {

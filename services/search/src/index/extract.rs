@@ -61,7 +61,9 @@ pub(super) fn read(
         expires_at: expires_at.unwrap_or(u64::MAX),
         length: 0,
     };
-    let (mut bytes, mut components_left, mut digests) = (0, COMPONENTS_MAX, Vec::new());
+    let mut bytes = 0;
+    let mut components_left = COMPONENTS_MAX;
+    let mut digests = Vec::new();
     charge(&mut bytes, key.len())?;
     push_cell(cells, Some(key));
     for (position, field) in schema.fields.iter().enumerate() {
@@ -137,10 +139,8 @@ pub(super) fn read(
             stored.value(field, JsonFormat::First)
         })
     };
-    let (score, payload) = (
-        value(&schema.score_field)?.number().map(f64::to_le_bytes),
-        value(&schema.payload_field)?,
-    );
+    let score = value(&schema.score_field)?.number().map(f64::to_le_bytes);
+    let payload = value(&schema.payload_field)?;
     let payload = payload.text();
     charge(
         &mut bytes,
@@ -170,7 +170,8 @@ fn analyze(
     (cells, start): (&mut Vec<u8>, usize),
     digests: &mut Vec<u8>,
 ) -> u32 {
-    let (field, values) = (&schema.fields[position], cells.split_off(start));
+    let field = &schema.fields[position];
+    let values = cells.split_off(start);
     let label = (values.len() >= DIGESTED_BYTES_MIN).then(|| {
         [
             &[position as u8][..],
@@ -271,7 +272,8 @@ impl CellWriter<'_> {
             Kind::Vector(options) => {
                 self.count(0)?;
                 let (components, scale) = options.decode(value)?;
-                (self.components, self.scale) = (components.into(), scale);
+                self.components = components.into();
+                self.scale = scale;
             }
         }
         Ok(())

@@ -196,7 +196,8 @@ impl Vectors {
         let Some(node) = self.nodes.remove(id) else {
             return;
         };
-        let (top, base) = (usize::from(node.top_layer), self.span(0));
+        let top = usize::from(node.top_layer);
+        let base = self.span(0);
         self.node_bytes -= node.vector.bytes() + self.link_bytes(top);
         self.len -= u64::from(self.options.is_hnsw);
         self.unsaved += u64::from(self.by_top_layer[top].remove(id) | self.unlinked.remove(id));
@@ -235,11 +236,9 @@ impl Vectors {
         self.pending.remove(id);
         self.by_top_layer[top].remove(id);
         self.unsaved += 1;
-        let (vector, mut nearest, mut distances) = (
-            self.decoded(lookup, id),
-            vec![Vec::new(); LAYERS_MAX + 1],
-            1,
-        );
+        let vector = self.decoded(lookup, id);
+        let mut nearest = vec![Vec::new(); LAYERS_MAX + 1];
+        let mut distances = 1;
         for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
             let ef = if layer > top {
                 DESCENT_EF

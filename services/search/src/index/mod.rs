@@ -141,11 +141,9 @@ impl Index {
         let mut cells = std::mem::take(&mut self.scratch);
         let mut units =
             UPDATE_UNITS * (self.fields.len() + known.map_or(0, |id| self.documents[id].cost()));
-        let (mut retry_at, old, units_before) = (
-            None,
-            known.map(|id| &self.documents[id]),
-            source.path_units(),
-        );
+        let mut retry_at = None;
+        let old = known.map(|id| &self.documents[id]);
+        let units_before = source.path_units();
         let read = source::load(source, &self.schema, key).and_then(|stored| {
             let is_wanted = self
                 .schema
@@ -229,11 +227,10 @@ impl Index {
         vectors: Vec<NewVector>,
         expires_at: u64,
     ) {
-        let (document, mut vectors) = (&self.documents[id], vectors.into_iter());
-        let (lookup, key) = (
-            Lookup::new(&self.documents, source),
-            cells(new).next().flatten().unwrap_or_default(),
-        );
+        let document = &self.documents[id];
+        let mut vectors = vectors.into_iter();
+        let lookup = Lookup::new(&self.documents, source);
+        let key = cells(new).next().flatten().unwrap_or_default();
         let changes = cells(document.encoded()).zip(cells(new)).skip(1);
         for ((index, field), (old, new)) in
             self.fields.iter_mut().zip(&self.schema.fields).zip(changes)
@@ -331,7 +328,8 @@ impl Index {
     }
 
     fn link_through(&mut self, source: &dyn Addresses) {
-        let (mut units, lookup) = (0, Lookup::new(&self.documents, source));
+        let mut units = 0;
+        let lookup = Lookup::new(&self.documents, source);
         for field in &mut self.fields {
             while let FieldIndex::Vectors(vectors) = field
                 && units < SLICE_UNITS

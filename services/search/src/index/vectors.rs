@@ -118,10 +118,8 @@ impl Storage {
         let Storage::InPlace { address, .. } = self else {
             return true;
         };
-        let (known, actual) = (
-            address.load(Relaxed),
-            lookup.address(lookup.documents[id].key(), field),
-        );
+        let known = address.load(Relaxed);
+        let actual = lookup.address(lookup.documents[id].key(), field);
         actual.is_some_and(|actual| known == actual || known >> 32 != actual >> 32)
     }
 

@@ -66,12 +66,10 @@ impl Condition {
         stored: &Stored<'_, impl Hash>,
         units: &mut usize,
     ) -> Result<bool> {
-        let (mut budget, mut cells) = (
-            Budget {
-                spent: UNSLICED_UNITS_MAX - UNITS_MAX,
-            },
-            Vec::new(),
-        );
+        let mut budget = Budget {
+            spent: UNSLICED_UNITS_MAX - UNITS_MAX,
+        };
+        let mut cells = Vec::new();
         for input in &self.inputs {
             let cell = input
                 .as_ref()

@@ -67,7 +67,8 @@ impl CorpusCount {
         partitions: Partitions,
         readable: Option<&KeyFilter>,
     ) -> bool {
-        let (mut units, mut visibility) = (0, self.visibility.as_ref().map(SharedVisibility::lock));
+        let mut units = 0;
+        let mut visibility = self.visibility.as_ref().map(SharedVisibility::lock);
         if let Some(visibility) = visibility.as_deref_mut() {
             for id in visibility.untested.iter().take(SLICE_UNITS / 2) {
                 units += 2;
@@ -83,8 +84,8 @@ impl CorpusCount {
                 }
             }
             visibility.untested.remove_smallest(units as u64 / 2);
-            (self.corpus.documents, self.corpus.length) =
-                (visibility.visible.len(), visibility.length);
+            self.corpus.documents = visibility.visible.len();
+            self.corpus.length = visibility.length;
             if !visibility.untested.is_empty() {
                 return false;
             }

@@ -80,7 +80,9 @@ impl<T> Execution<T> {
 
     /// Discards all progress. Required when the index is replaced by a new one.
     pub fn restart(&mut self) {
-        (self.candidates, self.counting, self.second) = (None, None, None);
+        self.candidates = None;
+        self.counting = None;
+        self.second = None;
         self.result = Partial {
             partitions: self.result.partitions,
             ..Partial::default()
@@ -165,7 +167,8 @@ impl<T> Execution<T> {
             ..
         } = self;
         let index = &View::new(index, source);
-        let (filter, partitions) = (&plan.query.filter, result.partitions);
+        let filter = &plan.query.filter;
+        let partitions = result.partitions;
         let knn_field = plan.query.knn.as_ref().map(|(_, center)| center.field);
         let is_visible = |id: DocId| {
             let document = &index.documents[id];
@@ -202,7 +205,8 @@ impl<T> Execution<T> {
             return Ok(is_done);
         }
         let candidates = candidates.get_or_insert_with(|| Candidates::new(index, &plan.query));
-        let (mut units, cost) = (0, 1 + filter.cost(index));
+        let mut units = 0;
+        let cost = 1 + filter.cost(index);
         let scoring = plan.needed_scoring();
         let words_cost = scoring.map_or(0, |scoring| scoring.cost(&plan.query.words));
         let markup_cost = if plan.markup.is_empty() {
@@ -225,11 +229,10 @@ impl<T> Execution<T> {
         if !candidates.is_complete() {
             return Ok(false);
         }
-        let (row_cost, cost) = (
-            row_cost(plan, index, result),
-            cost + words_cost + markup_cost,
-        );
-        let (mut batch, mut taken) = (RoaringBitmap::new(), 0);
+        let row_cost = row_cost(plan, index, result);
+        let cost = cost + words_cost + markup_cost;
+        let mut batch = RoaringBitmap::new();
+        let mut taken = 0;
         for id in &candidates.ids {
             let document = index.documents.get(id);
             if document.is_some_and(|document| {

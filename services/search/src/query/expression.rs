@@ -132,7 +132,8 @@ impl Parser<'_, '_> {
         let Some(operators) = OPERATORS.get(level) else {
             return self.unary(depth);
         };
-        let (first, mut rest) = (self.chain(level + 1, depth)?, Vec::new());
+        let first = self.chain(level + 1, depth)?;
+        let mut rest = Vec::new();
         while let Some(operator) = self.lexer.one_of(operators) {
             rest.push((operator, self.chain(level + 1, depth)?));
         }

@@ -61,11 +61,9 @@ impl VectorQuery {
         vector: &[u8],
         alias: Option<String>,
     ) -> Result<VectorQuery> {
-        let (vector, ef, epsilon) = (
-            options.decode_query(vector)?,
-            options.ef_runtime,
-            options.epsilon as f32,
-        );
+        let vector = options.decode_query(vector)?;
+        let ef = options.ef_runtime;
+        let epsilon = options.epsilon as f32;
         Ok(VectorQuery {
             field,
             vector,

@@ -173,11 +173,9 @@ fn seconds(time: DateTime) -> Option<Value<'static>> {
 
 /// Counts bytes. A negative offset is from the end, and a count of -1 reaches the end.
 fn substring(args: &Arguments<'_>) -> Option<Value<'static>> {
-    let (whole, offset, count) = (
-        args.text(0)?,
-        args.number(1)?.trunc(),
-        args.number(2)?.trunc(),
-    );
+    let whole = args.text(0)?;
+    let offset = args.number(1)?.trunc();
+    let count = args.number(2)?.trunc();
     let rest = &whole[(if offset < 0.0 {
         whole.len() as f64 + offset
     } else {
@@ -195,7 +193,9 @@ fn substring(args: &Arguments<'_>) -> Option<Value<'static>> {
 }
 
 fn format(args: &Arguments<'_>) -> Option<Value<'static>> {
-    let (template, mut out, mut values) = (args.text(0)?, Vec::new(), args.0[1..].iter());
+    let template = args.text(0)?;
+    let mut out = Vec::new();
+    let mut values = args.0[1..].iter();
     let mut bytes = template.iter().copied();
     while let Some(byte) = bytes.next() {
         match (byte == b'%').then(|| bytes.next()) {

@@ -120,7 +120,8 @@ impl<'a> ReduceClause<'a> {
             )));
         };
         let arguments = counted(args, function, 4)?;
-        let (mut inputs, rest) = (Vec::new(), &mut Args::new(&arguments));
+        let mut inputs = Vec::new();
+        let rest = &mut Args::new(&arguments);
         if reducer != Reducer::Count {
             rest.bytes("a field")
                 .map_err(|_| Error::syntax(format!("{function} needs a field")))?;
@@ -219,10 +220,8 @@ impl Grouping {
                 _ => None,
             });
         let lists: Vec<(usize, Vec<&[u8]>)> = lists.collect();
-        let (mut chosen, mut key) = (
-            Vec::from_iter(cells.iter().map(|cell| cell.map(|bytes| bytes))),
-            Vec::new(),
-        );
+        let mut chosen = Vec::from_iter(cells.iter().map(|cell| cell.map(|bytes| bytes)));
+        let mut key = Vec::new();
         for mut combination in 0..lists.iter().fold(1_usize, |product, (_, items)| {
             product.saturating_mul(items.len().max(1))
         }) {
@@ -270,7 +269,8 @@ impl Grouping {
                     (cell.push_sort_key(false, &mut key), key).1
                 })
         };
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for group in parts.chunk_by(|a, b| self.columns.len() > self.keys && key_of(a) == key_of(b))
         {
             let mut cells = group[0].cells[..self.keys].to_vec();
@@ -383,11 +383,9 @@ fn reduce_values<'a>(
                 .map_or(Cell::Missing, |(cells, _)| cells[inputs[0]].clone())
         }
         Reducer::Sample(size) => {
-            let (mut ranks, mut end, mut sample) = (
-                sample_ranks(size as u64, values().map(|(_, count)| count).sum()),
-                0,
-                Vec::new(),
-            );
+            let mut ranks = sample_ranks(size as u64, values().map(|(_, count)| count).sum());
+            let mut end = 0;
+            let mut sample = Vec::new();
             for (value, count) in values() {
                 end += count;
                 while ranks.first().is_some_and(|rank| *rank < end) {

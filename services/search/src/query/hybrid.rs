@@ -74,7 +74,9 @@ impl Plan {
         if !args.keyword("SEARCH") {
             return Err(Error::syntax("SEARCH keyword is required"));
         }
-        let (text, mut scorer, mut text_alias) = (args.bytes("the query")?, None, None);
+        let text = args.bytes("the query")?;
+        let mut scorer = None;
+        let mut text_alias = None;
         while !args.keyword("VSIM") {
             match args.one_of(&["SCORER", "YIELD_SCORE_AS"]) {
                 Some("SCORER") => scorer = Some(args.bytes("the scorer")?),
@@ -83,26 +85,23 @@ impl Plan {
                 None => return unknown(args),
             }
         }
-        let (
-            section,
-            Combination {
-                fusion,
-                window,
-                alias,
-            },
-        ) = (VectorSection::parse(args)?, Combination::parse(args)?);
+        let section = VectorSection::parse(args)?;
+        let Combination {
+            fusion,
+            window,
+            alias,
+        } = Combination::parse(args)?;
         let mut options = Options::parse_allowed(&schema, Verb::Aggregate, &[[&[], HYBRID]], args)?;
-        (
-            options.scorer,
-            options.syntax.synonyms,
-            options.syntax.groups_single_quotes,
-        ) = (scorer, synonyms, false);
+        options.scorer = scorer;
+        options.syntax.synonyms = synonyms;
+        options.syntax.groups_single_quotes = false;
         let mut plan = Plan::without_columns(schema, Verb::Aggregate, text, &mut options)?;
         let (query, center, metric) = section.to_query(&plan.schema, &mut options, window)?;
         if !plan.query.vectors.is_empty() {
             return Err(unsupported("a vector clause in SEARCH"));
         }
-        (plan.form, plan.query.level_4_feature) = (Form::Hybrid, Some("FT.HYBRID"));
+        plan.form = Form::Hybrid;
+        plan.query.level_4_feature = Some("FT.HYBRID");
         let mut scoring = options.scoring()?;
         // Without words, these scorers give zero, and need no statistics for that.
         scoring.scorer = if plan.query.words.is_empty() && scoring.scorer.needs_corpus() {
@@ -156,16 +155,14 @@ impl Plan {
             collector: Collector::Top(vec![(DISTANCE, false), (KEY_LENGTH, false)], count),
             ..plan.clone()
         };
-        (vector.inputs[DISTANCE], vector.inputs[TEXT_SCORE]) =
-            (Input::Distance(center), Input::Unset);
-        (plan.scoring, plan.hybrid) = (
-            Some(scoring),
-            Some(Arc::new(Hybrid {
-                vector: Arc::new(vector),
-                metric,
-                fusion,
-            })),
-        );
+        vector.inputs[DISTANCE] = Input::Distance(center);
+        vector.inputs[TEXT_SCORE] = Input::Unset;
+        plan.scoring = Some(scoring);
+        plan.hybrid = Some(Arc::new(Hybrid {
+            vector: Arc::new(vector),
+            metric,
+            fusion,
+        }));
         if !options.counts_terms {
             plan.collector = Collector::Top(vec![(TEXT_SCORE, true), (KEY_LENGTH, false)], window);
         }
@@ -185,7 +182,8 @@ impl<'a> VectorSection<'a> {
             ..VectorSection::default()
         };
         if let Some(method) = args.one_of(&["KNN", "RANGE"]) {
-            let (pairs, is_knn) = (counted(args, method, 16)?, method == "KNN");
+            let pairs = counted(args, method, 16)?;
+            let is_knn = method == "KNN";
             for pair in pairs.chunks(2) {
                 let inner = &mut Args::new(pair);
                 let own = if is_knn {
@@ -269,22 +267,18 @@ impl<'a> VectorSection<'a> {
             }
             _ => self.vector,
         };
-        let (mut center, args) = (
-            VectorQuery::new(field, field_options, vector, None)?,
-            &mut Args::new(&self.options),
-        );
+        let mut center = VectorQuery::new(field, field_options, vector, None)?;
+        let args = &mut Args::new(&self.options);
         while !args.is_empty() {
             center.parse_option(args)?;
         }
-        let (center, mut query) = (
-            Arc::new(center),
-            Query::parse(
-                schema,
-                &options.syntax,
-                self.filter.unwrap_or(b"*"),
-                &mut options.params,
-            )?,
-        );
+        let center = Arc::new(center);
+        let mut query = Query::parse(
+            schema,
+            &options.syntax,
+            self.filter.unwrap_or(b"*"),
+            &mut options.params,
+        )?;
         if !query.vectors.is_empty() {
             return Err(unsupported("a vector clause in the FILTER of VSIM"));
         }
@@ -316,23 +310,19 @@ impl Combination {
             return unknown(args);
         };
         let has_count = { *args }.unsigned("the count").is_ok();
-        let (pairs, mut alpha, mut beta) = (
-            if has_count {
-                counted(args, method, 8)?
-            } else {
-                Vec::new()
-            },
-            None,
-            None,
-        );
-        let (inner, own) = (
-            &mut Args::new(&pairs),
-            if method == "RRF" {
-                &["CONSTANT"][..]
-            } else {
-                &["ALPHA", "BETA"]
-            },
-        );
+        let pairs = if has_count {
+            counted(args, method, 8)?
+        } else {
+            Vec::new()
+        };
+        let mut alpha = None;
+        let mut beta = None;
+        let inner = &mut Args::new(&pairs);
+        let own = if method == "RRF" {
+            &["CONSTANT"][..]
+        } else {
+            &["ALPHA", "BETA"]
+        };
         let weight = |args: &mut Args<'_>, what| {
             Some(number(args, what)?)
                 .filter(|number| number.is_finite())
@@ -394,8 +384,10 @@ impl Hybrid {
                     alpha * row.cells[TEXT_SCORE].number().unwrap_or(0.0)
                 }
             };
-            let entry = fused.entry(row.key.clone()).or_insert((row, 0.0, None));
-            (entry.1, entry.2) = (entry.1 + score, similarity);
+            let (_, fused_score, fused_similarity) =
+                fused.entry(row.key.clone()).or_insert((row, 0.0, None));
+            *fused_score += score;
+            *fused_similarity = similarity;
         }
         let mut fused = Vec::from_iter(fused.into_values());
         fused.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.key.len().cmp(&b.0.key.len())));

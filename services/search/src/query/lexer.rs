@@ -60,18 +60,21 @@ impl<'a, 'p> Lexer<'a, 'p> {
         if self.peek() != Some(b'\'') {
             return None;
         }
-        let (text, start) = (self.text, self.at + 1);
+        let text = self.text;
+        let start = self.at + 1;
         self.at = start;
         let is_plain = !self
             .literal(b"'$()[]{}|@:;,\"~%=<>!")
             .trim_ascii()
             .is_empty()
             && self.rest().starts_with(b"'");
-        (self.text, self.at) = if is_plain {
-            (&text[..self.at], start)
+        if is_plain {
+            self.text = &text[..self.at];
+            self.at = start;
         } else {
-            (text, start - 1)
-        };
+            self.text = text;
+            self.at = start - 1;
+        }
         is_plain.then_some(text)
     }
 

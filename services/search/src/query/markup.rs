@@ -91,7 +91,9 @@ impl Markup {
         if tags.is_none() && summary.is_none() {
             return Ok(());
         }
-        let (mut matcher, mut tokens, mut out) = (Matcher::default(), Vec::new(), Vec::new());
+        let mut matcher = Matcher::default();
+        let mut tokens = Vec::new();
+        let mut out = Vec::new();
         matcher.extend(words.iter().map(|word| &**word), index, field);
         let analyzer = &index.schema().analyzer;
         analyzer.each_word(text, |span, word| {
@@ -127,7 +129,8 @@ impl Summary {
     /// The passages with the most matches, in the order of the text. Without matches, its
     /// beginning.
     fn choose<'a>(&self, tokens: &'a [Token]) -> Vec<&'a [Token]> {
-        let (mut fragments, mut rest) = (Vec::new(), tokens);
+        let mut fragments = Vec::new();
+        let mut rest = tokens;
         while let Some(first) = rest.iter().position(|(_, is_match)| *is_match) {
             rest = &rest[first.saturating_sub(self.words / 2)..];
             fragments.extend(rest.split_off(..self.words.min(rest.len())));

@@ -210,7 +210,8 @@ impl<'a> Options<'a> {
                         "DIALECT requires a non negative integer >=1 and <= 4",
                     ));
                 };
-                (syntax.is_dialect_1, self.returns_all_matches) = (dialect == "1", dialect >= "3");
+                syntax.is_dialect_1 = dialect == "1";
+                self.returns_all_matches = dialect >= "3";
                 syntax.groups_single_quotes = syntax.is_dialect_1;
                 self.level_4_feature = self
                     .level_4_feature
@@ -269,7 +270,8 @@ impl<'a> Options<'a> {
                 }
             }
             "GROUPBY" => {
-                let (keys, mut reducers) = (counted(args, option, FIELDS_MAX)?, Vec::new());
+                let keys = counted(args, option, FIELDS_MAX)?;
+                let mut reducers = Vec::new();
                 while args.keyword("REDUCE") {
                     reducers.push(ReduceClause::parse(args)?);
                     at_most(reducers.len(), FIELDS_MAX, "reducers")?;
@@ -282,7 +284,8 @@ impl<'a> Options<'a> {
             }
             "APPLY" => {
                 // Without an alias, the expression is its own name.
-                let (mut unaliased, expression) = (*args, args.bytes("the expression")?);
+                let mut unaliased = *args;
+                let expression = args.bytes("the expression")?;
                 clauses.push(Clause::Apply(
                     expression,
                     if args.keyword("AS") {

@@ -99,7 +99,8 @@ impl Partial {
     }
 
     fn run_steps(self, plan: &Plan) -> Result<(u64, Vec<Row>)> {
-        let (mut total, budget) = (self.total, &mut Budget::default());
+        let mut total = self.total;
+        let budget = &mut Budget::default();
         let mut rows = match &plan.collector {
             Collector::Groups(by) => by.reduce(self, budget)?,
             Collector::Top(..) => match &plan.hybrid {
@@ -116,7 +117,8 @@ impl Partial {
         }
         // The steps run without a pause, so together they get the budget of a few passes over the
         // largest result.
-        let (mut visited, mut added_bytes) = (0, 0);
+        let mut visited = 0;
+        let mut added_bytes = 0;
         for step in &plan.steps {
             visited += if matches!(step, Step::Row(_)) {
                 0

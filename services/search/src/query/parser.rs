@@ -223,7 +223,10 @@ impl Parser<'_, '_> {
     /// Parses `$name: value; ...}`.
     fn attributes(&mut self, filter: Option<Filter>) -> Clause {
         self.uses("a query attribute");
-        let (mut weight, mut slop, mut is_in_order, mut is_phonetic) = (None, None, false, None);
+        let mut weight = None;
+        let mut slop = None;
+        let mut is_in_order = false;
+        let mut is_phonetic = None;
         let flag = |args: &mut Args<'_>, what| {
             Ok::<_, Error>(!args.keyword("false") && (args.keyword("true") || refuse(args, what)?))
         };
@@ -386,7 +389,8 @@ impl Parser<'_, '_> {
         }
         let is_open_before = self.eat_leading_star();
         let first = self.lexer.peek();
-        let (is_quoted, is_parameter) = (matches!(first, Some(b'"' | b'\'')), first == Some(b'$'));
+        let is_quoted = matches!(first, Some(b'"' | b'\''));
+        let is_parameter = first == Some(b'$');
         let value = self.lexer.value("a word", DELIMITERS)?;
         if !self
             .schema
@@ -712,10 +716,8 @@ impl Parser<'_, '_> {
     }
 
     fn field(&mut self, kind: Option<&str>) -> Result<usize> {
-        let (offset, name) = (
-            self.lexer.offset().saturating_sub(1),
-            self.lexer.literal(DELIMITERS),
-        );
+        let offset = self.lexer.offset().saturating_sub(1);
+        let name = self.lexer.literal(DELIMITERS);
         if self.schema.position(&name).is_none() {
             return Err(Error::syntax(format!(
                 "Unknown field at offset {offset} near {}",

@@ -290,8 +290,9 @@ impl Plan {
             .and(worded(schema.require(name, Some("TAG")), "Not a tag field"))?;
         // Like FT.INFO, it has no options but `_PARTIAL`.
         let mut plan = Plan::parse(schema, Verb::Info, &arguments[1..])?;
-        (plan.verb, plan.form, plan.query.level_4_feature) =
-            (Verb::Aggregate, Form::Tags, Some("FT.TAGVALS"));
+        plan.verb = Verb::Aggregate;
+        plan.form = Form::Tags;
+        plan.query.level_4_feature = Some("FT.TAGVALS");
         plan.add_column(Input::TagList(field), Some(String::new()))?;
         plan.collector = Collector::Groups(Grouping::new(vec![0]));
         Ok(plan)
@@ -415,7 +416,8 @@ impl Plan {
                     Step::Row(RowStep::Filter(self.expression(text, &mut params)?))
                 }
                 Clause::Apply(text, name) => {
-                    let (expression, name) = (self.expression(text, &mut params)?, Some(name));
+                    let expression = self.expression(text, &mut params)?;
+                    let name = Some(name);
                     let known = self.names.iter().position(|known| *known == name);
                     if let Some(input @ Input::AllMatches(_)) = known
                         .filter(|_| !self.is_grouped())
@@ -437,7 +439,8 @@ impl Plan {
     /// Adds the score column if it is returned or orders the result. An index with the rules of
     /// level 3 ranks only on request.
     fn resolve_scores(&mut self, options: &mut Options<'_>) -> Result<()> {
-        let (is_search, has_words) = (self.verb == Verb::Search, !self.query.words.is_empty());
+        let is_search = self.verb == Verb::Search;
+        let has_words = !self.query.words.is_empty();
         let is_ordered = self.query.knn.is_some()
             || options
                 .clauses
@@ -553,7 +556,8 @@ impl Plan {
             );
             names.push(Some(name));
         }
-        (self.names, self.loads_all) = (names, false);
+        self.names = names;
+        self.loads_all = false;
         Ok(grouping)
     }
 

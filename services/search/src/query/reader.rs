@@ -35,13 +35,17 @@ impl<S: Source> Reader<'_, S> {
         matches: &RoaringBitmap,
         result: &mut Partial,
     ) -> Result<RoaringBitmap> {
-        let (mut key, mut bytes, mut best, mut rest) = (Vec::new(), 0, Vec::new(), matches.iter());
+        let mut key = Vec::new();
+        let mut bytes = 0;
+        let mut best = Vec::new();
+        let mut rest = matches.iter();
         let factor = if self.plan.schema.is_json || !self.plan.markup.is_empty() {
             PROCESSING_FACTOR
         } else {
             1
         };
-        let (mut rejected, units_before) = (0, self.source.path_units());
+        let mut rejected = 0;
+        let units_before = self.source.path_units();
         let is_spent = |units_before: usize| self.source.path_units() - units_before >= SLICE_UNITS;
         while bytes < SLICE_BYTES
             && !is_spent(units_before)
@@ -147,13 +151,11 @@ impl<S: Source> Reader<'_, S> {
 
     fn row(&self, id: DocId) -> Result<Row> {
         let stored = LazyCell::new(|| self.load(id));
-        let (mut row, mut bytes) = (
-            Row {
-                key: self.index.documents[id].key().to_vec(),
-                ..Row::default()
-            },
-            0,
-        );
+        let mut row = Row {
+            key: self.index.documents[id].key().to_vec(),
+            ..Row::default()
+        };
+        let mut bytes = 0;
         for column in 0..self.plan.inputs.len() {
             let cell = self.cell(id, column, || stored.as_ref())?;
             bytes += cell.bytes();
@@ -213,7 +215,8 @@ impl<S: Source> Reader<'_, S> {
             .iter_mut()
             .filter_map(|(name, text)| Some((field_of(name)?, text)));
         // A field may be returned under many names.
-        let (mut bytes, mut done) = (0, BTreeMap::<usize, &Vec<u8>>::new());
+        let mut bytes = 0;
+        let mut done = BTreeMap::<usize, &Vec<u8>>::new();
         columns.chain(content).try_for_each(|(field, text)| {
             match done.get(&field) {
                 Some(marked) => text.clone_from(marked),
@@ -231,7 +234,8 @@ impl<S: Source> Reader<'_, S> {
         column: usize,
         stored: impl FnOnce() -> Option<&'a Stored<'a, H>>,
     ) -> Result<Value<'a>> {
-        let (document, fields) = (&self.index.documents[id], &self.plan.schema.fields);
+        let document = &self.index.documents[id];
+        let fields = &self.plan.schema.fields;
         let format = match self.plan.inputs[column] {
             Input::AllMatches(_) => JsonFormat::All,
             _ if self.plan.verb == Verb::Aggregate => JsonFormat::FirstTyped,

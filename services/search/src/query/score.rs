@@ -182,7 +182,8 @@ impl Scoring {
         (ids, all_match): (&RoaringBitmap, bool),
         weight: f64,
     ) -> (RoaringBitmap, Terms) {
-        let (mut matches, mut terms) = (RoaringBitmap::new(), Terms::new());
+        let mut matches = RoaringBitmap::new();
+        let mut terms = Terms::new();
         match filter {
             _ if ids.is_empty() => {}
             Filter::Weighted(factor, part) => {

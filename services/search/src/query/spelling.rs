@@ -40,13 +40,11 @@ impl Plan {
         arguments: &[&[u8]],
     ) -> Result<Plan> {
         let args = &mut Args::new(arguments);
-        let (text, mut distance, mut included, mut excluded, mut others) = (
-            args.bytes("the query")?,
-            1,
-            Vec::new(),
-            Vec::new(),
-            Vec::new(),
-        );
+        let text = args.bytes("the query")?;
+        let mut distance = 1;
+        let mut included = Vec::new();
+        let mut excluded = Vec::new();
+        let mut others = Vec::new();
         while !args.is_empty() {
             if args.keyword("DISTANCE") {
                 distance = worded(
@@ -105,17 +103,16 @@ impl Plan {
                 .map(|(_, word)| Filter::Word(word.clone()))
                 .collect(),
         );
-        (plan.form, plan.query.knn, plan.query.level_4_feature) =
-            (Form::Corrections, None, Some("FT.SPELLCHECK"));
+        plan.form = Form::Corrections;
+        plan.query.knn = None;
+        plan.query.level_4_feature = Some("FT.SPELLCHECK");
         // The first pass of a ranked query counts the documents.
-        (plan.scoring, plan.spelling) = (
-            Some(options.scoring()?),
-            Some(Arc::new(Spellcheck {
-                words,
-                dictionaries,
-                included,
-            })),
-        );
+        plan.scoring = Some(options.scoring()?);
+        plan.spelling = Some(Arc::new(Spellcheck {
+            words,
+            dictionaries,
+            included,
+        }));
         let mut grouping = Grouping::new(vec![plan.add_column(Input::SimilarTerms, None)?]);
         grouping.add_reducer(Reducer::Count, Vec::new());
         if !options.counts_terms {

@@ -53,7 +53,8 @@ impl Word {
         let mut found = RoaringBitmap::new();
         for &field in &self.fields {
             if let Spelling::Pattern(pattern) = &self.spelling {
-                let (kind, rest) = (index.schema().fields[field].kind, ids - &found);
+                let kind = index.schema().fields[field].kind;
+                let rest = ids - &found;
                 found.extend(rest.iter().filter(|id| {
                     let mut is_found = false;
                     each_term(kind, cell(index, *id, field), |term| {
@@ -200,7 +201,8 @@ impl Proximity {
         // In order: the latest start of a sequence up to each position. Otherwise: the latest
         // offset that filled it.
         let mut latest: Vec<Option<usize>> = vec![None; self.positions.len()];
-        let (mut offset, mut choices) = (0, [0; SCANNING_CLAUSES_MAX]);
+        let mut offset = 0;
+        let mut choices = [0; SCANNING_CLAUSES_MAX];
         let mut tokens = fields.iter().flat_map(|(field, matchers)| {
             text::tokens(cell(index, id, *field)).map(move |token| (token, matchers))
         });
@@ -249,8 +251,9 @@ fn assign(latest: &mut [Option<usize>], choices: &mut [u32], offset: usize, mask
     }
     // Breadth-first: each reachable position, with the index of the entry whose token would move
     // into it.
-    let (mut reached, mut seen, mut next) =
-        (Vec::<(usize, Option<usize>)>::new(), 0, None::<usize>);
+    let mut reached = Vec::<(usize, Option<usize>)>::new();
+    let mut seen = 0;
+    let mut next = None::<usize>;
     while next.is_none_or(|next| next < reached.len()) {
         let fresh = next.map_or(mask, |next| choices[reached[next].0]) & !seen;
         seen |= fresh;

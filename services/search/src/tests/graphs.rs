@@ -6,7 +6,8 @@ const FIELD: &str =
     "v VECTOR HNSW 10 M 4 EF_CONSTRUCTION 40 TYPE FLOAT32 DIM 12 DISTANCE_METRIC L2";
 
 fn built(count: usize, rng: &mut Rng) -> Fixture {
-    let (mut fixture, common) = (Fixture::new(FIELD), rng.vector());
+    let mut fixture = Fixture::new(FIELD);
+    let common = rng.vector();
     (0..count).for_each(|key| {
         fixture.put(
             &key.to_string(),
@@ -75,7 +76,8 @@ fn damaged_blocks_never_panic() {
     for _ in 0..300 {
         let mut damaged = blocks.clone();
         let block = &mut damaged[rng.below(blocks.len())];
-        let (at, from) = (rng.below(block.len() - 8), rng.below(block.len() - 8));
+        let at = rng.below(block.len() - 8);
+        let from = rng.below(block.len() - 8);
         if rng.below(2) == 0 {
             block[at] = rng.below(4) as u8
         } else {

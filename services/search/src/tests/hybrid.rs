@@ -82,7 +82,8 @@ const REQUESTS: &[(&str, &str)] = &[
 
 #[test]
 fn results_are_fused() {
-    let (shop, mut rng) = (Fixture::shop(), Rng(13));
+    let shop = Fixture::shop();
+    let mut rng = Rng(13);
     for (request, expected) in REQUESTS {
         assert_eq!(hybrid(&shop, request), *expected, "{request}");
     }
@@ -182,7 +183,8 @@ fn phonetic_fields_match_by_sound() {
 
 #[test]
 fn a_lexicon_keeps_its_format() {
-    let (stored, mut lexicon) = (b"\x01\0\0\0w\x02\0\0\0id", Lexicon::default());
+    let stored = b"\x01\0\0\0w\x02\0\0\0id";
+    let mut lexicon = Lexicon::default();
     assert_eq!(
         [b"W", b"w"].map(|word| lexicon.insert_folded(b"id", word)),
         [Ok(true), Ok(false)]

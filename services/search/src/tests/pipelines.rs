@@ -193,7 +193,9 @@ fn tag_values_cover_only_readable_keys() {
 
 #[test]
 fn mutated_steps_never_panic() {
-    let (shop, mut rng, mut answered) = (Fixture::shop(), Rng(10), 0);
+    let shop = Fixture::shop();
+    let mut rng = Rng(10);
+    let mut answered = 0;
     for _ in 0..4000 {
         let [a, b] = [(); 2].map(|()| EXPRESSIONS[rng.below(EXPRESSIONS.len())].0.as_bytes());
         answered += usize::from(evaluate(&shop, &splice(&mut rng, a, b)).is_ok());

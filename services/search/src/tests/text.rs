@@ -221,10 +221,8 @@ fn scores_follow_their_formulas() {
     fixture.put("a", &[("t", b"cat"), ("u", b"cats cats cats dog")]);
     fixture.put("b", &[("u", b"the dog")]);
     fixture.put("c", &[("u", b"bird dog bee")]);
-    let (bm25, tf_idf) = (
-        (1.0_f64 + 2.5 / 1.5).ln() * 6.0 * 2.2 / (6.0 + 1.2 * (0.25 + 0.75 * 5.0 / 3.0)),
-        6.0 * 4_f64.log2(),
-    );
+    let bm25 = (1.0_f64 + 2.5 / 1.5).ln() * 6.0 * 2.2 / (6.0 + 1.2 * (0.25 + 0.75 * 5.0 / 3.0));
+    let tf_idf = 6.0 * 4_f64.log2();
     for (scorer, expected) in [
         ("BM25STD", bm25 / 2.0),
         ("BM25STD.TANH", (bm25 / 8.0).tanh()),
@@ -251,7 +249,9 @@ fn scores_depend_on_neither_shards_nor_unreadable_documents() {
     const WORDS: [&str; 8] = [
         "run", "runs", "running", "red", "reed", "green", "the", "blue",
     ];
-    let (mut all, mut readable, mut rng) = (Fixture::new(FIELDS), Fixture::new(FIELDS), Rng(8));
+    let mut all = Fixture::new(FIELDS);
+    let mut readable = Fixture::new(FIELDS);
+    let mut rng = Rng(8);
     let empty_bytes = all.index.bytes();
     for key in (0..400).map(|number| (number % 300).to_string()) {
         let [title, body] = [3, 12].map(|most| {
@@ -285,14 +285,14 @@ fn scores_depend_on_neither_shards_nor_unreadable_documents() {
 
 #[test]
 fn mutated_text_queries_never_panic() {
-    let (library, mut rng, mut answered) = (library(FeatureLevel::V4), Rng(9), 0);
+    let library = library(FeatureLevel::V4);
+    let mut rng = Rng(9);
+    let mut answered = 0;
     let requests = [QUERIES, MARKUP].concat();
     for _ in 0..5000 {
         let [a, b, c, d] = [(); 4].map(|()| requests[rng.below(requests.len())]);
-        let (query, options) = (
-            splice(&mut rng, a.0.as_bytes(), b.0.as_bytes()),
-            splice(&mut rng, &words(c.1), &words(d.1)).join(&b' '),
-        );
+        let query = splice(&mut rng, a.0.as_bytes(), b.0.as_bytes());
+        let options = splice(&mut rng, &words(c.1), &words(d.1)).join(&b' ');
         let reply = library.show(
             Verb::Search,
             &String::from_utf8_lossy(&query),
@@ -313,14 +313,14 @@ fn unordered_proximity_agrees_with_brute_force() {
             used >> at & 1 == 0 && first.contains(&window[at]) && fits(window, used | 1 << at, rest)
         })
     }
-    let (mut fixture, mut rng) = (Fixture::new("t TEXT"), Rng(14));
+    let mut fixture = Fixture::new("t TEXT");
+    let mut rng = Rng(14);
     for _ in 0..1500 {
         let mut word = || ["w", "x", "y", "z"][rng.below(4)];
-        let (text, positions) = ([(); 7].map(|()| word()), [(); 4].map(|()| [word(), word()]));
-        let (slop, query) = (
-            rng.below(2),
-            positions.map(|[a, b]| format!("({a}|{b})")).join(" "),
-        );
+        let text = [(); 7].map(|()| word());
+        let positions = [(); 4].map(|()| [word(), word()]);
+        let slop = rng.below(2);
+        let query = positions.map(|[a, b]| format!("({a}|{b})")).join(" ");
         fixture.put("a", &[("t", text.join(" ").as_bytes())]);
         let expected = usize::from(
             text.windows(4 + slop)
@@ -336,10 +336,8 @@ fn unordered_proximity_agrees_with_brute_force() {
 
 #[test]
 fn long_text_follows_changes_and_limits_patterns() {
-    let (mut fixture, long) = (
-        Fixture::new("t TEXT n NUMERIC"),
-        "some words ".repeat(20_000),
-    );
+    let mut fixture = Fixture::new("t TEXT n NUMERIC");
+    let long = "some words ".repeat(20_000);
     for (last, n) in [("red", "1"), ("red", "2"), ("tan", "2")] {
         fixture.put(
             "a",

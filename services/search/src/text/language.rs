@@ -94,12 +94,9 @@ mod tests {
             [b"jon", &b"john"[..], b"jo", "zoë".as_bytes()].map(sound),
             [Some(b"\x01JN".into()), Some(b"\x01JN".into()), None, None]
         );
-        let (mut rng, pieces) = (
-            Rng(9),
-            Vec::from_iter(
-                "a b c d e g h i j l m n p r s t u w x y z ch sch gh cc ll tio wicz ier mb"
-                    .split(' '),
-            ),
+        let mut rng = Rng(9);
+        let pieces = Vec::from_iter(
+            "a b c d e g h i j l m n p r s t u w x y z ch sch gh cc ll tio wicz ier mb".split(' '),
         );
         for _ in 0..50_000 {
             let word: String = (0..1 + rng.below(5))

@@ -108,7 +108,8 @@ fn is_within_edits(word: &[char], term: &[u8], max: usize) -> bool {
     }
     let mut row: [u8; PATTERN_BYTES_MAX + 1] = std::array::from_fn(|column| column as u8);
     for (done, next) in term.chars().enumerate() {
-        let (first, last) = (done.saturating_sub(max), word.len().min(done + 1 + max));
+        let first = done.saturating_sub(max);
+        let last = word.len().min(done + 1 + max);
         // The cell before the band is too high, except at the left edge.
         let mut diagonal = std::mem::replace(&mut row[first], (done + 1).min(max + 1) as u8);
         for column in first + 1..=last {

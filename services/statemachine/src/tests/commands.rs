@@ -378,7 +378,9 @@ fn import_is_repeatable_and_flush_is_opt_in() {
 
 #[test]
 fn indexes_match_the_instances_after_random_batches() {
-    let (mut server, mut rng, ids) = (Server::new(), Rng::new(3), ["a", "ab", "b", "c", "d"]);
+    let mut server = Server::new();
+    let mut rng = Rng::new(3);
+    let ids = ["a", "ab", "b", "c", "d"];
     let operations = [
         "4 CREATE order ID @",
         "2 DELETE @",

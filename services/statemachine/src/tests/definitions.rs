@@ -91,7 +91,9 @@ fn fuzzed_guards_fail_cleanly_or_obey_negation() {
         "null",
         "\u{a0}",
     ];
-    let (mut rng, mut accepted, input) = (Rng::new(1), 0, json!({"a": 1}));
+    let mut rng = Rng::new(1);
+    let mut accepted = 0;
+    let input = json!({"a": 1});
     for _ in 0..30_000 {
         let text: String = (0..rng.below(8)).map(|_| rng.pick(&tokens)).collect();
         let Ok(guard) = Guard::parse(&text) else {

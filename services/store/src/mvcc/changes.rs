@@ -35,10 +35,8 @@ impl Store {
             start: history_key(&range.start, 0),
             end: range.end.as_deref().map(|end| history_key(end, 0)),
         };
-        let (current, old) = (
-            self.table(Table::Current).range(range),
-            self.table(Table::History).range(&old),
-        );
+        let current = self.table(Table::Current).range(range);
+        let old = self.table(Table::History).range(&old);
         if current.len() + old.len() > versions_max {
             return None;
         }
@@ -96,7 +94,8 @@ impl Store {
         let rows = self
             .table(Table::Changes)
             .range(&positions(revision, DEFERRED_SEQUENCE_MIN));
-        let (mut low, mut high) = (0, rows.len());
+        let mut low = 0;
+        let mut high = rows.len();
         while low < high {
             let middle = low.midpoint(high);
             if rows

@@ -77,7 +77,10 @@ impl Stores {
             0,
         ));
         while let Some(next) = self.slots.range(&id..).next().map(|(next, _)| next.clone()) {
-            (table, row) = if next == id { (table, row) } else { (0, 0) };
+            if next != id {
+                table = 0;
+                row = 0;
+            }
             self.settle(&next);
             let store = &mut self.slots.get_mut(&next).expect("it was just found").store;
             // Deadlines are read in every iteration, and a history with a retention limit has a
@@ -87,9 +90,12 @@ impl Stores {
                 false => &[Table::Current, Table::Rows],
             };
             while let Some(current) = tables.get(table).filter(|_| !sweep.is_over()) {
-                (table, row) = store.tables[*current as usize]
-                    .sweep(row, sweep)
-                    .map_or((table + 1, 0), |row| (table, row));
+                if let Some(next_row) = store.tables[*current as usize].sweep(row, sweep) {
+                    row = next_row;
+                } else {
+                    table += 1;
+                    row = 0;
+                }
             }
             self.settle(&next);
             if table < tables.len() {
@@ -97,14 +103,12 @@ impl Stores {
                 return false;
             }
             sweep.visits = sweep.visits.saturating_sub(1);
-            (id, table, row) = (
-                StoreId {
-                    db: next.db,
-                    name: [&next.name[..], &[0]].concat().into(),
-                },
-                0,
-                0,
-            );
+            id = StoreId {
+                db: next.db,
+                name: [&next.name[..], &[0]].concat().into(),
+            };
+            table = 0;
+            row = 0;
         }
         true
     }

@@ -243,7 +243,8 @@ impl<'a> Erasure<'a> {
     }
 
     fn end_phase(&mut self) {
-        (self.phase, self.cursor) = (self.phase + 1, Vec::new());
+        self.phase += 1;
+        self.cursor = Vec::new();
     }
 }
 
@@ -277,7 +278,8 @@ impl Stores {
                 .split_first()
                 .filter(|_| id == start)
                 .unwrap_or((&0, &[][..]));
-            (erasure.phase, erasure.cursor) = (*phase, cursor.to_vec());
+            erasure.phase = *phase;
+            erasure.cursor = cursor.to_vec();
             if erasure.spent_bytes >= SLICE_BYTES || !self.erase_in(&id, erasure, now) {
                 let mut next = Vec::new();
                 put_bytes(&mut next, &id.name);

@@ -104,18 +104,17 @@ pub(super) struct Accounts {
 
 impl Default for Accounts {
     fn default() -> Accounts {
-        let (total, by_db, tracked, namespaces, trimmed) = Default::default();
         Accounts {
-            total,
-            by_db,
-            tracked,
+            total: Default::default(),
+            by_db: Default::default(),
+            tracked: Default::default(),
             shard: Allowance::UNLIMITED,
-            namespaces,
+            namespaces: Default::default(),
             uncharged_history_bytes_max: 0,
             server_budget: TransientBudget::UNLIMITED,
             namespace_budget: None,
             uncharged_bytes: 0,
-            trimmed,
+            trimmed: Default::default(),
         }
     }
 }
@@ -295,11 +294,9 @@ impl Stores {
         uncharged_history_bytes_max: usize,
     ) {
         let accounts = &mut self.accounts;
-        (
-            accounts.shard,
-            accounts.namespaces,
-            accounts.uncharged_history_bytes_max,
-        ) = (shard, namespaces, uncharged_history_bytes_max);
+        accounts.shard = shard;
+        accounts.namespaces = namespaces;
+        accounts.uncharged_history_bytes_max = uncharged_history_bytes_max;
         accounts.update_uncharged_bytes();
         for id in accounts.tracked.clone() {
             let slot = self

@@ -132,10 +132,8 @@ impl Leaf {
         rows: &mut Peekable<impl Iterator<Item = (K, [&'a [u8]; 2])>>,
         bound: Option<&[u8]>,
     ) -> Leaf {
-        let (mut run, mut last) = (
-            Leaf::new(Vec::with_capacity(LEAF_BYTES_MAX), Vec::new()),
-            None::<K>,
-        );
+        let mut run = Leaf::new(Vec::with_capacity(LEAF_BYTES_MAX), Vec::new());
+        let mut last = None::<K>;
         while let Some(&(next, [head, tail])) = rows.peek() {
             let key = next.as_ref();
             let size = 2 + key.len() + head.len() + tail.len();
@@ -166,7 +164,8 @@ impl Leaf {
 
     /// Returns the new right siblings.
     fn insert_run(&mut self, index: usize, run: Leaf) -> Vec<Child> {
-        let (len, mut siblings) = (self.offsets.len(), Vec::new());
+        let len = self.offsets.len();
+        let mut siblings = Vec::new();
         // Halving would leave half-empty leaves behind ascending keys, and would copy a large row.
         let can_halve = index < len
             && run.bytes.len() < LEAF_BYTES_MAX / 2

@@ -77,7 +77,8 @@ impl Residency {
 
     #[inline]
     pub(super) fn note_write(&mut self) {
-        (*self.is_used.get_mut(), self.entry) = (true, None);
+        *self.is_used.get_mut() = true;
+        self.entry = None;
     }
 }
 
@@ -101,9 +102,11 @@ impl Clone for Loaded {
 impl Loaded {
     /// The place that has the leaf, or is free for it.
     fn place_of(&self, id: SpillId) -> &Loaded {
-        let (mut place, mut bits) = (self, id.0 as usize);
+        let mut place = self;
+        let mut bits = id.0 as usize;
         while let Some(loaded) = place.0.get().filter(|loaded| loaded.id != id) {
-            (place, bits) = (&loaded.children[bits % 4], bits / 4);
+            place = &loaded.children[bits % 4];
+            bits /= 4;
         }
         place
     }
@@ -292,7 +295,8 @@ impl Sweep<'_> {
         if leaf.residency.is_used.swap(false, Relaxed) && !self.spills_all {
             return 0;
         }
-        let (totals, first_key) = (leaf.totals(), Separator::new(leaf.row(0).0));
+        let totals = leaf.totals();
+        let first_key = Separator::new(leaf.row(0).0);
         let kept = if let Some(Node::Leaf(leaf)) = Arc::get_mut(node) {
             leaf.residency.entry.take()
         } else {
@@ -404,12 +408,15 @@ impl Tree {
     /// Starts to read the leaves of a span that starts at `key`. Returns whether there is nothing
     /// to wait for.
     pub(crate) fn prefetch(&self, key: &[u8], span: Span<'_>, reader: Reader) -> bool {
-        let (mut is_ready, mut rows, mut leaves) = (true, None, 0);
+        let mut is_ready = true;
+        let mut rows = None;
+        let mut leaves = 0;
         self.root.visit_leaves(Some(key), span, &mut |node| {
             is_ready &= self.loaded.prefetch(node, reader);
             // The rows may start at the very end of the first leaf.
             let seen = rows.map_or(1, |rows| rows + node.len());
-            (rows, leaves) = (Some(seen), leaves + 1);
+            rows = Some(seen);
+            leaves += 1;
             seen < span.rows && leaves < LEAVES_AHEAD
         });
         is_ready

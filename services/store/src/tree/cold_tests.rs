@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn sweep(tree: &mut Tree, log: &Arc<MemorySpill>, spills_all: bool) {
-    let (log, mut from): (Arc<dyn Spill>, _) = (log.clone(), Some(0));
+    let log: Arc<dyn Spill> = log.clone();
+    let mut from = Some(0);
     while let Some(row) = from {
         from = tree.sweep(
             row,
@@ -32,27 +33,28 @@ fn cold_tree(log: &Arc<MemorySpill>) -> Tree {
 }
 
 fn rows_of(tree: Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let (mut leaves, mut rows) = (tree.into_leaves(), BTreeMap::new());
+    let mut leaves = tree.into_leaves();
+    let mut rows = BTreeMap::new();
     while leaves.visit_next(|(key, value)| _ = rows.insert(key.to_vec(), value.to_vec())) {}
     rows
 }
 
 #[test]
 fn cold_leaves_match_a_model_and_keep_snapshots_intact() {
-    let (log, mut state) = (Arc::new(MemorySpill::default()), 1_u64);
+    let log = Arc::new(MemorySpill::default());
+    let mut state = 1_u64;
     let mut below = |bound: u64| {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         (state >> 33) % bound
     };
-    let (mut tree, mut model, mut snapshot) =
-        (Tree::default(), BTreeMap::<Vec<u8>, Vec<u8>>::new(), None);
+    let mut tree = Tree::default();
+    let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
+    let mut snapshot = None;
     for step in 0..20_000 {
-        let (key, value) = (
-            (below(300) as u16).to_be_bytes().to_vec(),
-            vec![step as u8; below(40) as usize],
-        );
+        let key = (below(300) as u16).to_be_bytes().to_vec();
+        let value = vec![step as u8; below(40) as usize];
         match below(12) {
             0..=2 => assert_eq!(tree.set(&key, Some(&value)), model.insert(key, value)),
             3 | 4 => assert_eq!(tree.set(&key, None), model.remove(&key)),
@@ -97,7 +99,8 @@ fn a_prefetch_covers_the_rows_of_its_span() {
         .flat_map(|start| [(start, false), (start, true)])
     {
         let log = Arc::new(MemorySpill::default());
-        let (tree, [start, end]) = (cold_tree(&log), [start, start + 60].map(u16::to_be_bytes));
+        let tree = cold_tree(&log);
+        let [start, end] = [start, start + 60].map(u16::to_be_bytes);
         let (from, bound) = if is_reverse {
             (end, start)
         } else {
@@ -134,7 +137,8 @@ fn a_prefetch_covers_the_rows_of_its_span() {
 fn an_unchanged_leaf_keeps_its_entry_and_a_used_one_stays() {
     let log = Arc::new(MemorySpill::default());
     let mut tree = cold_tree(&log);
-    let (entries, saved_bytes) = (log.entries(), tree.saved_bytes());
+    let entries = log.entries();
+    let saved_bytes = tree.saved_bytes();
     for _ in 0..2 {
         tree.get(&[0, 7]);
         tree.settle(true);
@@ -149,7 +153,8 @@ fn an_unchanged_leaf_keeps_its_entry_and_a_used_one_stays() {
 
 #[test]
 fn leaves_that_a_snapshot_shares_are_spilled() {
-    let (log, mut tree) = (Arc::new(MemorySpill::default()), Tree::default());
+    let log = Arc::new(MemorySpill::default());
+    let mut tree = Tree::default();
     (0..500_u16).for_each(|key| _ = tree.set(&key.to_be_bytes(), Some(b"value")));
     let snapshot = tree.clone();
     sweep(&mut tree, &log, true);

@@ -23,10 +23,8 @@ impl<'a> LeafSummary<'a> {
     }
 
     pub(crate) fn decode(mut bytes: &'a [u8]) -> Option<LeafSummary<'a>> {
-        let (len, digest) = (
-            take_number(&mut bytes)?.try_into().ok()?,
-            take_number(&mut bytes)?,
-        );
+        let len = take_number(&mut bytes)?.try_into().ok()?;
+        let digest = take_number(&mut bytes)?;
         let separator = take_bytes(&mut bytes, u16::MAX.into())?;
         (len > 0 && bytes.is_empty()).then_some(LeafSummary {
             len,
@@ -117,7 +115,8 @@ impl Tree {
 
     /// The last leaf, and its last key if it is in memory or else its separator.
     fn last_leaf(&self) -> (&Node, &[u8]) {
-        let (mut node, mut separator) = (&*self.root, &[][..]);
+        let mut node = &*self.root;
+        let mut separator = &[][..];
         loop {
             match node {
                 Node::Inner(children) => {
@@ -160,7 +159,8 @@ fn push_below(node: &mut Arc<Node>, leaf: Child) -> Option<Child> {
     let Node::Inner(children) = Arc::make_mut(node) else {
         unreachable!("it was just matched")
     };
-    let (last, len) = (children.len() - 1, leaf.len);
+    let last = children.len() - 1;
+    let len = leaf.len;
     match push_below(&mut children[last].node, leaf) {
         None => children[last].len += len,
         Some(child) if children.len() < CHILDREN_MAX => children.push(child),

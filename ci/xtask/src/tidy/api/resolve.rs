@@ -212,10 +212,8 @@ impl Resolver<'_> {
                     .ancestors(module)
                     .any(|ancestor| ancestor == source),
             };
-            let (visibility, hidden) = (
-                binding.visibility.min(glob.visibility),
-                binding.hidden || glob.hidden,
-            );
+            let visibility = binding.visibility.min(glob.visibility);
+            let hidden = binding.hidden || glob.hidden;
             is_visible.then_some((
                 target,
                 Binding {

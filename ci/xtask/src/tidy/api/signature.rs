@@ -62,7 +62,8 @@ impl Printer<'_> {
     /// Follows aliases and fills in default arguments. `None` unless the result is a workspace type
     /// or trait.
     pub(super) fn instantiate(&self, id: Id, args: &[String]) -> Option<Instance> {
-        let (def, scope) = (&self.tree.defs[id], self.enter(id, args));
+        let def = &self.tree.defs[id];
+        let scope = self.enter(id, args);
         match &def.item {
             Some(Item::Type(alias)) => scope.instance(&alias.ty),
             _ => Some(Instance {
@@ -279,7 +280,8 @@ impl Scope<'_> {
 
     /// The generic arguments and the associated type constraints of the last segment.
     fn arguments(&self, path: &Path) -> (Vec<String>, Vec<String>) {
-        let (mut args, mut constraints) = (Vec::new(), Vec::new());
+        let mut args = Vec::new();
+        let mut constraints = Vec::new();
         if let Some(PathArguments::AngleBracketed(list)) =
             path.segments.last().map(|last| &last.arguments)
         {

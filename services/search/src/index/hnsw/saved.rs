@@ -194,10 +194,12 @@ impl Vectors {
 
     /// Takes a record from `block`. `None` if it is malformed.
     fn restore_node(&mut self, block: &mut &[u8]) -> Option<()> {
-        let (digest, [state, layers]) = (u64::from_le_bytes(take(block)?), take(block)?);
+        let digest = u64::from_le_bytes(take(block)?);
+        let [state, layers] = take(block)?;
         let top = Some(usize::from(layers).saturating_sub(1)).filter(|top| *top < LAYERS_MAX)?;
-        let (mut links, mut lost, mut is_complete) =
-            (vec![NO_LINK; self.span(top).end], 0, state == COMPLETE);
+        let mut links = vec![NO_LINK; self.span(top).end];
+        let mut lost = 0;
+        let mut is_complete = state == COMPLETE;
         for layer in 0..usize::from(layers) {
             let count = usize::from(u16::from_le_bytes(take(block)?));
             for link in links[self.span(layer)].get_mut(..count)? {
@@ -216,14 +218,14 @@ impl Vectors {
             return Some(());
         };
         if layers > 0 {
-            let (old_bytes, base) = (
-                self.link_bytes(self.nodes.get(id)?.top_layer.into()),
-                self.span(0),
-            );
+            let old_bytes = self.link_bytes(self.nodes.get(id)?.top_layer.into());
+            let base = self.span(0);
             self.node_bytes = self.node_bytes + self.link_bytes(top) - old_bytes;
             self.by_top_layer[top].insert(id);
             let node = self.nodes.get_mut(id)?;
-            (node.links, node.lost, node.top_layer) = (links.into(), lost, top as u8);
+            node.links = links.into();
+            node.lost = lost;
+            node.top_layer = top as u8;
             is_complete &= !node.has_lost_too_many(base);
         }
         self.restore
