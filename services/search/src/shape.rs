@@ -15,7 +15,13 @@ const VERTICES_MAX: usize = 4096;
 const RADIUS_DEGREES_MAX: f64 = 40.0;
 /// Distances below this fraction of the coordinates are rounding errors.
 const TOLERANCE: f64 = 1e-13;
+/// Products of two coordinates must stay finite.
 const COORDINATE_MAX: f64 = 1e100;
+/// Spherical caps that are further apart than this many radians certainly do not touch.
+const CAP_MARGIN: f64 = 1e-9;
+/// Above this sine of the latitude, the polar axis is too close to the center of a projection to
+/// define its east.
+const POLAR_SINE_MIN: f64 = 0.9;
 
 type Vertex = [f64; 2];
 type Direction = [f64; 3];
@@ -34,6 +40,13 @@ pub(crate) enum Relation {
 pub(crate) struct Shape {
     rings: Vec<Vec<Vertex>>,
     is_spherical: bool,
+}
+
+/// A circle on the sphere that encloses a shape.
+struct Cap {
+    center: Direction,
+    /// In radians.
+    radius: f64,
 }
 
 #[derive(PartialEq)]
@@ -82,7 +95,7 @@ impl Shape {
         {
             return Err(invalid("a coordinate is out of range"));
         }
-        if is_spherical && shape.cap().1 > RADIUS_DEGREES_MAX.to_radians() {
+        if is_spherical && shape.cap().radius > RADIUS_DEGREES_MAX.to_radians() {
             return Err(invalid(
                 "a SPHERICAL polygon must lie within 40 degrees of its center",
             ));
@@ -118,19 +131,23 @@ impl Shape {
         };
         let projected;
         let [stored, query] = if self.is_spherical {
-            let (a, a_radius) = stored.cap();
-            let (b, b_radius) = self.cap();
-            if angle(a, b) > a_radius + b_radius + 1e-9 {
+            let stored_cap = stored.cap();
+            let query_cap = self.cap();
+            let distance = angle(stored_cap.center, query_cap.center);
+            if distance > stored_cap.radius + query_cap.radius + CAP_MARGIN {
                 return relation == Relation::Disjoint;
             }
-            let center = unit([0, 1, 2].map(|axis| a[axis] + b[axis]));
+            let center =
+                unit([0, 1, 2].map(|axis| stored_cap.center[axis] + query_cap.center[axis]));
             projected = [stored.project(center), self.project(center)];
             projected.each_ref()
         } else {
             [&stored, self]
         };
+        if !stored.shares_bounds(query) {
+            return relation == Relation::Disjoint;
+        }
         match relation {
-            _ if !stored.shares_bounds(query) => relation == Relation::Disjoint,
             Relation::Within => query.contains(stored),
             Relation::Contains => stored.contains(query),
             Relation::Intersects => stored.intersects(query),
@@ -138,8 +155,7 @@ impl Shape {
         }
     }
 
-    /// The center and the angular radius of a circle around a spherical shape.
-    fn cap(&self) -> (Direction, f64) {
+    fn cap(&self) -> Cap {
         let directions = Vec::from_iter(self.vertices().map(direction));
         let extreme = |axis: usize, choose: fn(f64, f64) -> f64| {
             directions
@@ -152,25 +168,23 @@ impl Shape {
             .iter()
             .map(|each| angle(*each, center))
             .fold(0.0, f64::max);
-        (
-            center,
-            if center[0].is_nan() {
-                f64::INFINITY
-            } else {
-                radius
-            },
-        )
+        // Vertices that surround the middle of the sphere have no center.
+        let radius = if center[0].is_nan() {
+            f64::INFINITY
+        } else {
+            radius
+        };
+        Cap { center, radius }
     }
 
+    /// The gnomonic projection onto the plane that touches the sphere at `center`.
     fn project(&self, center: Direction) -> Shape {
-        let east = unit(cross(
-            if center[2].abs() < 0.9 {
-                [0.0, 0.0, 1.0]
-            } else {
-                [1.0, 0.0, 0.0]
-            },
-            center,
-        ));
+        let reference_axis = if center[2].abs() < POLAR_SINE_MIN {
+            [0.0, 0.0, 1.0]
+        } else {
+            [1.0, 0.0, 0.0]
+        };
+        let east = unit(cross(reference_axis, center));
         let north = cross(center, east);
         // The offset makes the tolerance as large as the rounding errors of the projection.
         let flat = |vertex: &Vertex| {
@@ -187,6 +201,7 @@ impl Shape {
         }
     }
 
+    /// A point has one edge of length zero.
     fn edges(&self) -> impl Iterator<Item = [Vertex; 2]> {
         self.rings.iter().flat_map(|ring| {
             ring.iter()
@@ -195,6 +210,7 @@ impl Shape {
         })
     }
 
+    /// Whether the bounding boxes overlap.
     fn shares_bounds(&self, other: &Shape) -> bool {
         let span = |shape: &Shape, axis: usize| {
             [f64::min, f64::max].map(|choose| {
@@ -212,6 +228,7 @@ impl Shape {
         })
     }
 
+    /// Counts the edges that a ray to the right of `point` crosses.
     fn locate(&self, point: Vertex) -> Place {
         let mut is_inside = false;
         for [a, b] in self.edges() {
