@@ -1,4 +1,4 @@
-//! One core to another: what a parcel costs both ends, without the wait in between.
+//! The cost of sending and receiving one message on an SPSC queue, without cross-core latency.
 
 use base::mesh::spsc::lane;
 use criterion::{Criterion, criterion_group, criterion_main};

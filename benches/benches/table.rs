@@ -1,11 +1,11 @@
-//! Keys to records: reads and writes of a shard, one by one and in prefetched batches.
+//! Reads and writes of a shard, one by one and in prefetched batches.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use shards::shard::Expiry;
 use shards::{Db, KeySeed, Kind, Shard, ShardConfig};
 use std::hint::black_box;
 
-/// As many requests as one pipeline of 16 on 32 connections brings.
+/// The requests of 32 connections with a pipeline of 16 each.
 const BATCH: u64 = 512;
 
 fn filled(keys: u64) -> Shard {
@@ -32,13 +32,13 @@ fn key(number: u64) -> [u8; 16] {
     name
 }
 
-/// A walk that visits keys in no order a prefetcher could guess.
+/// A key order that the hardware prefetcher cannot predict.
 fn scattered(step: u64, keys: u64) -> u64 {
     step.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 11 & (keys - 1)
 }
 
 fn reads(c: &mut Criterion) {
-    // The small one fits the cache, the large one does not; a test run makes do with the small one.
+    // Only the small table fits the CPU cache. A test run skips the large one.
     let sizes: &[u64] = if std::env::args().any(|arg| arg == "--bench") {
         &[1 << 17, 1 << 23]
     } else {

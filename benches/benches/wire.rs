@@ -1,4 +1,4 @@
-//! Bytes to requests and replies to bytes.
+//! Parsing RESP requests and encoding replies.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use shards::command::resolve;

@@ -1,10 +1,8 @@
-//! The floor: a server that answers `+OK` to every command without looking at it.
+//! A baseline server that answers `+OK` to every command without parsing it.
 //!
-//! It is what a Redis-speaking server on `netio` would cost if parsing, hashing, tables and replies
-//! were free, so every performance bar of the real server is stated above it. It counts commands by
-//! the stars that begin a line, which is exact for RESP arrays whose values contain no line that
-//! begins with a star, such as those of `redis-benchmark`; inline commands are not counted and not
-//! answered.
+//! It shows what a RESP server on `netio` would cost if parsing, hashing, tables and replies were
+//! free. Performance targets are stated relative to it. It counts the lines that begin with `*`,
+//! which is exact unless a value contains such a line. Inline commands are not answered.
 //!
 //! ```text
 //! cargo run --release -p benches -F examples --example floor -- --port 7999 --io uring
@@ -15,17 +13,17 @@ use netio::{Backend, Choice, ConnId, Epoll, Event, Kernel, Listen, Options, Sent
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-const USAGE: &str = "floor [--port N] [--core N] [--io auto|uring|epoll] [--spin TURNS] [--buffers \
+const USAGE: &str = "floor [--port N] [--core N] [--io auto|uring|epoll] [--spin N] [--buffers \
     N] [--buffer-bytes N] [--without multishot,defer,registered,gathering]";
 const REPLY: &[u8] = b"+OK\r\n";
-/// Replies that leave in one send; more leave in several.
+/// The most replies in one send.
 const REPLIES_PER_SEND_MAX: usize = 4096;
 
 struct Arguments {
     port: u16,
     core: Option<usize>,
     choice: Choice,
-    spin_turns: u32,
+    spin_iterations: u32,
     options: Options,
 }
 
@@ -59,14 +57,14 @@ fn serve(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     }
 }
 
-/// What is owed to one connection.
+/// The state of one connection.
 #[derive(Clone, Default)]
 struct Peer {
     id: Option<ConnId>,
-    /// Whether the bytes so far end a line, so that a star would begin one.
+    /// Whether the bytes so far end a line, so that a `*` would begin one.
     at_line_start: bool,
-    owed: usize,
-    /// A rest is under way; what is owed meanwhile waits.
+    pending_replies: usize,
+    /// A send is incomplete, so further replies wait.
     sending: bool,
 }
 
@@ -88,17 +86,21 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
     );
     let replies = REPLY.repeat(REPLIES_PER_SEND_MAX);
     let mut peers: Vec<Peer> = Vec::new();
-    let mut owing: Vec<ConnId> = Vec::new();
+    let mut pending_conns: Vec<ConnId> = Vec::new();
     let mut events = Vec::new();
-    let mut idle_turns = 0;
+    let mut idle_iterations = 0;
     loop {
-        let wait = if idle_turns < arguments.spin_turns {
+        let wait = if idle_iterations < arguments.spin_iterations {
             Wait::Poll
         } else {
             Wait::Forever
         };
         kernel.turn(wait, &mut events)?;
-        idle_turns = if events.is_empty() { idle_turns + 1 } else { 0 };
+        idle_iterations = if events.is_empty() {
+            idle_iterations + 1
+        } else {
+            0
+        };
         for event in events.drain(..) {
             match event {
                 Event::Accepted { conn, .. } => {
@@ -118,10 +120,10 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                     let commands = commands_in(bytes, peer.at_line_start);
                     peer.at_line_start = bytes.ends_with(b"\n");
                     kernel.release(buffer);
-                    if peer.owed == 0 && commands > 0 {
-                        owing.push(conn);
+                    if peer.pending_replies == 0 && commands > 0 {
+                        pending_conns.push(conn);
                     }
-                    peer.owed += commands;
+                    peer.pending_replies += commands;
                 }
                 Event::Ended { conn, .. } => {
                     peers[conn.index as usize] = Peer::default();
@@ -131,7 +133,7 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                     let peer = &mut peers[conn.index as usize];
                     if peer.id == Some(conn) {
                         peer.sending = false;
-                        owing.push(conn);
+                        pending_conns.push(conn);
                     }
                 }
                 Event::Woken => {}
@@ -140,12 +142,12 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                 }
             }
         }
-        for conn in owing.drain(..) {
+        for conn in pending_conns.drain(..) {
             let peer = &mut peers[conn.index as usize];
-            while peer.id == Some(conn) && !peer.sending && peer.owed > 0 {
-                let count = peer.owed.min(REPLIES_PER_SEND_MAX);
+            while peer.id == Some(conn) && !peer.sending && peer.pending_replies > 0 {
+                let count = peer.pending_replies.min(REPLIES_PER_SEND_MAX);
                 let batch = &replies[..count * REPLY.len()];
-                peer.owed -= count;
+                peer.pending_replies -= count;
                 match kernel.send(conn, batch) {
                     Sent::All => {}
                     Sent::Part { taken_bytes } => {
@@ -153,7 +155,7 @@ fn run<K: Kernel>(mut kernel: K, arguments: &Arguments) -> Result<(), Box<dyn st
                         kernel.send_rest(conn, batch.to_vec(), taken_bytes);
                     }
                     // The end of its stream is on the way.
-                    Sent::Gone => peer.owed = 0,
+                    Sent::Gone => peer.pending_replies = 0,
                 }
             }
         }
@@ -178,7 +180,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         port: 7999,
         core: None,
         choice: Choice::Auto,
-        spin_turns: 0,
+        spin_iterations: 0,
         options: Options::default(),
     };
     while let Some(word) = words.next() {
@@ -197,7 +199,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             }
             "--core" => arguments.core = Some(number()? as usize),
             "--io" => arguments.choice = value.parse()?,
-            "--spin" => arguments.spin_turns = number()?,
+            "--spin" => arguments.spin_iterations = number()?,
             "--buffers" => {
                 arguments.options.receive_buffers =
                     u16::try_from(number()?).map_err(|e| format!("{word} {value}: {e}"))?

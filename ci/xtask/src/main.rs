@@ -1,13 +1,13 @@
-//! The gate's own tools. Names nothing of ours, is named by nobody, and is not needed to build.
+//! Development and CI tasks. This crate depends on no other workspace crate, and no build needs it.
 //!
-//! - `cargo xtask tidy` proves the rules of the house: who may name whom, where `unsafe` may stand,
-//!   what pure code may not touch. A rule that matters is checked here; the rest stays taste.
+//! - `cargo xtask tidy` checks the repository's rules: dependencies between crates and modules,
+//!   `unsafe` code, I/O in deterministic code, and the released API.
 //! - `cargo xtask api DIR [PREVIOUS]` prints the public Rust API of a source tree, as the listing
 //!   that `tidy` checks against.
 //! - `cargo xtask protobuf` regenerates `gateway/proto/generated`.
-//! - `cargo xtask sim --seed N --minutes M` drives the simulator in `ci/sim` beyond what the gate
-//!   has time for; with `--crash` only its servers that crash, ten times each.
-//! - `cargo xtask check` is everything a merge needs, here and in CI: it runs `.ci/run`.
+//! - `cargo xtask sim --seed N --minutes M` runs more simulator seeds than CI has time for. With
+//!   `--crash`, it runs only the crash simulations, which crash each server ten times.
+//! - `cargo xtask check` runs `.ci/run`, which is everything that a merge needs.
 
 use std::env;
 use std::ffi::OsString;
@@ -20,34 +20,35 @@ mod protobuf;
 mod tidy;
 
 const USAGE: &str = "\
-    usage: cargo xtask <command>
+usage: cargo xtask <command>
 
-  tidy                          check the rules of the house over every file git knows
-  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the \
-    previous
-                                release's listing, omit the hidden items that are not in it
+  tidy                          check the repository's rules
+  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the
+                                previous release's listing, omit the hidden items that are not in it
   protobuf                      regenerate gateway/proto/generated
   sim [--crash] [--seed N] [--minutes M]
-                                run the simulator from seed N (default 1) for M minutes (default \
-    1); with
-                                --crash only servers that crash, ten times each
-  check                         everything a merge needs: the same as `bash .ci/run`
+                                run the simulator from seed N (default 1) for M minutes (default 1);
+                                with --crash, run only the crash simulations
+  check                         run everything that a merge needs, like `bash .ci/run`
 ";
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
-    let arguments: Vec<OsString> = env::args_os().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
-    let done = match words.as_slice() {
+    let os_arguments: Vec<OsString> = env::args_os().skip(1).collect();
+    let arguments: Vec<&str> = os_arguments
+        .iter()
+        .filter_map(|argument| argument.to_str())
+        .collect();
+    let result = match arguments.as_slice() {
         ["tidy"] => tidy(&root()),
         ["api", tree] => api(tree, None),
         ["api", tree, previous] => api(tree, Some(previous)),
         ["protobuf"] => protobuf::update(&root()).map_err(|cause| format!("{cause:?}")),
         ["sim", flags @ ..] => match SimPlan::from_flags(flags) {
             Ok(plan) => sim(&root(), plan),
-            Err(wrong) => return usage(&wrong),
+            Err(problem) => return usage(&problem),
         },
         ["check"] => run(Command::new("bash").arg(".ci/run").current_dir(root())),
         [] | ["help" | "--help" | "-h"] => {
@@ -56,7 +57,7 @@ fn main() -> ExitCode {
         }
         other => return usage(&format!("no such command: {}", other.join(" "))),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(cause) => {
             eprintln!("xtask: {cause}");
@@ -65,7 +66,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reads what git knows (tracked, or new and not ignored) and prints each finding with its place.
+/// Prints each finding with its file and line.
 fn tidy(root: &Path) -> Result<(), String> {
     let files = tidy::read_files(root)?;
     let findings = tidy::findings(&files);
@@ -92,11 +93,11 @@ fn api(tree: &str, previous_path: Option<&str>) -> Result<(), String> {
     Ok(())
 }
 
-/// From which seed the simulator starts, and for how long it goes on to the next ones.
+/// The simulator's first seed, and for how long it continues with the next ones.
 struct SimPlan {
     seed: u64,
     minutes: u64,
-    /// Only servers that crash.
+    /// Whether to run only the crash simulations.
     crash: bool,
 }
 
@@ -117,27 +118,27 @@ impl SimPlan {
                 [flag, value, rest @ ..] => {
                     let number = value
                         .parse()
-                        .map_err(|_| format!("{flag} wants a number, not {value}"))?;
+                        .map_err(|_| format!("{flag} needs a number, not {value}"))?;
                     match *flag {
                         "--seed" => plan.seed = number,
                         "--minutes" => plan.minutes = number,
-                        _ => return Err(format!("sim does not know {flag}")),
+                        _ => return Err(format!("unknown flag {flag}")),
                     }
                     rest
                 }
-                [flag] => return Err(format!("{flag} wants a value")),
+                [flag] => return Err(format!("{flag} needs a value")),
             };
         }
     }
 
-    /// Seeds that one run of the test program takes: few enough that the end is met, so many that
-    /// starting it does not count.
+    /// The seeds per run of the test program: few enough to stop near the deadline, and enough to
+    /// amortize its startup.
     fn seeds_per_run(&self) -> u64 {
         if self.crash { 512 } else { 64 }
     }
 
     fn arguments(&self) -> &'static [&'static str] {
-        const WHOLE: &[&str] = &["test", "--quiet", "--release", "--package", "simulation"];
+        const ALL: &[&str] = &["test", "--quiet", "--release", "--package", "simulation"];
         const CRASH: &[&str] = &[
             "test",
             "--quiet",
@@ -150,12 +151,12 @@ impl SimPlan {
             "--",
             "--nocapture",
         ];
-        if self.crash { CRASH } else { WHOLE }
+        if self.crash { CRASH } else { ALL }
     }
 }
 
-/// Runs the simulator's tests on batch after batch of seeds until the time is over. The seed that
-/// failed is in the output of the test that failed.
+/// Runs the simulator's tests on batches of seeds until the time is over. A failing test prints its
+/// seed.
 fn sim(root: &Path, plan: SimPlan) -> Result<(), String> {
     let end = Instant::now() + Duration::from_secs(plan.minutes * 60);
     let mut seed = plan.seed;
@@ -190,12 +191,12 @@ fn run(command: &mut Command) -> Result<(), String> {
     }
 }
 
-fn usage(wrong: &str) -> ExitCode {
-    eprintln!("xtask: {wrong}\n\n{USAGE}");
+fn usage(problem: &str) -> ExitCode {
+    eprintln!("xtask: {problem}\n\n{USAGE}");
     ExitCode::from(EXIT_USAGE)
 }
 
-/// The workspace's folder: two above this crate's.
+/// The root of the workspace.
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.ancestors().nth(2).unwrap_or(here).to_path_buf()

@@ -1,12 +1,17 @@
-//! The rules of the house, checked over text. A finding names the file, the line, the rule and the
-//! way out.
+//! The repository's rules, checked on source text. A finding names the file, the line, the rule and
+//! the fix.
 //!
-//! Pure from [`findings`] down: files in, findings out, so that every rule is tested on a file that
-//! breaks it.
-//! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`];
-//! [`shape`] holds what is true of any file; [`api`] keeps the released Rust API; [`budgets`]
-//! limits import cycles and nonstandard wording; [`command_names`] keeps decisions by a command's
-//! name in the command table; [`layers`] orders the modules inside a crate.
+//! [`findings`] does no I/O, so each rule is tested on a file in memory that breaks it.
+//!
+//! | Module | Checks |
+//! | --- | --- |
+//! | [`edges`] | Dependencies between crates |
+//! | [`layers`] | Dependencies between the modules of a crate |
+//! | [`purity`] | I/O and clocks in deterministic code, `unsafe`, unfinished code |
+//! | [`shape`] | A file's header, name, length and width; machine-specific paths |
+//! | [`api`] | The released Rust API |
+//! | [`budgets`] | Import cycles and nonstandard wording |
+//! | [`command_names`] | Decisions by a command's name outside the command table |
 
 use std::fmt;
 use std::fs;
@@ -26,7 +31,7 @@ mod shape;
 pub(crate) struct File {
     path: String,
     text: String,
-    /// `text` with comments and literals blanked; empty for what is not Rust.
+    /// `text` with comments and literals blanked; empty unless the file is Rust.
     code: String,
 }
 
@@ -48,7 +53,7 @@ impl File {
         self.path.ends_with(".rs")
     }
 
-    /// What `cargo build` makes from a crate: not its tests, examples, benches.
+    /// Whether the file is part of a library or binary, not of a test, example or benchmark.
     fn is_product(&self) -> bool {
         self.is_rust() && self.path.contains("/src/")
     }
@@ -103,7 +108,7 @@ fn file_findings(files: &[File]) -> Vec<Finding> {
     found
 }
 
-/// Folders that hold no sources of ours: what tools build, install and remember.
+/// Folders of build output, installed packages and caches.
 const FOLDERS_SKIPPED: [&str; 5] = [".git", "target", "node_modules", ".venv", "__pycache__"];
 
 /// Reads every text file under `root`, in the order of their paths.
@@ -131,7 +136,7 @@ pub(crate) fn read_files(root: &Path) -> Result<Vec<File>, String> {
             }
             let bytes =
                 fs::read(&path).map_err(|cause| format!("read {}: {cause}", path.display()))?;
-            // What is not text (a picture, a recorded dump) has no lines to judge.
+            // Binary files, such as images and fixtures, are not checked.
             let Ok(text) = String::from_utf8(bytes) else {
                 continue;
             };
@@ -166,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_says_where_which_rule_and_what() {
+    fn a_finding_shows_its_location_rule_and_message() {
         let finding = File::new("a/src/b.rs", "").finding(7, "rule", "what".to_string());
         assert_eq!(finding.to_string(), "a/src/b.rs:7: rule: what");
     }

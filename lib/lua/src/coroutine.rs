@@ -43,7 +43,7 @@ pub(crate) enum Pause {
     Suspended,
 }
 
-/// Tells a resumed coroutine whether to continue or exit. It is passed as the resume argument
+/// Whether a resumed coroutine continues or exits. It is passed as the resume argument
 /// because the compiler may defer a write to memory that it considers exclusively owned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signal {

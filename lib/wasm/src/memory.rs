@@ -20,7 +20,7 @@ pub(crate) struct Limiter {
     used_bytes: usize,
     /// The last charge. wasmi may still fail to grow, as when it runs out of fuel and tries again.
     pending_bytes: usize,
-    /// A trap that follows a refusal is reported as a lack of memory.
+    /// A trap that follows a denied allocation is reported as a lack of memory.
     pub(crate) has_refused: bool,
 }
 

@@ -21,7 +21,7 @@ pub struct Lexicon {
     bytes: usize,
 }
 
-fn partners<'a>(pairs: &'a Pairs, first: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+fn paired_with<'a>(pairs: &'a Pairs, first: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
     pairs
         .range((first.into(), Arc::default())..)
         .take_while(move |pair| *pair.0 == *first)
@@ -87,7 +87,7 @@ impl Lexicon {
 
     /// The words of a group, in order.
     pub fn words<'a>(&'a self, group: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        partners(&self.by_group, group)
+        paired_with(&self.by_group, group)
     }
 
     /// Every word with each of its groups, ordered by word.
@@ -105,7 +105,7 @@ impl Lexicon {
 
     /// The words of a word's groups, including itself, perhaps repeated.
     pub(crate) fn synonyms<'a>(&'a self, word: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        partners(&self.by_word, word).flat_map(|group| self.words(group))
+        paired_with(&self.by_word, word).flat_map(|group| self.words(group))
     }
 
     pub(crate) fn contains(&self, group: &[u8], word: &[u8]) -> bool {

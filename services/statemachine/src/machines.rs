@@ -134,12 +134,12 @@ impl Machine {
         let inputs = LazyCell::new(|| (json::parse(instance.context), json::parse(payload)));
         let state = instance.state;
         let mut failed = Vec::new();
-        let leaving = self
+        let outgoing = self
             .state(state)?
             .transitions
             .iter()
             .map(|index| (&self.definition.transitions[*index], &self.guards[*index]));
-        for (transition, guard) in leaving.filter(|(transition, _)| transition.event == event) {
+        for (transition, guard) in outgoing.filter(|(transition, _)| transition.event == event) {
             if guard
                 .as_ref()
                 .is_none_or(|guard| guard.holds(&inputs.0, &inputs.1))

@@ -18,7 +18,7 @@ pub type Authorizer = Box<dyn Fn(&[u8], Access) -> bool + Send>;
 
 pub(crate) type Cache = Option<Box<dyn Any + Send>>;
 
-/// The circumstances of one run of a command. The default is an unrestricted run that cannot block.
+/// The parameters of one run of a command. The default is an unrestricted run that cannot block.
 #[derive(Default)]
 pub struct Attempt {
     /// See [`Context::can_wait`].

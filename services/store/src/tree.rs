@@ -17,7 +17,7 @@ pub use cold::Sweep;
 pub(crate) use linked::LeafSummary;
 
 use crate::KeyRange;
-use cold::{ColdLeaf, Loaded, Residency, Thaw};
+use cold::{ColdLeaf, LeafLoader, Loaded, Residency};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -210,13 +210,14 @@ impl Tree {
         key: &[u8],
         change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
     ) -> T {
-        let mut thaw = Thaw {
+        let mut loader = LeafLoader {
             loaded: &self.loaded,
             saved_bytes: &mut self.saved_bytes,
         };
-        let (result, siblings, _) = thaw
-            .make_mut(&mut self.root)
-            .edit(key, None, &mut thaw, change);
+        let (result, siblings, _) =
+            loader
+                .make_mut(&mut self.root)
+                .edit(key, None, &mut loader, change);
         if !siblings.is_empty() {
             let first = Child {
                 separator: Separator::new(&[]),
@@ -313,7 +314,7 @@ impl Node {
         &mut self,
         key: &[u8],
         bound: Option<&[u8]>,
-        thaw: &mut Thaw<'_>,
+        loader: &mut LeafLoader<'_>,
         change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
     ) -> (T, Vec<Child>, isize) {
         let children = match self {
@@ -333,9 +334,9 @@ impl Node {
             .split_first_mut()
             .expect("the index is that of a child");
         let bound = later.first().map(|next| &*next.separator.key).or(bound);
-        let (result, siblings, growth) = thaw
+        let (result, siblings, growth) = loader
             .make_mut(&mut child.node)
-            .edit(key, bound, thaw, change);
+            .edit(key, bound, loader, change);
         child.len = child.len.strict_add_signed(growth);
         if child.len == 0 {
             children.remove(index);

@@ -2,8 +2,8 @@
 //!
 //! The check reads source text and expands `macro_rules!` macros. It takes a derive to implement
 //! the trait of its name, and does not see the output of attribute macros, auto traits, lifetimes
-//! or `cfg` conditions other than `test`. It tells third-party types apart only by the last segment
-//! of their paths.
+//! or `cfg` conditions other than `test`. It distinguishes third-party types only by the last
+//! segment of their paths.
 
 use std::collections::BTreeMap;
 

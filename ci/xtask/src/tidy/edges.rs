@@ -1,25 +1,25 @@
-//! Who may name whom: the arrows of ARCHITECTURE.md, in manifests and in paths.
+//! Checks manifests and Rust paths against the allowed dependencies of ARCHITECTURE.md.
 //!
-//! A crate that is not in the table may not exist, so a new boundary is decided here and not by
-//! accident.
+//! Every workspace crate must be in the table, so that a new crate's dependencies are a decision.
 
 use super::scan::word_positions;
 use super::{File, Finding};
 
-/// One crate of the workspace, where it lives, and the crates of ours that it may name.
+/// A workspace crate, and the other workspace crates that it may use.
 struct Member {
     name: &'static str,
     folder: &'static str,
-    may_name: &'static [Edge],
+    may_use: &'static [Edge],
 }
 
-/// An arrow. Without a limit, any public item on the other side may be named.
+/// An allowed dependency.
 struct Edge {
     to: &'static str,
     limit: Limit,
 }
 
 enum Limit {
+    /// Any public item of the other crate.
     Free,
     /// Only items under this one module of the other crate.
     Module(&'static str),
@@ -48,49 +48,49 @@ const fn program(to: &'static str) -> Edge {
     }
 }
 
-/// The crate that every other may name.
+/// The crate that every other may use.
 const COMMON: &str = "wire";
 
 const MEMBERS: &[Member] = &[
     Member {
         name: "netio",
         folder: "netio/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "wire",
         folder: "lib/wire/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "store",
         folder: "services/store/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "coordination",
         folder: "services/coordination/",
-        may_name: &[free("store")],
+        may_use: &[free("store")],
     },
     Member {
         name: "statemachine",
         folder: "services/statemachine/",
-        may_name: &[free("store")],
+        may_use: &[free("store")],
     },
     Member {
         name: "sqlstore",
         folder: "services/sql/",
-        may_name: &[free("store")],
+        may_use: &[free("store")],
     },
     Member {
         name: "jobs",
         folder: "services/jobs/",
-        may_name: &[free("store")],
+        may_use: &[free("store")],
     },
     Member {
         name: "services",
         folder: "services/registry/",
-        may_name: &[
+        may_use: &[
             free("store"),
             free("coordination"),
             free("statemachine"),
@@ -101,73 +101,73 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "search",
         folder: "services/search/",
-        may_name: &[free("store")],
+        may_use: &[free("store")],
     },
     Member {
         name: "shards",
         folder: "shards/",
-        may_name: &[free("store"), free("services")],
+        may_use: &[free("store"), free("services")],
     },
     Member {
         name: "plugins",
         folder: "lib/wasm/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "scripts",
         folder: "lib/lua/",
-        may_name: &[free("plugins")],
+        may_use: &[free("plugins")],
     },
     Member {
         name: "replication",
         folder: "replication/",
-        may_name: &[module("shards", "wal")],
+        may_use: &[module("shards", "wal")],
     },
     Member {
         name: "objects",
         folder: "lib/object-store/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "client",
         folder: "lib/client/",
-        may_name: &[],
+        may_use: &[],
     },
     Member {
         name: "gateway",
         folder: "gateway/",
-        may_name: &[free("client"), module("shards", "share")],
+        may_use: &[free("client"), module("shards", "share")],
     },
     Member {
         name: "terminal",
         folder: "tools/cli/",
-        may_name: &[free("client"), free("statemachine")],
+        may_use: &[free("client"), free("statemachine")],
     },
     Member {
         name: "loadgen",
         folder: "loadgen/",
-        may_name: &[free("client")],
+        may_use: &[free("client")],
     },
     // Nested folders come before `engine/`, because the first match decides.
     Member {
         name: "base",
         folder: "engine/base/",
-        may_name: &[free("netio"), free("shards")],
+        may_use: &[free("netio"), free("shards")],
     },
     Member {
         name: "telemetry",
         folder: "engine/telemetry/",
-        may_name: &[free("base"), free("netio"), free("shards")],
+        may_use: &[free("base"), free("netio"), free("shards")],
     },
     Member {
         name: "auth",
         folder: "engine/auth/",
-        may_name: &[free("base"), free("telemetry"), free("shards")],
+        may_use: &[free("base"), free("telemetry"), free("shards")],
     },
     Member {
         name: "config",
         folder: "engine/config/",
-        may_name: &[
+        may_use: &[
             free("auth"),
             free("base"),
             free("telemetry"),
@@ -180,7 +180,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "persistence",
         folder: "engine/persistence/",
-        may_name: &[
+        may_use: &[
             free("auth"),
             free("base"),
             free("config"),
@@ -194,12 +194,12 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "upstream",
         folder: "engine/upstream/",
-        may_name: &[free("client"), free("shards")],
+        may_use: &[free("client"), free("shards")],
     },
     Member {
         name: "regions",
         folder: "engine/regions/",
-        may_name: &[
+        may_use: &[
             free("base"),
             free("config"),
             free("persistence"),
@@ -211,7 +211,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "tools",
         folder: "tools/data/",
-        may_name: &[
+        may_use: &[
             free("base"),
             free("config"),
             free("persistence"),
@@ -229,7 +229,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "engine",
         folder: "engine/",
-        may_name: &[
+        may_use: &[
             free("base"),
             free("telemetry"),
             free("auth"),
@@ -253,7 +253,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "benches",
         folder: "benches/",
-        may_name: &[
+        may_use: &[
             free("netio"),
             free("shards"),
             free("replication"),
@@ -266,7 +266,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "simulation",
         folder: "ci/sim/",
-        may_name: &[
+        may_use: &[
             free("base"),
             free("config"),
             free("engine"),
@@ -279,7 +279,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "xtask",
         folder: "ci/xtask/",
-        may_name: &[],
+        may_use: &[],
     },
 ];
 
@@ -317,14 +317,13 @@ fn check_members(file: &File, found: &mut Vec<Finding>) {
             .iter()
             .any(|member| member.folder.trim_end_matches('/') == folder)
         {
-            let what =
-                format!("`{folder}` has no line in tidy/edges.rs that says whom it may name");
+            let what = format!("add `{folder}` and its allowed dependencies to tidy/edges.rs");
             found.push(file.finding(index + 1, "edge", what));
         }
     }
 }
 
-/// Dependencies of any kind, whatever the target, are arrows.
+/// Checks dependencies of every kind and for every target.
 fn check_manifest(member: &Member, file: &File, found: &mut Vec<Finding>) {
     let mut inside = false;
     for (index, line) in file.text.lines().enumerate() {
@@ -343,7 +342,7 @@ fn check_manifest(member: &Member, file: &File, found: &mut Vec<Finding>) {
 
 fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut Vec<Finding>) {
     let ours = MEMBERS.iter().any(|other| other.name == name);
-    if ours && name != COMMON && !member.may_name.iter().any(|edge| edge.to == name) {
+    if ours && name != COMMON && !member.may_use.iter().any(|edge| edge.to == name) {
         found.push(file.finding(
             line,
             "edge",
@@ -354,32 +353,32 @@ fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut
 
 fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     let modules = declared_modules(&file.code);
-    // Where a module of one's own has a crate's name, the module is meant.
+    // A local module shadows a crate of the same name.
     for other in MEMBERS
         .iter()
         .filter(|other| other.name != member.name && other.name != COMMON)
         .filter(|other| !modules.contains(&other.name))
     {
-        let edges = || member.may_name.iter().filter(|edge| edge.to == other.name);
+        let edges = || member.may_use.iter().filter(|edge| edge.to == other.name);
         for path in paths(&file.code, other.name) {
             let edge = edges()
                 .find(|edge| matches!(edge.limit, Limit::Module(module) if path.first == module))
                 .or(edges().next());
-            let refused = match edge.map(|edge| &edge.limit) {
-                None => Some(format!("`{}` may not name `{}`", member.name, other.name)),
+            let violation = match edge.map(|edge| &edge.limit) {
+                None => Some(format!("`{}` may not use `{}`", member.name, other.name)),
                 Some(Limit::Free) => None,
                 Some(Limit::Module(module)) if path.first == *module => None,
                 Some(Limit::Module(module)) => Some(format!(
-                    "`{}` may name only `{}::{module}`, not `{}`",
+                    "`{}` may use only `{}::{module}`, not `{}`",
                     member.name, other.name, path.first
                 )),
                 Some(Limit::Program) if is_program(member, file) => None,
                 Some(Limit::Program) => Some(format!(
-                    "only the program of `{}` may name `{}`, not its library",
+                    "only the binary of `{}` may use `{}`, not its library",
                     member.name, other.name
                 )),
             };
-            if let Some(what) = refused {
+            if let Some(what) = violation {
                 found.push(file.finding(path.line, "edge", what));
             }
         }
@@ -412,9 +411,9 @@ pub(super) struct NamedPath {
 /// Every path in `code` that starts at the crate `root`; a braced import counts once for each of
 /// its parts.
 ///
-/// A name in a longer path (`crate::shards`, `self::shards`) is a module of one's own and is not
+/// A name in a longer path (`crate::shards`, `self::shards`) is a local module and is not
 /// reported. An import of the crate as a whole (`use shards;`, `use shards as s;`) is reported with
-/// an empty first part: it would hide what is named from then on.
+/// an empty first part: it would hide which items are used.
 pub(super) fn paths(code: &str, root: &str) -> Vec<NamedPath> {
     let mut found = Vec::new();
     for position in word_positions(code, root) {
@@ -508,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_that_must_not_exist_is_reported_in_the_manifest() {
+    fn a_forbidden_dependency_is_reported_in_the_manifest() {
         let manifest = "[package]\nname = \"netio\"\n[dependencies]\nlibc = \"0.2\"\n\
             shards = { workspace = true }\n";
         check_findings(
@@ -535,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_that_must_not_exist_is_reported_in_code() {
+    fn a_forbidden_dependency_is_reported_in_code() {
         check_findings(
             &[(
                 "replication/src/offer.rs",
@@ -581,29 +580,29 @@ mod tests {
     }
 
     #[test]
-    fn only_the_program_may_name_the_load_generator() {
+    fn only_the_binary_may_use_the_load_generator() {
         let main = (
             "engine/src/bin/corewheel/main.rs",
             "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n",
         );
-        let library = ("engine/src/lib.rs", "//! Head.\npub mod turn;\n");
+        let library = ("engine/src/lib.rs", "//! Head.\npub mod runtime;\n");
         let bench = (
             "engine/src/bin/corewheel/bench.rs",
             "//! Head.\nuse loadgen::Plan;\n",
         );
-        let turn = (
+        let runtime = (
             "engine/src/runtime/core.rs",
             "//! Head.\nuse loadgen::Plan;\n",
         );
         check_findings(&[main, library, bench], &[]);
         check_findings(
-            &[main, library, turn],
+            &[main, library, runtime],
             &["engine/src/runtime/core.rs:2: edge"],
         );
     }
 
     #[test]
-    fn a_crate_nobody_decided_on_is_reported() {
+    fn an_unlisted_crate_is_reported() {
         let manifest = "[workspace]\nmembers = [\n    \"netio\", # bytes\n    \"common\",\n]\n";
         check_findings(&[("Cargo.toml", manifest)], &["Cargo.toml:4: edge"]);
     }

@@ -1,22 +1,22 @@
-//! What a crate may not touch: devices in pure code, `unsafe` outside the few places that argue it.
+//! Forbids I/O and clocks in deterministic code, `unsafe` outside a list of modules, and unfinished
+//! code.
 //!
-//! `shards` gets bytes and `now` and gives replies, so that a replay, a follower and the simulator
-//! run what the live server runs. `engine` reaches the machine through `netio`'s trait, start-up
-//! and the program aside. Time in tests comes from the test, so their own code is held to the same
-//! rule.
+//! `shards` gets the time from its caller and does no I/O, so replay, followers and the simulator
+//! run the same code as a live server. `engine` does its I/O through `netio`, except during startup
+//! and on background threads. The same rules apply to their unit tests.
 
 use super::edges::paths;
 use super::scan::word_positions;
 use super::{File, Finding};
 
-/// Folders whose sources must not reach for devices, with the exceptions and what those are for.
+/// A folder whose sources must do no I/O and read no clock.
 struct Pure {
     folder: &'static str,
-    /// First parts of `std::…` paths that are refused.
+    /// The forbidden modules of `std`.
     modules: &'static [&'static str],
-    /// Types that read a clock, refused wherever they come from.
+    /// The forbidden clock types, from any crate.
     types: &'static [&'static str],
-    /// Paths, or prefixes of paths, that may: before the first turn or beside the data path.
+    /// Exempt paths or prefixes: code that runs before the event loop or off the data path.
     except: &'static [&'static str],
 }
 
@@ -49,7 +49,7 @@ const PURE: &[Pure] = &[
         folder: "engine/",
         modules: &["fs", "net"],
         types: &["Instant", "SystemTime"],
-        // None of these reaches a device on the path of a request for a key.
+        // None of these does I/O on the path of a request for a key.
         except: &[
             // Tests that start the binary or read generated documents.
             "engine/tests/",
@@ -104,20 +104,20 @@ const PURE: &[Pure] = &[
     },
 ];
 
-/// Where `unsafe` may stand. Everything else is kept safe by its crate root or by this list.
-const UNSAFE_PLACES: &[&str] = &[
+/// The only paths that may contain `unsafe`.
+const UNSAFE_PATHS: &[&str] = &[
     "netio/",                    // the kernel's interfaces
-    "engine/base/src/mesh/spsc", // rings between two cores
+    "engine/base/src/mesh/spsc", // SPSC queues between cores
     "engine/src/memory/alloc",   // calls to mimalloc
-    "loadgen/src/machine",       // the generator is its own program: threads pinned
-    "loadgen/src/port/",         // … and sockets of its own
+    "loadgen/src/machine",       // the load generator's thread pinning
+    "loadgen/src/port/",         // the load generator's sockets
     "lib/wasm/samples/",         // a WebAssembly module's imports
-    "lib/lua/src/lua",           // Lua's interface in C
-    "lib/lua/src/vm",            // … with its memory,
-    "lib/lua/src/memory",        // … addresses that it keeps
-    "lib/lua/src/coroutine",     // … and stacks to run it on
+    "lib/lua/src/lua",           // Lua's C API
+    "lib/lua/src/vm",            // the Lua state
+    "lib/lua/src/memory",        // Lua's allocator
+    "lib/lua/src/coroutine",     // native stacks for scripts
     "lib/wire/src/short_copy",   // copies of short strings
-    "shards/src/storage/arena",  // addresses, and memory behind them
+    "shards/src/storage/arena",  // mapped memory
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place
     "shards/src/storage/table",  // cache-line buckets
@@ -152,7 +152,7 @@ fn check_devices(file: &File, found: &mut Vec<Finding>) {
     for path in paths(&file.code, "std") {
         if pure.modules.contains(&path.first.as_str()) {
             let what = format!(
-                "`std::{}` does not belong in `{}`: devices are netio's",
+                "`std::{}` is forbidden in `{}`; I/O belongs in netio",
                 path.first, pure.folder
             );
             found.push(file.finding(path.line, "device", what));
@@ -162,7 +162,7 @@ fn check_devices(file: &File, found: &mut Vec<Finding>) {
         for name in pure.types {
             if word_positions(line, name).next().is_some() {
                 let what = format!(
-                    "`{name}` reads a clock: `now` is given to `{}`, never taken",
+                    "`{name}` reads a clock; pass the time into `{}` instead",
                     pure.folder
                 );
                 found.push(file.finding(index + 1, "clock", what));
@@ -172,17 +172,15 @@ fn check_devices(file: &File, found: &mut Vec<Finding>) {
 }
 
 fn check_unsafe(file: &File, found: &mut Vec<Finding>) {
-    if UNSAFE_PLACES
+    if UNSAFE_PATHS
         .iter()
-        .any(|place| file.path.starts_with(place))
+        .any(|prefix| file.path.starts_with(prefix))
     {
         return;
     }
     for (index, line) in file.code.lines().enumerate() {
         if word_positions(line, "unsafe").next().is_some() {
-            let what =
-                "only netio, the lanes, the record core and the boundary to Lua hold `unsafe`"
-                    .to_string();
+            let what = "`unsafe` is allowed only in the paths listed in tidy/purity.rs".to_string();
             found.push(file.finding(index + 1, "unsafe", what));
         }
     }
@@ -200,18 +198,14 @@ fn check_unfinished(file: &File, found: &mut Vec<Finding>) {
             if word_positions(line, name)
                 .any(|position| line[position + name.len()..].starts_with('!'))
             {
-                found.push(file.finding(
-                    index + 1,
-                    "unfinished",
-                    format!("`{mark}` is not an answer"),
-                ));
+                found.push(file.finding(index + 1, "unfinished", format!("remove `{mark}`")));
             }
         }
         if line.trim_start().starts_with("#[ignore") {
             found.push(file.finding(
                 index + 1,
                 "unfinished",
-                "a test that does not run proves nothing".to_string(),
+                "fix or delete the ignored test".to_string(),
             ));
         }
     }
@@ -222,7 +216,7 @@ mod tests {
     use super::super::check_findings;
 
     #[test]
-    fn pure_code_touches_no_device() {
+    fn deterministic_code_does_no_io() {
         check_findings(
             &[(
                 "shards/src/a.rs",
@@ -268,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn unsafe_stands_only_where_it_is_argued() {
+    fn unsafe_is_allowed_only_in_listed_paths() {
         let text = "//! Head.\nfn f() { unsafe { g() } }\n";
         check_findings(
             &[("shards/src/command.rs", text)],

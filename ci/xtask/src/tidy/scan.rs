@@ -1,10 +1,9 @@
 //! Rust text with everything that is not code blanked out: comments, strings, characters.
 //!
-//! Line numbers survive, so a rule can search the rest by words and still say where. It is a
-//! scanner of tokens, not a parser: a word produced by a macro is not seen, which is fine for rules
-//! about what people write.
+//! Line numbers are preserved, so a rule can search the remaining text and report a location. This
+//! is a lexer, not a parser, and does not see what macros generate.
 
-/// The same text with comments and the insides of literals replaced by spaces. Line ends stay.
+/// The same text with comments and literals replaced by spaces, except for line breaks.
 pub(super) fn code_only(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
     let mut code = String::with_capacity(text.len());
@@ -141,7 +140,7 @@ fn raw_string_end(chars: &[char], at: usize, hashes: usize) -> usize {
     chars.len()
 }
 
-/// A character literal, told from a lifetime by the quote that closes it.
+/// The end of a character literal. Its closing quote distinguishes it from a lifetime.
 fn char_end(chars: &[char], at: usize) -> usize {
     match chars.get(at + 1) {
         Some('\\') => {
@@ -156,7 +155,7 @@ fn char_end(chars: &[char], at: usize) -> usize {
     }
 }
 
-/// Byte positions where `word` stands alone in `line`, not as a part of a longer word.
+/// Byte positions at which `word` occurs in `line` as a whole word.
 pub(super) fn word_positions<'a>(line: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     line.match_indices(word)
         .map(|(position, _)| position)

@@ -1,11 +1,11 @@
-//! What is true of any file: it opens by saying what it is, it is one noun, it can be read in one
-//! sitting, and it names no place that exists on one machine only.
+//! Rules for every file: a header comment, a specific name, limits on length and width, and no
+//! machine-specific paths.
 
 use super::scan::{raw_string_lines, word_positions};
 use super::{File, Finding};
 
-/// Names that stand where a noun is still missing.
-const NAMES_REFUSED: [&str; 9] = [
+/// Module names that do not describe their contents.
+const VAGUE_NAMES: [&str; 9] = [
     "util",
     "utils",
     "utilities",
@@ -17,8 +17,7 @@ const NAMES_REFUSED: [&str; 9] = [
     "manager",
 ];
 
-/// Longer than this a file is two nouns, or a table. Tables are named in [`LONG_FILES`] with the
-/// reason.
+/// A longer file probably has two jobs.
 const FILE_LINES_MAX: usize = 1_000;
 /// rustfmt gives each argument and each call of a chain a line of its own.
 const RUST_FILE_LINES_MAX: usize = 1_250;
@@ -26,15 +25,11 @@ const RUST_FILE_LINES_MAX: usize = 1_250;
 /// rustfmt's width. It leaves longer comments, literals and macro bodies as they are.
 const RUST_COLUMNS_MAX: usize = 100;
 
-/// Files that are long for a reason.
-const LONG_FILES: &[(&str, &str)] = &[];
-
-/// First folders of paths that lead somewhere on one machine only.
+/// Top-level folders whose contents differ between machines.
 const MACHINE_FOLDERS: [&str; 4] = ["home", "root", "Users", "work"];
 
-/// Kinds of files that people write and read here; pictures, locks and raw results are measured by
-/// nobody.
-const KINDS_READ: [&str; 5] = [".rs", ".py", ".sh", ".js", ".mjs"];
+/// Extensions of the source files whose length is limited.
+const SOURCE_EXTENSIONS: [&str; 5] = [".rs", ".py", ".sh", ".js", ".mjs"];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     check_head(file, found);
@@ -49,7 +44,7 @@ fn check_head(file: &File, found: &mut Vec<Finding>) {
         found.push(file.finding(
             1,
             "head",
-            "open with `//!`: what this promises and what it never does".to_string(),
+            "start with a `//!` comment on the file's purpose".to_string(),
         ));
     }
 }
@@ -59,11 +54,11 @@ fn check_name(file: &File, found: &mut Vec<Finding>) {
         return;
     }
     let names = file.path.trim_end_matches(".rs").split('/');
-    for name in names.filter(|name| NAMES_REFUSED.contains(name)) {
+    for name in names.filter(|name| VAGUE_NAMES.contains(name)) {
         found.push(file.finding(
             1,
             "name",
-            format!("`{name}` stands where a noun is missing"),
+            format!("name this module after its contents, not `{name}`"),
         ));
     }
     for (index, line) in file.code.lines().enumerate() {
@@ -71,11 +66,11 @@ fn check_name(file: &File, found: &mut Vec<Finding>) {
             let name = line[position + 3..]
                 .trim()
                 .trim_end_matches([';', '{', ' ']);
-            if line[position + 3..].contains('{') && NAMES_REFUSED.contains(&name) {
+            if line[position + 3..].contains('{') && VAGUE_NAMES.contains(&name) {
                 found.push(file.finding(
                     index + 1,
                     "name",
-                    format!("`{name}` stands where a noun is missing"),
+                    format!("name this module after its contents, not `{name}`"),
                 ));
             }
         }
@@ -89,15 +84,15 @@ fn check_length(file: &File, found: &mut Vec<Finding>) {
     } else {
         FILE_LINES_MAX
     };
-    let long_for_a_reason = LONG_FILES.iter().any(|(path, _reason)| *path == file.path);
-    if KINDS_READ.iter().any(|kind| file.path.ends_with(kind))
+    if SOURCE_EXTENSIONS
+        .iter()
+        .any(|extension| file.path.ends_with(extension))
         && lines > lines_max
-        && !long_for_a_reason
     {
         found.push(file.finding(
             lines,
             "length",
-            format!("{lines} lines: which two nouns are in here?"),
+            format!("{lines} lines; the limit is {lines_max}, so split the file by job"),
         ));
     }
 }
@@ -134,7 +129,7 @@ fn check_machine_paths(file: &File, found: &mut Vec<Finding>) {
                 found.push(file.finding(
                     index + 1,
                     "machine",
-                    format!("`{path}…` exists on one machine only"),
+                    format!("`{path}…` is a machine-specific path"),
                 ));
             }
         }
@@ -147,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_product_file_opens_with_its_promise() {
+    fn a_product_file_needs_a_header_comment() {
         check_findings(
             &[("shards/src/a.rs", "use std::fmt;\n")],
             &["shards/src/a.rs:1: head"],
@@ -162,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_noun_is_reported() {
+    fn a_vague_name_is_reported() {
         check_findings(
             &[("shards/src/util.rs", "//! Head.\n")],
             &["shards/src/util.rs:1: name"],
@@ -178,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_two_nouns_is_reported() {
+    fn a_long_file_is_reported() {
         let text = format!("//! Head.\n{}", "\n".repeat(RUST_FILE_LINES_MAX));
         check_findings(
             &[("shards/src/x.rs", &text)],
@@ -205,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_one_machine_is_reported() {
+    fn a_machine_specific_path_is_reported() {
         let path = format!("/{}/me/x", "home");
         check_findings(
             &[("docs/a.md", &format!("see {path}\n"))],

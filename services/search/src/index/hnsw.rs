@@ -29,7 +29,7 @@ const DESCENT_EF: usize = 6;
 /// nor leave them.
 const LINKED_COPIES_MAX: usize = 4;
 /// Links always join Euclidean neighbors. By inner product they would all lead to a few long
-/// vectors, and strand the others.
+/// vectors, and leave the others unreachable.
 const LINK_METRIC: Metric = Metric::L2;
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -120,7 +120,7 @@ impl Vectors {
         let storage = &self.nodes.get(id)?.vector;
         debug_assert!(
             storage.is_consistent(lookup, id, &self.field),
-            "a vector moved without notice"
+            "a vector moved without an update of the index"
         );
         let all = self.vector(lookup, id)?;
         let each = all.bytes.chunks(if matches!(storage, Storage::Copy(_)) {

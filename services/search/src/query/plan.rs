@@ -41,7 +41,7 @@ pub enum Verb {
 pub struct Plan {
     /// The definition that field positions refer to.
     pub schema: Arc<Schema>,
-    /// The command.
+    /// The command. `FT.HYBRID` and `FT.TAGVALS` are aggregations with a reply of their own form.
     pub verb: Verb,
     /// How long a shard may take.
     pub timeout_ms: u64,

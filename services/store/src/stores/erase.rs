@@ -172,7 +172,7 @@ impl<'a> Erasure<'a> {
     }
 
     /// Runs a phase that removes the history of the selected keys, and no other. Watchers are not
-    /// told that they have missed it.
+    /// notified that they have missed it.
     pub fn forget_history(
         &mut self,
         ctx: &mut Context<'_>,

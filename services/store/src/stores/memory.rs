@@ -166,7 +166,7 @@ impl Accounts {
         }
     }
 
-    /// Measures a store that has changed. Whatever it has freed repays its overdraft first.
+    /// Measures a store that has changed. Freed memory reduces its overdraft first.
     pub(super) fn measure(&mut self, id: &StoreId, slot: &mut Slot) {
         let transient = if slot.trim_limit.is_some() {
             TransientUsage::of(&slot.store)

@@ -193,12 +193,12 @@ impl Leaf {
 }
 
 /// What an edit needs to bring the leaf that it changes back to memory.
-pub(super) struct Thaw<'a> {
+pub(super) struct LeafLoader<'a> {
     pub(super) loaded: &'a Loaded,
     pub(super) saved_bytes: &'a mut usize,
 }
 
-impl Thaw<'_> {
+impl LeafLoader<'_> {
     /// A node for writing, which is not cold.
     #[inline]
     pub(super) fn make_mut<'n>(&mut self, node: &'n mut Arc<Node>) -> &'n mut Node {
