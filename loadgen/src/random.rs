@@ -2,40 +2,26 @@
 //!
 //! Not for cryptographic use.
 
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+
 /// xoshiro256++: 1 ns per number, a period of about 2^256, and sufficient statistical quality for
 /// load generation.
 #[derive(Clone, Debug)]
-pub(crate) struct Random {
-    state: [u64; 4],
-}
+pub(crate) struct Random(Xoshiro256PlusPlus);
 
 impl Random {
     /// Creates an independent generator for each (`seed`, `stream`), so that threads do not share a
     /// sequence.
     pub(crate) fn new(seed: u64, stream: u64) -> Random {
-        let mut word =
-            mix64(seed) ^ mix64(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
-        let mut state = [0; 4];
-        for slot in &mut state {
-            word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            *slot = mix64(word);
-        }
-        Random { state }
+        let stream_hash = mix64(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
+        Random(Xoshiro256PlusPlus::seed_from_u64(mix64(seed) ^ stream_hash))
     }
 
     /// Returns 64 uniform bits.
     #[inline]
     pub(crate) fn next(&mut self) -> u64 {
-        let s = &mut self.state;
-        let result = s[0].wrapping_add(s[3]).rotate_left(23).wrapping_add(s[0]);
-        let t = s[1] << 17;
-        s[2] ^= s[0];
-        s[3] ^= s[1];
-        s[1] ^= s[2];
-        s[0] ^= s[3];
-        s[2] ^= t;
-        s[3] = s[3].rotate_left(45);
-        result
+        self.0.next_u64()
     }
 
     /// Uniform in `0..bound`. The bias is below `bound / 2^64`.
@@ -124,7 +110,12 @@ mod tests {
             let mut random = Random::new(seed, stream);
             [random.next(), random.next(), random.next()]
         };
-        assert_eq!(draw(7, 1), draw(7, 1));
+        let released = [
+            0xe8f6_ff04_fd2c_7b0b,
+            0x8215_12cc_6b28_062a,
+            0xd2eb_fa67_ea81_135d,
+        ];
+        assert_eq!(draw(7, 1), released);
         assert_ne!(draw(7, 1), draw(7, 2));
         assert_ne!(draw(7, 1), draw(8, 1));
     }

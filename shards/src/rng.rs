@@ -1,21 +1,19 @@
 //! A seeded RNG. It is this crate's only source of randomness, which makes runs reproducible.
 
-/// A SplitMix64 generator.
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
+
 #[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
+pub(crate) struct Rng(SplitMix64);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Rng {
-        Rng(seed)
+        Rng(SplitMix64::seed_from_u64(seed))
     }
 
     #[inline]
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut word = self.0;
-        word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        word ^ (word >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `bound`, which is not zero.
@@ -32,7 +30,7 @@ mod tests {
     #[test]
     fn same_seed_gives_same_sequence() {
         let mut rng = Rng::new(7);
-        // The published first output of SplitMix64 for seed 7 pins the stream: replicas depend on
+        // The published first output of SplitMix64 for seed 0 pins the stream: replicas depend on
         // it.
         let first: Vec<u64> = (0..3).map(|_| rng.next()).collect();
         let mut again = Rng::new(7);

@@ -1,29 +1,32 @@
 //! The simulator's RNG. A seed yields the same sequence on every machine and in every version.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 use std::ops::RangeInclusive;
 
 /// SplitMix64. Adequate for choosing delays; not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng {
-    state: u64,
+    generator: SplitMix64,
 }
 
 impl Rng {
     /// Creates an RNG from `seed`.
     pub fn new(seed: u64) -> Rng {
-        Rng { state: seed }
+        Rng {
+            generator: SplitMix64::seed_from_u64(seed),
+        }
     }
 
     /// Derives an independent RNG, so that draws in one part of a simulation do not shift those in
     /// another.
     pub fn fork(&mut self) -> Rng {
-        Rng { state: self.bits() }
+        Rng::new(self.bits())
     }
 
     /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        mixed(self.state)
+        self.generator.next_u64()
     }
 
     /// A nearly uniform random number below `bound`.
@@ -62,7 +65,7 @@ impl Rng {
     }
 }
 
-/// Spreads every bit of `value` over all bits of the result.
+/// A hash that spreads every bit of `value` over all bits of the result.
 pub(super) fn mixed(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -5,6 +5,8 @@
 //! inputs. `COREWHEEL_FUZZ_SECONDS` sets a duration per target instead, and `COREWHEEL_FUZZ_SEED`
 //! sets the seed. A failing input is printed with its seed; add it to the unit tests.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 use shards::command::{
     COMMANDS_BY_NUMBER, Call, Handler, Resolved, help, introspect, keys_of, resolve, table,
 };
@@ -612,7 +614,7 @@ fn fuzz(
     let seed = setting("COREWHEEL_FUZZ_SEED").unwrap_or(1);
     let until = setting("COREWHEEL_FUZZ_SECONDS")
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
-    let mut rng = Rng(seed);
+    let mut rng = Rng(SplitMix64::seed_from_u64(seed));
     let mut pool: Vec<Vec<u8>> = corpus.iter().map(|input| input.to_vec()).collect();
     let mut seen = HashSet::new();
     let mut count = 0;
@@ -745,15 +747,12 @@ impl Log2 for usize {
     }
 }
 
-/// A deterministic SplitMix64 generator.
-struct Rng(u64);
+/// A seeded RNG.
+struct Rng(SplitMix64);
 
 impl Rng {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
+        self.0.next_u64()
     }
 
     fn below(&mut self, bound: usize) -> usize {
