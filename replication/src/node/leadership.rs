@@ -2,8 +2,7 @@
 //!
 //! A follower that accepts a request withholds its vote for its election timeout. The lease
 //! therefore runs from the moment that a majority's requests were sent. Those times are recorded
-//! here, per request: openraft can credit an acknowledgement to a later request with the same last
-//! entry.
+//! here, per request: on a slow network, openraft gets the answer to an earlier heartbeat.
 
 use super::Node;
 use crate::api::handle::lock;

@@ -2,7 +2,7 @@
 //! possible.
 //!
 //! A leader's tick sends the heartbeats, and a follower's runs when one arrives. openraft's own
-//! timer, which is five times as fast, only runs while an election may be due.
+//! timers only run while an election may be due.
 
 use super::Node;
 use crate::Error;

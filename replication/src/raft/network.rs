@@ -14,9 +14,7 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
-use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -30,7 +28,7 @@ const APPENDS_IN_FLIGHT: usize = 8;
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 type Rpc<T> = Result<T, RPCError<Types>>;
-type Answer = Rpc<StreamAppendResult<Types>>;
+type Answer = Rpc<AppendResult<Types>>;
 
 fn unreachable(error: impl ToString) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(error))
@@ -64,7 +62,7 @@ pub(super) struct Client {
     target: MemberId,
     link: OnceCell<Link>,
     is_heartbeat: bool,
-    /// Heartbeats that openraft stopped waiting for.
+    /// Unanswered heartbeats, oldest first.
     heartbeats: VecDeque<LocalBoxFuture<'static, Answer>>,
 }
 
@@ -91,27 +89,36 @@ impl Client {
             reply.map(move |reply| match (reply.map_err(unreachable)?, previous) {
                 (Reply::Appended(Appended::Accepted), _) => Ok(Ok(last)),
                 (Reply::Appended(Appended::Conflict), Some(previous)) => {
-                    Ok(Err(StreamAppendError::Conflict(previous)))
+                    Ok(Err(AppendError::Conflict {
+                        log_id: previous,
+                        hint: None,
+                    }))
                 }
                 (Reply::Appended(Appended::HigherVote(vote)), _) => {
-                    Ok(Err(StreamAppendError::HigherVote(vote.into())))
+                    Ok(Err(AppendError::HigherVote(vote.into())))
                 }
                 _ => Err(unreachable(PeerError::Unexpected)),
             }),
         )
     }
 
-    /// openraft waits one heartbeat interval. On a slower network, it gets the answer to an earlier
-    /// heartbeat. That is safe because the lease does not use openraft's timestamps.
+    /// openraft sends the next heartbeat only after this returns, so the wait is limited to one
+    /// interval. On a slower network, openraft gets the answer to an earlier heartbeat. That is
+    /// safe because the lease does not use openraft's timestamps.
     async fn heartbeat(&mut self, append: Append) -> Answer {
         let previous = log_id(append.previous);
         self.heartbeats
             .retain_mut(|earlier| earlier.now_or_never().is_none());
         self.heartbeats.push_back(self.send(append));
-        let answer = (&mut self.heartbeats[0]).await;
+        let interval = self.node.config.timeouts.heartbeat;
+        let Some(answer) = timeout(interval, &mut self.heartbeats[0]).await else {
+            return Err(unreachable(PeerError::TimedOut));
+        };
         self.heartbeats.pop_front();
         match answer {
-            Ok(Err(StreamAppendError::Conflict(at))) if Some(at) != previous => Ok(Ok(previous)),
+            Ok(Err(AppendError::Conflict { log_id, .. })) if Some(log_id) != previous => {
+                Ok(Ok(previous))
+            }
             answer => answer,
         }
     }
@@ -125,7 +132,7 @@ impl Client {
             vote: request.vote.into(),
             last: position(request.last_log_id),
             pre_vote,
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         };
         match self
             .node

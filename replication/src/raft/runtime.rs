@@ -29,6 +29,16 @@ impl rt::Instant for Instant {
     fn now() -> Instant {
         runtime::now()
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Instant> {
+        let duration_ns = u64::try_from(duration.as_nanos()).ok()?;
+        self.0.checked_add(duration_ns).map(Instant)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Instant> {
+        let duration_ns = u64::try_from(duration.as_nanos()).ok()?;
+        self.0.checked_sub(duration_ns).map(Instant)
+    }
 }
 
 type Raced<F> = future::Select<Pin<Box<F>>, Sleep>;
