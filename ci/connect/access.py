@@ -5,7 +5,7 @@ import signal
 from pathlib import Path
 from unittest import mock
 
-from connect._harness import COREWHEEL, Mirror, Source, call, certificates, corewheel, run
+from judge.connectors import COREWHEEL, Mirror, Source, call, certificates, corewheel, run
 from judge.replica_set import ReplicaSet, reserve_ports
 
 MANUAL = Path(__file__).parents[2] / "docs/connectors.md"

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 
-from connect._harness import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
+from judge.connectors import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
 from connect._sink import connect
 
 

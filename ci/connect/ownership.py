@@ -1,6 +1,6 @@
 """A mirror changes only the keys that it wrote."""
 
-from connect._harness import Mirror, Source, call, corewheel, run
+from judge.connectors import Mirror, Source, call, corewheel, run
 from judge.server import Server
 
 

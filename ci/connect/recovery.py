@@ -2,7 +2,7 @@
 
 import signal
 
-from connect._harness import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, run
+from judge.connectors import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, run
 from judge.replica_set import wait_for
 
 

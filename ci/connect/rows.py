@@ -3,7 +3,7 @@
 import json
 from decimal import Decimal
 
-from connect._harness import Mirror, Source, call, corewheel, run, stored_rows
+from judge.connectors import Mirror, Source, call, corewheel, run, stored_rows
 from judge.replica_set import wait_for
 from judge.server import status_bytes
 

@@ -1,6 +1,6 @@
 """A mirror survives a schema change, or stops with the cause."""
 
-from connect._harness import TABLE, Mirror, Source, corewheel, run
+from judge.connectors import TABLE, Mirror, Source, corewheel, run
 from judge.replica_set import wait_for
 
 

@@ -3,7 +3,7 @@
 import signal
 from pathlib import Path
 
-from connect._harness import COREWHEEL, Source, call, certificates, corewheel, run
+from judge.connectors import COREWHEEL, Source, call, certificates, corewheel, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
 from judge.replica_set import ReplicaSet, reserve_ports, wait_for
 

@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from connect._harness import COREWHEEL, Source, call, corewheel, crash, run
+from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
 from judge.replica_set import wait_for
 from judge.server import Server

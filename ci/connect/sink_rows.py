@@ -4,7 +4,7 @@ import json
 import os
 import random
 
-from connect._harness import Source, call, corewheel, crash, run
+from judge.connectors import Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, raw, rows
 from judge.replica_set import wait_for
 

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 from string import Template
 
-from connect._harness import Mirror, Source, call, corewheel, run
+from judge.connectors import Mirror, Source, call, corewheel, run
 from connect._sink import Contents, keys, pipeline
 from judge.server import Server
 

@@ -15,7 +15,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from etcd import moving
+from etcd import migration
 from judge.etcd import Etcd, process, reference, replicated
 from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, use_default_elections, wait_for
 
@@ -68,13 +68,13 @@ def objects_survive_the_move() -> None:
         with contextlib.ExitStack() as importing, apiserver(cluster, source) as kube:
             for name in NAMES[:100]:
                 kube.create(name)
-            importing.enter_context(moving.following(source, port))
+            importing.enter_context(migration.following(source, port))
             for name in NAMES[100:]:
                 kube.create(name)
             kube.call("DELETE", f"{CONFIG_MAPS}/{NAMES[0]}")
             before = [kube.call("GET", path)["items"] for path in paths]
-        moving.run(moving.command(source, port))
-        last = moving.current(source)
+        migration.run(migration.command(source, port))
+        last = migration.current(source)
         with apiserver(cluster) as kube:
             assert [kube.call("GET", path)["items"] for path in paths] == before and len(before[0]) == len(NAMES) - 1
             updated = kube.call("PUT", f"{CONFIG_MAPS}/{NAMES[1]}", before[0][0] | {"data": {"key": "value"}})

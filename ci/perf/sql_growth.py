@@ -11,7 +11,7 @@ from pathlib import Path
 
 sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "sql")]
 
-from _growth_shapes import DATA, SCHEMA, Dimension
+from judge.sql_growth import DATA, SCHEMA, Dimension
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
 
 

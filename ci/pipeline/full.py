@@ -134,7 +134,7 @@ def services(server: Job) -> list[Job]:
     return [
         suites.etcd("differential", server, "--sequences 100"),
         suites.etcd("failover", server, "--rounds 5 --peer-secret"),
-        *(suites.etcd(name, server) for name in ("leases", "etcdctl", "moving")),
+        *(suites.etcd(name, server) for name in ("leases", "etcdctl", "migration")),
         suites.etcd("postgres_failover", server, "", tools.tool("patroni", "apt_install patroni python3-etcd postgresql")),
         suites.etcd("apiserver", server, "", tools.conda("kubernetes-server", "1.34.3")),
         Job("rstmdb/clients", "python3 ci/rcp/clients.py", (*rstmdb, tools.python("rstmdb-client", "rstmdb==0.2.1"))),

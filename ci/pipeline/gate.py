@@ -34,7 +34,7 @@ def jobs() -> list[Job]:
         *durable(server),
         *suites.e2e(server),
         *suites.conformance(server, "--quick"),
-        *(suites.etcd(name, server) for name in ("differential", "failover", "etcdctl", "moving")),
+        *(suites.etcd(name, server) for name in ("differential", "failover", "etcdctl", "migration")),
         suites.etcd("leases", server, "--leases 2000 --ttl 8 --rounds 4"),
         Job("plugins/functions", "python3 ci/plugins/functions.py", (server, tools.PEERS, tools.WASM)),
         *packaging(server),
@@ -74,7 +74,7 @@ def durable(server: Job) -> list[Job]:
         "kill9": "kill9.py --rounds 20",
         "powerloss": "powerloss.py --rounds 10",
         "damage": "damage.py --cases 60",
-        "full": "full.py",
+        "disk_full": "full.py",
     }
     return [Job(f"durable/{name}", f"python3 ci/durable/{command} {SERVER}", needs) for name, command in commands.items()]
 

@@ -5,7 +5,7 @@ Work is counted, not timed: keys and visited catalog entries here, and buffers o
 
 import sys
 
-from _growth_shapes import DATA, SCHEMA, Dimension
+from judge.sql_growth import DATA, SCHEMA, Dimension
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
 
 QUICK = "--quick" in sys.argv

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from connect._harness import Mirror, Source, corewheel, run
+from judge.connectors import Mirror, Source, corewheel, run
 from judge import sql
 
 ORDINARY_COLUMNS = "(SELECT id, n FROM t) t"

@@ -58,7 +58,7 @@ class Dimension:
     rolls_back: bool
 
     def shapes(self) -> dict[str, list[str]]:
-        lines = (Path(__file__).resolve().parent / f"growth/{self.name}.sql").read_text().splitlines()
+        lines = (Path(__file__).resolve().parents[1] / f"sql/growth/{self.name}.sql").read_text().splitlines()
         return {name: sql.split("; ") for name, sql in (line.split(": ", 1) for line in lines if not line.startswith("--"))}
 
     def grow(self, connection: Connection, old_size: int, size: int) -> None:
