@@ -10,8 +10,8 @@ import tempfile
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from judge.connectors import CONNECT, Connector, Source, checked
 from judge import resp
+from judge.connectors import CONNECT, Connector, Source, checked
 from judge.replica_set import Node, Refused, wait_for
 from judge.server import Server
 

@@ -8,8 +8,8 @@ import signal
 import subprocess
 import tempfile
 
-from judge.connectors import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
 from connect._sink import connect
+from judge.connectors import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
 
 
 def dispatch(source: Source) -> None:

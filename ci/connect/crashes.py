@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+
 from judge.connectors import COREWHEEL, Mirror, Source, corewheel, crash, run
 from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.sharded import ShardedCluster

@@ -1,10 +1,7 @@
 """`corewheel connect` has the flags of every release in ci/fixtures/released."""
 
-import sys
 import unittest
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import RELEASES, current_flags, is_connector_flag
 
 

@@ -3,8 +3,8 @@
 import signal
 from pathlib import Path
 
-from judge.connectors import COREWHEEL, Source, call, certificates, corewheel, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
+from judge.connectors import COREWHEEL, Source, call, certificates, corewheel, run
 from judge.replica_set import ReplicaSet, reserve_ports, wait_for
 
 MANUAL = Path(__file__).parents[2] / "docs/sink.md"

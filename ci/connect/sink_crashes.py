@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, keys, pipeline, rows, sinks
 from judge import resp
+from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
 from judge.replica_set import Node, Refused, ReplicaSet, use_default_elections, wait_for
 from judge.server import Server
 from judge.sharded import ShardedCluster

@@ -3,8 +3,8 @@
 import subprocess
 from pathlib import Path
 
-from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
+from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
 from judge.replica_set import wait_for
 from judge.server import Server
 from judge.volumes import restore_snapshot, take_snapshot

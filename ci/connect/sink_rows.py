@@ -4,8 +4,8 @@ import json
 import os
 import random
 
-from judge.connectors import Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, raw, rows
+from judge.connectors import Source, call, corewheel, crash, run
 from judge.replica_set import wait_for
 
 HOSTILE = [b"", b"\0", b"a\0b", b"\xff\xfe", "é😀".encode(), b"'; DROP TABLE corewheel_keys; --", b'\\x41"\r\n$1', b"1", b"01", b"dump"]

@@ -5,8 +5,8 @@ import shlex
 from pathlib import Path
 from string import Template
 
-from judge.connectors import Mirror, Source, call, corewheel, run
 from connect._sink import Contents, keys, pipeline
+from judge.connectors import Mirror, Source, call, corewheel, run
 from judge.server import Server
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/mirror"

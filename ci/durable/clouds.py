@@ -7,7 +7,6 @@ import os
 import random
 import socket
 import subprocess
-import sys
 import tempfile
 import unittest
 from collections.abc import Iterator
@@ -16,7 +15,6 @@ from unittest import mock
 
 from azure.storage.blob import BlobServiceClient
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from durable.stores import S3, Bucket, environment
 from judge.etcd import process
 from judge.gcs import BUCKET, gcs

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that acknowledged writes survive repeated power loss. Needs root, loop devices and redis-server.
 
-    python3 ci/durable/powerloss.py --server "target/release/corewheel server" --rounds 20
+    PYTHONPATH=ci python3 ci/durable/powerloss.py --server "target/release/corewheel server" --rounds 20
 
 The data directory is on ext4 on a loop device. After the server is killed, the backing image is copied while it is still mounted, and
 the copy is mounted in its place. That drops dirty pages and uncommitted metadata. It does not model a drive's volatile cache or torn
@@ -19,8 +19,6 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 from durable import lives
 from judge.replica_set import wait_for

@@ -1,11 +1,7 @@
 """Backups of incremental snapshots share their spill segments in an S3 bucket too."""
 
 import os
-import sys
 import unittest
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable import stores
 from e2e.spill_snapshots import Case

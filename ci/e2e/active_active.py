@@ -9,14 +9,11 @@ import random
 import socket
 import socketserver
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.regions import Relay

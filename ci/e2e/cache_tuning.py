@@ -11,7 +11,6 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.cases import run_cases
 from judge.replica_set import reserve_ports
 from judge.server import Server

@@ -5,13 +5,10 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 import tempfile
 import unittest
 import urllib.request
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable.witness import wait_loaded
 from judge.resp import encode

@@ -5,13 +5,10 @@ import os
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import Node, ReplicaSet, wait_for
 

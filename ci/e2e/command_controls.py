@@ -1,11 +1,9 @@
 """The slow log, the audit log, ACL changes and replica roles apply to split, blocked and service commands."""
 
 import json
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import HOUR_MS, call, connect, server
 from e2e.system_records import COREWHEEL, wait_until
 from judge import resp

@@ -4,18 +4,15 @@ import base64
 import json
 import os
 import random
-import sys
 import unittest
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import urlencode
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.gateway import Gateway, check, until
 from judge.replica_set import ReplicaSet
 

@@ -9,14 +9,12 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-CI = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(CI))
-
 from conformance.forbidding import PROFILE, ready
 from judge.cases import run_cases
 from judge.replica_set import ReplicaSet
 from judge.server import Server
 
+CI = Path(__file__).resolve().parents[1]
 COREWHEEL = os.environ["COREWHEEL"]
 CONFINED = [sys.executable, str(CI / "judge/confined.py"), "--profile", PROFILE]
 

@@ -4,12 +4,10 @@ import json
 import os
 import signal
 import socket
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from durable.witness import wait_loaded
 from e2e.system_records import COREWHEEL, run, tool, wait_until
 from judge import resp

@@ -6,12 +6,9 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import unittest
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import process, standalone
 from judge.replica_set import wait_for

@@ -3,11 +3,8 @@
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_data import error_of
 from judge.replica_set import QUICK_ELECTIONS, Node, ReplicaSet, wait_for

@@ -1,11 +1,9 @@
 """The default core count follows the cgroup CPU quota. Each server sees mock cgroup files in its own mount namespace."""
 
 import os
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.server import Server
 
 MOUNT_AND_RUN = 'mount --bind "$0" /sys/fs/cgroup && mount --bind "$0/membership" /proc/$$/cgroup && exec "$@"'

@@ -4,20 +4,17 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-CI = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(CI))
-
 from durable.witness import wait_loaded
 from judge import resp
 from judge.server import Server, wait_unheard
 
+CI = Path(__file__).resolve().parents[1]
 COREWHEEL = os.environ["COREWHEEL"]
 SNAPSHOT_ONLY = ("--set", "appendonly=no", "--set", "save=3600 1")
 

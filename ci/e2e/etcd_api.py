@@ -1,11 +1,7 @@
 """The etcd API on one server: watches, locks, elections, authentication and limits. ci/etcd has the tests with real clients."""
 
 import os
-import sys
 import unittest
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, revision, standalone
 from judge.replica_set import wait_for

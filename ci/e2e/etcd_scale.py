@@ -3,13 +3,9 @@
 import contextlib
 import os
 import subprocess
-import sys
 import tempfile
 import unittest
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, b64, prefix, process, revision, standalone
 from judge.grpc_stream import GrpcStream, decode, encode

@@ -5,13 +5,10 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import unittest
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp, volumes
 from judge.replica_set import TIMEOUT_S, Node, Refused, ReplicaSet, wait_for

@@ -2,11 +2,9 @@
 
 import json
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import CI, COREWHEEL, check_directory, check_services, serve
 from e2e.system_records import run
 

@@ -4,12 +4,9 @@ import errno
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import unittest
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable.full import SmallDisk
 from judge import resp

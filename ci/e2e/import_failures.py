@@ -10,12 +10,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
+from e2e.migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
 from judge import resp
 from judge.cases import run_cases
 from judge.server import Server
-from e2e.migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
 
 
 def aof(ours: Server, name: str, tail: bytes = b"") -> Path:

@@ -3,15 +3,12 @@
 import json
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import HOUR_MS, call, connect, refused, server, start
 from e2e.system_records import COREWHEEL
 from judge import resp

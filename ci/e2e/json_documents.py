@@ -1,12 +1,10 @@
 """JSON documents with real processes on two cores: durability, replication, moves, files, access rules, memory limits and HTTP."""
 
 import json
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from conformance.forbidding import ready
 from durable.witness import wait_loaded
 from e2e.coordination import connect

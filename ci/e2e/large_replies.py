@@ -1,10 +1,6 @@
 """Requests that repeat one value get a bounded reply. Those that also write are not cut short."""
 
 import os
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_set import reserve_ports

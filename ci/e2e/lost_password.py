@@ -1,10 +1,6 @@
 """The user `rescue` restores access to a replica set and its cluster, and other configured users do not."""
 
 import os
-import sys
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_set import Node, wait_for

@@ -2,11 +2,7 @@
 
 import os
 import subprocess
-import sys
 import unittest
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_data import CORES

@@ -2,12 +2,8 @@
 
 import os
 import subprocess
-import sys
 import unittest
 import urllib.request
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, prefix, standalone
 from judge.replica_set import wait_for

@@ -11,8 +11,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
 from judge import resp
 from judge.cases import run_cases
 from judge.replica_set import reserve_ports

@@ -4,13 +4,10 @@ import json
 import os
 import queue
 import re
-import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import http_get
 from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
 from judge.server import Server

@@ -4,14 +4,10 @@ import contextlib
 import itertools
 import os
 import socket
-import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_data import CORES, error_of, stale, write_every_type

@@ -2,10 +2,7 @@
 
 import os
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import Node, ReplicaSet, wait_for
 
 COREWHEEL = os.environ["COREWHEEL"]

@@ -2,13 +2,9 @@
 
 import os
 import random
-import sys
 import tempfile
 import time
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable.witness import wait_loaded
 from judge.server import Server

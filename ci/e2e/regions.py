@@ -3,12 +3,8 @@
 import json
 import os
 import subprocess
-import sys
 import unittest
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.regions import behind_relays, link_ratios

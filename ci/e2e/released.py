@@ -4,7 +4,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
@@ -12,15 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-CI = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(CI))
-
 from conformance.forbidding import ready
 from durable.witness import wait_loaded
 from judge import resp
 from judge.replica_set import Refused, reserve_ports, wait_for
 from judge.server import Server
 
+CI = Path(__file__).resolve().parents[1]
 COREWHEEL = os.environ["COREWHEEL"]
 RELEASES = CI / "fixtures/released"
 MEMBER_ADDRESS = "127.0.0.1:17599"

@@ -3,11 +3,7 @@
 import json
 import os
 import signal
-import sys
 import time
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_data import CORES, LIBRARY, error_of, stale, write_every_type

@@ -2,12 +2,9 @@
 
 import os
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable.witness import wait_loaded
 from judge.replica_data import CORES, stale, write_every_type

@@ -4,12 +4,9 @@ import contextlib
 import http.client
 import os
 import signal
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.etcd import Etcd, EtcdError, prefix

@@ -1,12 +1,10 @@
 """Search on a real server: aliases, FT.ALTER, cursors, ranking in transactions, and the indexes of an earlier release."""
 
 import subprocess
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import call, connect, refused, server
 from e2e.released import CI
 from judge import resp

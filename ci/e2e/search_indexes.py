@@ -1,13 +1,11 @@
 """Search on real servers with several cores, against a brute-force model: writes, expiry, eviction, restarts, failover, ACLs and REST."""
 
 import random
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import call, connect, refused, server, start
 from e2e.system_records import COREWHEEL
 from judge import resp

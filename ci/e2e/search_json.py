@@ -3,13 +3,11 @@
 import json
 import random
 import struct
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import call, connect, refused, server
 from judge import resp
 from judge.replica_set import wait_for

@@ -2,10 +2,7 @@
 
 import contextlib
 import random
-import sys
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.system_records import COREWHEEL
 from judge import resp
 from judge.replica_set import Node, wait_for

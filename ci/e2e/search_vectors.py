@@ -2,12 +2,10 @@
 
 import random
 import struct
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import call, connect, server
 from e2e.format_versions import unpack
 from e2e.system_records import COREWHEEL

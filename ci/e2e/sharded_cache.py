@@ -4,11 +4,7 @@ import contextlib
 import json
 import os
 import random
-import sys
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_set import Node, wait_for

@@ -1,11 +1,9 @@
 """SIGTERM on a snapshot-only server waits for a busy script, saves its write and stops."""
 
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import serve
 from e2e.system_records import run
 from judge import resp

@@ -3,15 +3,12 @@
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_set import wait_for

@@ -1,11 +1,7 @@
 """Members that differ in memory hold the same data, and cold data moves between groups."""
 
 import os
-import sys
 import unittest
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_data import stale

@@ -2,13 +2,10 @@
 
 import os
 import subprocess
-import sys
 import tempfile
 import unittest
 from collections.abc import Sequence
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_set import ReplicaSet, wait_for

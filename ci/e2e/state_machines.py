@@ -9,12 +9,8 @@ import random
 import select
 import socket
 import subprocess
-import sys
 import unittest
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.rcp import HEADER, SWITCH, Rcp, RcpError, Standalone, frame, operation, request
 from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for

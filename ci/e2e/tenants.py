@@ -10,13 +10,9 @@ import resource
 import select
 import socket
 import struct
-import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd
 from judge.rcp import Rcp, RcpError, frame, request

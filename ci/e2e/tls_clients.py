@@ -4,14 +4,11 @@ import json
 import os
 import shlex
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 from collections.abc import Callable
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.resp import info
 from judge.server import Server, free_port

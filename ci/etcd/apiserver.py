@@ -7,13 +7,10 @@ import os
 import re
 import ssl
 import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from etcd import migration
 from judge.etcd import Etcd, process, reference, replicated

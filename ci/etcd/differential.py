@@ -5,11 +5,7 @@ import collections
 import contextlib
 import os
 import random
-import sys
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, Stream, reference, revision, standalone
 

@@ -3,11 +3,7 @@
 import json
 import os
 import subprocess
-import sys
 import tempfile
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, process, replicated, standalone
 from judge.replica_set import wait_for

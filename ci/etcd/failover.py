@@ -4,14 +4,10 @@ import argparse
 import contextlib
 import os
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, process, replicated
 from judge.replica_set import QUICK_ELECTIONS, Refused, ReplicaSet, wait_for

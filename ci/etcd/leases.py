@@ -3,12 +3,8 @@
 import argparse
 import contextlib
 import os
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, replicated
 from judge.grpc_stream import GrpcStream, decode, encode

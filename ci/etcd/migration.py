@@ -4,14 +4,11 @@ import contextlib
 import os
 import random
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, prefix, process, reference, replicated, revision, standalone
 from judge.replica_set import LOOPBACK, TIMEOUT_S, reserve_ports, wait_for

@@ -6,12 +6,9 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, b64, process, replicated
 from judge.replica_set import LOOPBACK, reserve_ports, use_default_elections, wait_for

@@ -9,6 +9,8 @@ APT_LOCK=/run/lock/corewheel-apt
 CONDA_LOCK=/run/lock/corewheel-conda
 # Most modules of a Python package are never imported, so compiling them all on installation is wasted.
 export PIP_COMPILE=0
+# The scripts import the test harness, ci/judge.
+export PYTHONPATH=$PWD/ci
 export REDIS_PY=${REDIS_PY:-redis==8.2.1}
 
 die() {

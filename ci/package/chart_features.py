@@ -2,11 +2,7 @@
 
 import importlib
 import json
-import sys
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from package import chart
 

@@ -1,6 +1,6 @@
 """Validates the replicated Helm and Compose set-ups: Kubernetes schemas, the nodes' settings and the HAProxy configurations.
 
-    python3 ci/package/replica_set_manifests.py target/release/corewheel
+    PYTHONPATH=ci python3 ci/package/replica_set_manifests.py target/release/corewheel
 """
 
 import importlib
@@ -9,8 +9,6 @@ import sys
 import tempfile
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from package import chart, chart_features
 

@@ -18,8 +18,6 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
 from judge import resp
 from judge.regions import Relay
 from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for

@@ -6,14 +6,12 @@ Needs Chromium, and `npm install` in gateway/console.
 import argparse
 import statistics
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.gateway import Gateway
 
 VISIT = Path(__file__).resolve().parents[2] / "gateway/console/tests/visit.js"

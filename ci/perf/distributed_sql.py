@@ -1,6 +1,6 @@
 """Measures distributed SQL: transactions in one partition and in two groups, a deadlock, queries, and the inputs of the capacity model.
 
-    COREWHEEL=PATH COREWHEEL_SQL=PATH python3 ci/perf/distributed_sql.py [--seconds 5] [--rounds 3] [--only NAME]
+    COREWHEEL=PATH COREWHEEL_SQL=PATH PYTHONPATH=ci python3 ci/perf/distributed_sql.py [--seconds 5] [--rounds 3] [--only NAME]
 
 All servers sync their commits. Each group is one node.
 """
@@ -10,14 +10,10 @@ import os
 import re
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.sharded import ShardedCluster

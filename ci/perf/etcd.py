@@ -11,12 +11,9 @@ import os
 import select
 import socket
 import struct
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, reference, replicated, standalone
 from judge.replica_set import LOOPBACK, use_default_elections

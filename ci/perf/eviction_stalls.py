@@ -10,11 +10,9 @@ import array
 import itertools
 import os
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.server import Server
 

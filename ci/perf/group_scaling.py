@@ -1,6 +1,6 @@
 """Simulated messages and instructions per request, from 1 to 16 groups. Needs valgrind.
 
-    python3 ci/perf/group_scaling.py [--simulator TEST_EXECUTABLE] [--quick]
+    PYTHONPATH=ci python3 ci/perf/group_scaling.py [--simulator TEST_EXECUTABLE] [--quick]
 
 Without `--simulator`, it builds an optimized one. The workload is in ci/sim/src/replica_set/sharding/scaling.rs.
 """
@@ -10,11 +10,8 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.valgrind import limit_mappings
 

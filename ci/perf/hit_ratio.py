@@ -5,10 +5,8 @@ import argparse
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.server import Server
 
 MAXMEMORY = 16 << 20

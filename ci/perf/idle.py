@@ -1,6 +1,6 @@
 """Measures the CPU time of idle members of a replica set.
 
-    python3 ci/perf/idle.py --server target/release/corewheel [--seconds 30] [--threads]
+    PYTHONPATH=ci python3 ci/perf/idle.py --server target/release/corewheel [--seconds 30] [--threads]
 
 Each member has one core. The figure is the scheduler's run time of all threads of the server and its gateway.
 """
@@ -10,8 +10,6 @@ import sys
 import time
 from collections import Counter
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import ReplicaSet, use_default_elections
 

@@ -1,6 +1,6 @@
 """Measures the time and peak memory of `corewheel import` at several key counts. Per-key figures should stay flat.
 
-    python3 ci/perf/import_scaling.py --program target/release/corewheel 1000000 10000000
+    PYTHONPATH=ci python3 ci/perf/import_scaling.py --program target/release/corewheel 1000000 10000000
 
 Keys have 16 bytes and values 32; every fourth key has an expiry time. The time includes verification.
 """
@@ -8,12 +8,9 @@ Keys have 16 bytes and values 32; every fourth key has an expiry time. The time 
 import argparse
 import contextlib
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.resp import encode
 from judge.server import Server, status_bytes

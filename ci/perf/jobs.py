@@ -11,13 +11,10 @@ import random
 import select
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from durable.witness import wait_loaded
 from judge import resp

@@ -12,12 +12,9 @@ import argparse
 import itertools
 import json
 import random
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.server import Server
 from perf.request_instructions import OK, Counted, Exchange, array, bulk, counted
 

@@ -11,9 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.connectors import Mirror, Source, corewheel
 from judge.replica_set import TIMEOUT_S, wait_for
 from judge.sql import POSTGRES_BIN, Postgres, outcome

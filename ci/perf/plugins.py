@@ -3,11 +3,8 @@
 import argparse
 import statistics
 import subprocess
-import sys
 import time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.server import Server
 from judge.wasm import assemble, library, sample
 

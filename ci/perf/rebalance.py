@@ -1,6 +1,6 @@
 """Measures a rebalance from one group to two: its duration against Valkey's, the freezes, and the latency meanwhile.
 
-    python3 ci/perf/rebalance.py --server target/release/corewheel --valkey VALKEY_SERVER [--quick]
+    PYTHONPATH=ci python3 ci/perf/rebalance.py --server target/release/corewheel --valkey VALKEY_SERVER [--quick]
 
 Each group is one node with one core, as each Valkey shard is. Corewheel syncs every step to disk; Valkey runs without persistence.
 """
@@ -10,13 +10,10 @@ import contextlib
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.load import fill

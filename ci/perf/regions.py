@@ -11,9 +11,6 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.regions import behind_relays, link_ratios
 from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for

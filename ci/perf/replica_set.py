@@ -1,6 +1,6 @@
 """Measures a three-node replica set on one machine against a standalone server, etcd and Valkey.
 
-    python3 ci/perf/replica_set.py --server target/release/corewheel --etcd PATH --valkey PATH [--quick] [--only NAME ...]
+    PYTHONPATH=ci python3 ci/perf/replica_set.py --server target/release/corewheel --etcd PATH --valkey PATH [--quick] [--only NAME ...]
 
 Every node has one core. etcd is driven over gRPC by h2load (Debian: nghttp2-client), which repeats one Put, so Corewheel also
 writes a single key in that comparison. For the standalone instruction counts, run `request_instructions.py`.
@@ -13,14 +13,11 @@ import json
 import os
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.load import fill

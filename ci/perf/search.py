@@ -15,7 +15,6 @@ import shutil
 import signal
 import struct
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -25,7 +24,6 @@ from typing import Any
 import numpy
 import psycopg
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from durable.witness import wait_loaded
 from judge import resp
 from judge.replica_set import wait_for

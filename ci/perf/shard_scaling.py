@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """User-space instructions and cross-core messages per request at 2, 8 and 32 shards.
 
-    python3 ci/perf/shard_scaling.py --server target/release/corewheel
+    PYTHONPATH=ci python3 ci/perf/shard_scaling.py --server target/release/corewheel
 
 All workers share one CPU under callgrind, with epoll because valgrind does not support io_uring. One connection sends one pipeline
 at a time. Instructions are summed over all threads, less what an idle server executes in the same time. Needs valgrind and cc.
@@ -15,14 +15,12 @@ import binascii
 import os
 import re
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.server import Server
 from judge.valgrind import limit_mappings

@@ -1,6 +1,7 @@
 """Measures a cache with five times its memory in 1 KiB values, against memcached with extstore and Kvrocks.
 
-    python3 ci/perf/spill.py --server target/release/corewheel [--memcached PATH] [--kvrocks PATH] [--memory-mb 512] [--seconds 5]
+    PYTHONPATH=ci python3 ci/perf/spill.py --server target/release/corewheel [--memcached PATH] [--kvrocks PATH]
+        [--memory-mb 512] [--seconds 5]
 
 Each server runs on the first CPU, in a cgroup that limits its memory and page cache together. Creating that needs root.
 The peers are Debian's memcached and conda-forge's kvrocks.
@@ -12,14 +13,11 @@ import json
 import os
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.cgroup import MemoryGroup

@@ -7,16 +7,12 @@ Memory is the resident size of both processes after the runs, against the size o
 import argparse
 import os
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.server import status_bytes
 from judge.sql import Endpoint, Postgres, SqlServer, sql_process

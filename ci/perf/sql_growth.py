@@ -5,14 +5,10 @@ Needs postgresql-15, psycopg, and release builds of both programs in COREWHEEL a
 
 import argparse
 import statistics
-import sys
 import time
-from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "sql")]
-
-from judge.sql_growth import DATA, SCHEMA, Dimension
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
+from judge.sql_growth import DATA, SCHEMA, Dimension
 
 
 def median_ms(connection: Connection, dimension: Dimension, statements: list[str], runs: int) -> float:

@@ -14,9 +14,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
 import duckdb
+
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, sql_process
 
 SOURCES = Path(__file__).with_suffix("")

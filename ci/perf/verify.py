@@ -1,6 +1,6 @@
 """Measures how long `cluster verify` pauses writes.
 
-    python3 ci/perf/verify.py --server target/release/corewheel [--keys 3000000] [--nodes 3]
+    PYTHONPATH=ci python3 ci/perf/verify.py --server target/release/corewheel [--keys 3000000] [--nodes 3]
 
 One client writes to the leader without pause. The figure is its longest wait for a reply while the members compute their digests.
 """
@@ -11,9 +11,6 @@ import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.load import fill
 from judge.replica_set import Node, ReplicaSet, use_default_elections

@@ -3,13 +3,9 @@
 import base64
 import os
 import re
-import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import ClassVar
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import Node, Refused, ReplicaSet, wait_for
 from judge.wasm import assemble, library, sample

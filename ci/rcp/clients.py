@@ -4,13 +4,10 @@ import asyncio
 import json
 import os
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
 from rstmdb import Client, ServerError  # type: ignore[import-not-found]
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import process
 from judge.rcp import SWITCH, replicated

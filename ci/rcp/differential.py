@@ -8,12 +8,8 @@ import argparse
 import os
 import random
 import subprocess
-import sys
 from collections import Counter
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.rcp import Rcp, RcpError, Standalone, reference
 from judge.replica_set import LOOPBACK

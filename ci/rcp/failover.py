@@ -2,13 +2,9 @@
 
 import os
 import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.rcp import SWITCH, Rcp, RcpError, frame, operation, replicated, request, wait_ready
 from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for

@@ -8,17 +8,14 @@ import contextlib
 import importlib
 import re
 import subprocess
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "ci"))
-
 from judge.replica_set import ReplicaSet, wait_for
 
+ROOT = Path(__file__).resolve().parents[2]
 # Only installed in the clients' virtual environment, which the type checker does not use.
 redis: Any = importlib.import_module("redis")
 PASSWORD = "failover-password"

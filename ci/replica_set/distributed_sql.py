@@ -1,6 +1,6 @@
 """Runs a bank and TPC-C on three groups while the network drops the packets of each leader, and of each whole group.
 
-    COREWHEEL=PATH COREWHEEL_SQL=PATH python3 ci/replica_set/distributed_sql.py
+    COREWHEEL=PATH COREWHEEL_SQL=PATH PYTHONPATH=ci python3 ci/replica_set/distributed_sql.py
 
 Needs root, iproute2 and util-linux. The script and each node run in private network namespaces, so the host's network is untouched.
 """
@@ -9,16 +9,12 @@ import os
 import secrets
 import sys
 import time
-from pathlib import Path
 
-sys.path[:1] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "sql")]
-
-from distributed import Slow
 from judge.replica_set import use_default_elections
 from judge.sharded import ShardedCluster
 from judge.sql import Endpoint
-
 from replica_set.faults import between, dropping, network
+from sql.distributed import Slow
 
 # Long enough for leases to expire, and for undecided commits to be aborted.
 ISOLATION_S = 12

@@ -1,6 +1,7 @@
 """Kills, pauses and partitions the nodes of a replica set under a checked workload.
 
-    python3 ci/replica_set/faults.py --server target/release/corewheel [--rounds 100] [--seed 1] [--flags "--read-mode read-index"]
+    PYTHONPATH=ci python3 ci/replica_set/faults.py --server target/release/corewheel [--rounds 100] [--seed 1]
+        [--flags "--read-mode read-index"]
 
 Needs root, iproute2 and util-linux. The script and each node run in private network namespaces, so the host's network is untouched.
 Partitions separate nodes only: clients still reach an isolated leader. `workload.py` describes the checks.
@@ -16,12 +17,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterable, Iterator
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import Node, ReplicaSet, use_default_elections
-
 from replica_set.workload import Workload
 
 UNUSED_MAC = "02:00:00:00:00:ff"

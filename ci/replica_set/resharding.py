@@ -7,12 +7,8 @@ import argparse
 import contextlib
 import itertools
 import random
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import use_default_elections, wait_for
 from judge.sharded import ShardedCluster

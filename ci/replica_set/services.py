@@ -12,7 +12,6 @@ from typing import Any, Self
 
 from judge import resp
 from judge.replica_set import Node, Refused, ReplicaSet, wait_for
-
 from replica_set.workload import NOT_EXECUTED, executed
 
 # The soak also blocks cores with scripts.

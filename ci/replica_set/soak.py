@@ -1,6 +1,6 @@
 """Runs every service on a replica set while disks stall, cores get stuck and clocks jump. Digests must agree, and memory must stay flat.
 
-    python3 ci/replica_set/soak.py --server target/release/corewheel [--minutes 20] [--seed 1]
+    PYTHONPATH=ci python3 ci/replica_set/soak.py --server target/release/corewheel [--minutes 20] [--seed 1]
 
 Needs root, util-linux, e2fsprogs and libfaketime. Each node has its own loop device, in a private mount namespace. No node is restarted,
 so that leaks accumulate.
@@ -18,11 +18,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
 from judge import resp
 from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
-
 from replica_set.services import REFUSALS, Services
 from replica_set.workload import Workload
 

@@ -5,17 +5,13 @@ The old release is 6a969a0 (feature level 3) or, with --old-sql and --new-sql, 9
 
 import argparse
 import contextlib
-import sys
 from collections.abc import Sequence
 from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.regions import behind_relays, link_ratios
 from judge.replica_set import Node, ReplicaSet, wait_for
 from judge.resp import Error
 from judge.sharded import ShardedCluster
-
 from replica_set.upgrade_steps import Load, finalize, lead, restart, under_load, wait_level
 
 OLD_LEVEL, NEW_LEVEL = 3, 6

@@ -9,15 +9,12 @@ import signal
 import socket
 import socketserver
 import subprocess
-import sys
 import threading
 import unittest
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import process
 from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for

@@ -4,9 +4,7 @@
 # mypy: disable-error-code="import-not-found,import-untyped"
 
 import struct
-import sys
 import unittest
-from pathlib import Path
 from typing import Any
 
 import redis
@@ -23,7 +21,6 @@ from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, HybridQ
 from redisvl.query.filter import Geo, GeoRadius, Num, Tag, Text
 from redisvl.utils.vectorize import CustomVectorizer
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import server
 from judge.replica_set import wait_for
 

@@ -6,13 +6,10 @@
 import operator
 import os
 import subprocess
-import sys
 import unittest
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from e2e.coordination import server
 from langchain_core.embeddings import Embeddings
 from langchain_core.outputs import Generation
 from langchain_redis import RedisCache, RedisChatMessageHistory, RedisConfig, RedisSemanticCache, RedisVectorStore
@@ -21,6 +18,8 @@ from langgraph.checkpoint.redis.shallow import ShallowRedisSaver
 from langgraph.graph import START, StateGraph
 from langgraph.store.redis import RedisStore
 from redisvl.query.filter import Num, Tag
+
+from e2e.coordination import server
 from search.clients import letter_counts
 
 

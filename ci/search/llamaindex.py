@@ -3,16 +3,13 @@
 # LlamaIndex is installed only for this suite.
 # mypy: disable-error-code="import-not-found,import-untyped"
 
-import sys
 import unittest
-from pathlib import Path
 
 from llama_index.core import MockEmbedding, QueryBundle, StorageContext, VectorStoreIndex
 from llama_index.core.schema import NodeRelationship, RelatedNodeInfo, TextNode
 from llama_index.core.vector_stores import ExactMatchFilter, MetadataFilters
 from llama_index.vector_stores.redis import RedisVectorStore
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import server
 
 DIMENSIONS = 1536

@@ -13,13 +13,12 @@ from typing import Any
 
 import redis
 
-CI = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(CI))
 from conformance.suites import sources
 from e2e.coordination import server
 from judge import known_failures, suite_output
 from judge.known_failures import Run
 
+CI = Path(__file__).resolve().parents[1]
 VERSION = "8.2.1"
 SHA256 = "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7"
 TIMEOUT_S = 900

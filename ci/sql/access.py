@@ -17,7 +17,6 @@ from typing import Any
 
 import psycopg
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
 from judge.server import Server
 from judge.sql import SqlServer, outcome

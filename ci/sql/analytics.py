@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 from judge.sql import Connection, Postgres, SqlServer, outcome
-from queries import compare, run
+from sql.queries import compare, run
 
 OFFSETS = {
     "s": ["0", "1", "3::int2"],

@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+
 from judge.replica_set import ReplicaSet, wait_for
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
-from queries import run
+from sql.queries import run
 
 QUICK = "--quick" in sys.argv
 FIXTURE = Path(__file__).resolve().parents[1] / "fixtures/sql/continuous.tar.xz"

@@ -15,8 +15,9 @@ import duckdb
 import psycopg
 import pyarrow as pa
 import pyarrow.parquet as pq
+
 from judge.sql import Connection, Postgres, SqlServer, outcome
-from queries import run
+from sql.queries import run
 
 QUICK = "--quick" in sys.argv
 SETUP = r"""

@@ -15,13 +15,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from failover import Bank
 from judge import resp
 from judge.replica_set import wait_for
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
 from judge.tpcc import Workload
+from sql.failover import Bank
 
 QUICK = "--quick" in sys.argv
 TABLE = partitioned("CREATE TABLE t (k int PRIMARY KEY, v int)", 4) + "; INSERT INTO t SELECT generate_series(1, 100), 0"

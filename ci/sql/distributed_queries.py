@@ -8,12 +8,12 @@ import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from distributed import pin, three_groups
 from judge.replica_set import wait_for
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, Postgres, outcome, partitioned, sql_process
-from plans import apply, explain
-from queries import compare
+from sql.distributed import pin, three_groups
+from sql.plans import apply, explain
+from sql.queries import compare
 
 SCHEMA = partitioned(
     """create type mood as enum ('sad', 'glad');

@@ -11,11 +11,9 @@ import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import psycopg
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import ReplicaSet, wait_for
 from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process

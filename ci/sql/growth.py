@@ -5,8 +5,8 @@ Work is counted, not timed: keys and visited catalog entries here, and buffers o
 
 import sys
 
-from judge.sql_growth import DATA, SCHEMA, Dimension
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
+from judge.sql_growth import DATA, SCHEMA, Dimension
 
 QUICK = "--quick" in sys.argv
 WORK = """SELECT coalesce(sum(shared_blks_hit + shared_blks_read + shared_blks_dirtied * %s), 0)

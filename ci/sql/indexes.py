@@ -12,10 +12,8 @@ import unittest
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, ClassVar
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
 

@@ -4,12 +4,10 @@ import select
 import sys
 import time
 import unittest
-from pathlib import Path
 from typing import Any
 
 from psycopg import pq
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import TIMEOUT_S, wait_for
 from judge.sql import PARTITIONS, Connection, Endpoint, Postgres, SqlServer, partitioned
 

@@ -11,6 +11,7 @@ from django.core.management import call_command
 from django.db import IntegrityError, connections, transaction
 from django.db.models import Count, Q
 from django.db.models.functions import TruncMonth
+
 from judge.replica_set import LOOPBACK
 from judge.sql import Endpoint, Postgres, SqlServer
 

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 import sqlalchemy as sa
-from judge.sql import Endpoint, Postgres, SqlServer
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, joinedload, mapped_column, relationship
+
+from judge.sql import Endpoint, Postgres, SqlServer
 
 
 class Base(DeclarativeBase):

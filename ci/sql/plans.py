@@ -7,9 +7,9 @@ import unittest
 from collections.abc import Iterator
 from typing import Any, TypeAlias
 
-from _query_generator import Generator
 from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome
-from queries import compare, run, statements
+from sql._query_generator import Generator
+from sql.queries import compare, run, statements
 
 EVERYTHING = "min_columnar_table_rows=0 min_parallel_table_rows=0"
 NO_INDEXES = "enable_indexscan=off enable_bitmapscan=off"

@@ -16,7 +16,6 @@ from typing import Any
 
 import psycopg
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import LOOPBACK, TIMEOUT_S
 from judge.sql import Endpoint, Postgres, SqlServer, outcome
 

@@ -5,9 +5,10 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from _query_generator import Generator
-from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome, partitioned
 from psycopg import pq
+
+from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome, partitioned
+from sql._query_generator import Generator
 
 UNSUPPORTED = {
     "select * from a tablesample system (10)": "TABLESAMPLE",

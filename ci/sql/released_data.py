@@ -5,7 +5,6 @@ import tempfile
 import unittest
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import RELEASES, is_query, member_flags, serve, unpack
 from judge.replica_set import reserve_ports, wait_for
 from judge.sql import Endpoint, outcome

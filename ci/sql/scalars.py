@@ -5,10 +5,11 @@ import random
 import re
 from collections.abc import Iterator
 
-from _scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, TEMPLATES, UNSUPPORTED, VALID, literals
-from judge.sql import Connection, Postgres, SqlServer
 from psycopg.pq import DiagnosticField, Format
 from psycopg.pq.abc import PGresult
+
+from judge.sql import Connection, Postgres, SqlServer
+from sql._scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, TEMPLATES, UNSUPPORTED, VALID, literals
 
 Answer = str | tuple[list[int], list[list[bytes | None]]]
 

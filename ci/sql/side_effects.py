@@ -10,8 +10,8 @@ from typing import Any, ClassVar
 
 from judge.replica_set import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
-from protocol import SYNC, RawClient, bind, execute, parse
-from protocol import query as simple_query
+from sql.protocol import SYNC, RawClient, bind, execute, parse
+from sql.protocol import query as simple_query
 
 SETUP = """DROP SCHEMA IF EXISTS test CASCADE; CREATE SCHEMA test; SET search_path = test;
     CREATE TABLE job (id int PRIMARY KEY, state int DEFAULT 0); INSERT INTO job SELECT generate_series(1, 80); ANALYZE job;

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import ClassVar
 
 import psycopg
+
 from judge.replica_set import TIMEOUT_S, ReplicaSet, wait_for
 from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
 

@@ -16,7 +16,6 @@ from typing import ClassVar
 
 from psycopg import pq
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
 

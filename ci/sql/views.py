@@ -2,9 +2,9 @@
 
 import sys
 
-from _query_generator import Generator
 from judge.sql import Connection, Postgres, SqlServer, outcome
-from queries import run, statements
+from sql._query_generator import Generator
+from sql.queries import run, statements
 
 CHANGES = """
 ALTER TABLE a RENAME TO swapped; ALTER TABLE b RENAME TO a; ALTER TABLE swapped RENAME TO b;

@@ -7,6 +7,7 @@ import unittest
 from typing import ClassVar
 
 import psycopg
+
 from judge.replica_set import ReplicaSet, wait_for
 from judge.sql import Connection, Endpoint, outcome
 from judge.wasm import assemble, sample

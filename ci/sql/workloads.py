@@ -8,9 +8,7 @@ import sys
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import LOOPBACK, ReplicaSet
 from judge.sql import Connection, Endpoint, SqlServer, outcome
 from judge.tpcc import Workload, throughput

@@ -4,8 +4,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from judge.connectors import Mirror, Source, corewheel, run
 from judge import sql
+from judge.connectors import Mirror, Source, corewheel, run
 
 ORDINARY_COLUMNS = "(SELECT id, n FROM t) t"
 GENERATED = "g int GENERATED ALWAYS AS (n + 1)"
