@@ -12,7 +12,9 @@ from typing import Any
 
 from judge import resp
 from judge.connectors import CONNECT, Connector, Source, checked
-from judge.replica_set import Node, Refused, wait_for
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.replica_set import Node
 from judge.server import Server
 
 READS: dict[str, list[object]] = {

@@ -5,8 +5,11 @@ import signal
 from pathlib import Path
 from unittest import mock
 
-from judge.connectors import COREWHEEL, Mirror, Source, call, certificates, corewheel, run
-from judge.replica_set import ReplicaSet, reserve_ports
+from judge.connectors import Mirror, Source, call, certificates, corewheel, new_source
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
+from judge.suite import run_functions, with_fixture
 
 MANUAL = Path(__file__).parents[2] / "docs/connectors.md"
 
@@ -108,4 +111,5 @@ def tenants_with_the_documented_privileges(source: Source) -> None:
         assert call(server, "KEYS", "*") == [b"users:999"]
 
 
-run([postgres_logins, tls_across_a_failover, tenants_with_the_documented_privileges])
+if __name__ == "__main__":
+    run_functions(with_fixture(new_source, [postgres_logins, tls_across_a_failover, tenants_with_the_documented_privileges]))

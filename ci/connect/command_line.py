@@ -9,7 +9,9 @@ import subprocess
 import tempfile
 
 from connect._sink import connect
-from judge.connectors import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
+from judge.connectors import CONNECT, Mirror, Source, certificates, corewheel, new_source
+from judge.program import COREWHEEL
+from judge.suite import run_functions, with_fixture
 
 
 def dispatch(source: Source) -> None:
@@ -82,4 +84,6 @@ def a_byte_order_mark_does_not_hide_a_certificate(source: Source) -> None:
         connect("sink", f"{source.dsn()}?sslrootcert={folder}/bundle", server, "--prefix=k:", "--once")
 
 
-run([dispatch, invalid_arguments, wrong_kinds_of_file, a_byte_order_mark_does_not_hide_a_certificate])
+if __name__ == "__main__":
+    cases = [dispatch, invalid_arguments, wrong_kinds_of_file, a_byte_order_mark_does_not_hide_a_certificate]
+    run_functions(with_fixture(new_source, cases))

@@ -11,9 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 
-from judge.connectors import COREWHEEL, Mirror, Source, corewheel, crash, run
+from judge.connectors import Mirror, Source, corewheel, crash, new_source
+from judge.program import COREWHEEL
 from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions, with_fixture
 
 SEED = int(os.environ.get("SEED", 1))
 RNG = random.Random(SEED)
@@ -124,6 +126,7 @@ def moving_partitions(source: Source) -> None:
         mirror.wait_equal(source, *leaders())
 
 
-print(f"SEED={SEED}")
-use_default_elections()
-run([while_streaming, while_copying_with_weak_durability, replica_set, moving_partitions])
+if __name__ == "__main__":
+    print(f"SEED={SEED}")
+    use_default_elections()
+    run_functions(with_fixture(new_source, [while_streaming, while_copying_with_weak_durability, replica_set, moving_partitions]))

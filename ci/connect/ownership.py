@@ -1,7 +1,8 @@
 """A mirror changes only the keys that it wrote."""
 
-from judge.connectors import Mirror, Source, call, corewheel, run
+from judge.connectors import Mirror, Source, call, corewheel, new_source
 from judge.server import Server
+from judge.suite import run_functions, with_fixture
 
 
 def stored_keys(server: Server) -> set[bytes]:
@@ -48,4 +49,5 @@ def a_row_does_not_replace_another_key(source: Source) -> None:
             assert call(server, "TTL", "t:50") == -1
 
 
-run([copies_keep_other_keys, a_row_does_not_replace_another_key])
+if __name__ == "__main__":
+    run_functions(with_fixture(new_source, [copies_keep_other_keys, a_row_does_not_replace_another_key]))

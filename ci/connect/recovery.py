@@ -2,8 +2,9 @@
 
 import signal
 
-from judge.connectors import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, run
-from judge.replica_set import wait_for
+from judge.connectors import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, new_source
+from judge.polling import wait_for
+from judge.suite import run_functions, with_fixture
 
 
 def idle_tables_retain_no_wal(source: Source) -> None:
@@ -140,8 +141,8 @@ def standby_replaces_a_frozen_connector(source: Source) -> None:
         assert first.copies() + second.copies() == 1
 
 
-run(
-    [
+if __name__ == "__main__":
+    cases = [
         idle_tables_retain_no_wal,
         lost_slot,
         lost_data,
@@ -150,4 +151,4 @@ run(
         deposed_connector_cannot_write,
         standby_replaces_a_frozen_connector,
     ]
-)
+    run_functions(with_fixture(new_source, cases))

@@ -3,6 +3,7 @@
 import unittest
 
 from e2e.released import RELEASES, current_flags, is_connector_flag
+from judge.suite import run_classes
 
 
 class ReleasedFlags(unittest.TestCase):
@@ -14,4 +15,4 @@ class ReleasedFlags(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

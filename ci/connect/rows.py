@@ -3,9 +3,10 @@
 import json
 from decimal import Decimal
 
-from judge.connectors import Mirror, Source, call, corewheel, run, stored_rows
-from judge.replica_set import wait_for
+from judge.connectors import Mirror, Source, call, corewheel, new_source, stored_rows
+from judge.polling import wait_for
 from judge.server import status_bytes
+from judge.suite import run_functions, with_fixture
 
 # Type, the text in a hash, and the value in a document if that is not the same text.
 VALUES: list[tuple[str, str, object]] = [
@@ -132,8 +133,8 @@ def memory_is_bounded(source: Source) -> None:
         mirror.wait_equal(source, server)
 
 
-run(
-    [
+if __name__ == "__main__":
+    cases = [
         copy_and_replay_store_the_same_values,
         updates_keep_toast_values,
         names_and_keys_are_data,
@@ -141,4 +142,4 @@ run(
         small_transactions_are_atomic,
         memory_is_bounded,
     ]
-)
+    run_functions(with_fixture(new_source, cases))

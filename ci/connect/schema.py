@@ -1,7 +1,8 @@
 """A mirror survives a schema change, or stops with the cause."""
 
-from judge.connectors import TABLE, Mirror, Source, corewheel, run
-from judge.replica_set import wait_for
+from judge.connectors import TABLE, Mirror, Source, corewheel, new_source
+from judge.polling import wait_for
+from judge.suite import run_functions, with_fixture
 
 
 def changes_lead_to_a_new_copy(source: Source) -> None:
@@ -158,8 +159,8 @@ def settings_that_can_stall_the_source(source: Source) -> None:
             mirror.wait_log("warning: synchronous_standby_names")
 
 
-run(
-    [
+if __name__ == "__main__":
+    cases = [
         changes_lead_to_a_new_copy,
         a_table_is_replaced_during_its_lookup,
         harmless_changes_need_no_copy,
@@ -169,4 +170,4 @@ run(
         writes_are_unblocked_between_checkpoints,
         settings_that_can_stall_the_source,
     ]
-)
+    run_functions(with_fixture(new_source, cases))

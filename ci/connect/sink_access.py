@@ -4,8 +4,12 @@ import signal
 from pathlib import Path
 
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
-from judge.connectors import COREWHEEL, Source, call, certificates, corewheel, run
-from judge.replica_set import ReplicaSet, reserve_ports, wait_for
+from judge.connectors import Source, call, certificates, corewheel, new_source
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
+from judge.suite import run_functions, with_fixture
 
 MANUAL = Path(__file__).parents[2] / "docs/sink.md"
 
@@ -83,4 +87,6 @@ def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
         assert pipeline(server, [["SELECT", "shop"], ["GET", "user:2"]])[1] == b"own" and not keys(server) and not sinks(server)
 
 
-run([sharing_and_dropping, default_names_and_invalid_arguments, tenant_with_tls_and_the_documented_privileges])
+if __name__ == "__main__":
+    cases = [sharing_and_dropping, default_names_and_invalid_arguments, tenant_with_tls_and_the_documented_privileges]
+    run_functions(with_fixture(new_source, cases))

@@ -11,10 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from connect._sink import Database, Sink, Sqlite, connect, keys, pipeline, rows, sinks
 from judge import resp
-from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
-from judge.replica_set import Node, Refused, ReplicaSet, use_default_elections, wait_for
+from judge.connectors import Source, call, corewheel, crash, new_source
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.server import Server
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions, with_fixture
 
 SEED = int(os.environ.get("SEED", 1))
 RNG = random.Random(SEED)
@@ -146,6 +150,7 @@ def moving_partitions(source: Source) -> None:
         assert rows(source) == rows(snapshot)
 
 
-print(f"SEED={SEED}")
-use_default_elections()
-run([standalone, competing_connectors, replica_set, moving_partitions])
+if __name__ == "__main__":
+    print(f"SEED={SEED}")
+    use_default_elections()
+    run_functions(with_fixture(new_source, [standalone, competing_connectors, replica_set, moving_partitions]))

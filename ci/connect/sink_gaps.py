@@ -4,9 +4,11 @@ import subprocess
 from pathlib import Path
 
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
-from judge.connectors import COREWHEEL, Source, call, corewheel, crash, run
-from judge.replica_set import wait_for
+from judge.connectors import Source, call, corewheel, crash, new_source
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions, with_fixture
 from judge.volumes import restore_snapshot, take_snapshot
 
 ONCE = ("--prefix=k:", "--once")
@@ -166,8 +168,8 @@ def a_table_that_is_being_written_is_refused(source: Source) -> None:
         assert rows(source) == keys(server)
 
 
-run(
-    [
+if __name__ == "__main__":
+    cases = [
         flushes_lose_no_unread_change,
         a_flush_that_cannot_save_the_backlog_changes_no_shard,
         a_restored_server_overwrites_no_row,
@@ -177,4 +179,4 @@ run(
         a_cluster_stops_once_another_has_written_its_table,
         a_table_that_is_being_written_is_refused,
     ]
-)
+    run_functions(with_fixture(new_source, cases))

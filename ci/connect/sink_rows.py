@@ -5,8 +5,9 @@ import os
 import random
 
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, raw, rows
-from judge.connectors import Source, call, corewheel, crash, run
-from judge.replica_set import wait_for
+from judge.connectors import Source, call, corewheel, crash, new_source
+from judge.polling import wait_for
+from judge.suite import run_functions, with_fixture
 
 HOSTILE = [b"", b"\0", b"a\0b", b"\xff\xfe", "é😀".encode(), b"'; DROP TABLE corewheel_keys; --", b'\\x41"\r\n$1', b"1", b"01", b"dump"]
 HOSTILE += [b"base64", random.Random(1).randbytes(16_000)]
@@ -176,8 +177,8 @@ def the_table_can_be_published(source: Source) -> None:
             sink.wait_equal(server)
 
 
-run(
-    [
+if __name__ == "__main__":
+    cases = [
         every_type_round_trips,
         field_ttls_do_not_become_the_ttl_of_the_key,
         expiry_flushes_and_lost_data,
@@ -187,4 +188,4 @@ run(
         a_replaced_sqlite_file_loses_no_change,
         the_table_can_be_published,
     ]
-)
+    run_functions(with_fixture(new_source, cases))

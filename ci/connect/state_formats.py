@@ -6,8 +6,9 @@ from pathlib import Path
 from string import Template
 
 from connect._sink import Contents, keys, pipeline
-from judge.connectors import Mirror, Source, call, corewheel, run
+from judge.connectors import Mirror, Source, call, corewheel, new_source
 from judge.server import Server
+from judge.suite import run_functions, with_fixture
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/mirror"
 CURRENT_VERSION = 2
@@ -127,4 +128,6 @@ def a_later_version_is_refused(source: Source) -> None:
         assert keys(server) == before
 
 
-run([every_start_leads_to_the_current_version, an_upgrade_adopts_only_rows, version_2_adopts_nothing, a_later_version_is_refused])
+if __name__ == "__main__":
+    cases = [every_start_leads_to_the_current_version, an_upgrade_adopts_only_rows, version_2_adopts_nothing, a_later_version_is_refused]
+    run_functions(with_fixture(new_source, cases))

@@ -16,13 +16,16 @@ from unittest import mock
 from azure.storage.blob import BlobServiceClient
 
 from durable.stores import S3, Bucket, environment
-from judge.etcd import process
 from judge.gcs import BUCKET, gcs
-from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, wait_for
+from judge.polling import wait_for
+from judge.ports import LOOPBACK, reserve_ports
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.server import Server
 from judge.sharded import ShardedCluster
+from judge.suite import run_classes
 
-COREWHEEL = os.environ["COREWHEEL"]
 AZURE_KEY = base64.b64encode(b"a key for the stand-in").decode()
 # It does not compress, and needs two parts.
 LARGE = random.Random(1).randbytes(9 << 20)
@@ -142,4 +145,4 @@ class Clouds(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

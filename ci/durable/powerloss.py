@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from durable import lives
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.report import Report
 
 IMAGE_BYTES = 512 << 20

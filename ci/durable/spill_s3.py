@@ -1,10 +1,10 @@
 """Backups of incremental snapshots share their spill segments in an S3 bucket too."""
 
 import os
-import unittest
 
 from durable import stores
 from e2e.spill_snapshots import Case
+from judge.suite import run_classes
 
 
 class S3(Case):
@@ -16,4 +16,4 @@ class S3(Case):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

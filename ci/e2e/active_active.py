@@ -4,7 +4,6 @@
 import contextlib
 import itertools
 import json
-import os
 import random
 import socket
 import socketserver
@@ -16,13 +15,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from judge import resp
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.regions import Relay
-from judge.replica_set import Refused, wait_for
 from judge.server import Server
 from judge.sharded import ShardedCluster, key_in
+from judge.suite import run_classes
 from judge.volumes import restore_snapshot, take_snapshot
 
-BINARY = os.environ["COREWHEEL"]
 # Both directions together. The delay each way is 40 ms.
 ROUND_TRIP_MS = 80
 
@@ -77,7 +78,7 @@ class ActiveActive(unittest.TestCase):
         path = Path(self.enterContext(tempfile.TemporaryDirectory())) / "secret"
         path.write_text(secret)
         flags = ["--region", name, "--replica-set-name", name, "--peer-secret-file", str(path), "--durability", "batch", *flags]
-        cluster = ShardedCluster(BINARY, groups, nodes, flags=flags)
+        cluster = ShardedCluster(COREWHEEL, groups, nodes, flags=flags)
         if data:
             data.rename(cluster.first.nodes[0].dir)
         return self.enterContext(cluster)
@@ -325,7 +326,7 @@ class ActiveActive(unittest.TestCase):
     def test_a_stored_ceiling_still_reveals_the_rollback(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         subprocess.run(["tar", "-C", root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v6-ceilings.tar.xz"], check=True)
-        with Server([BINARY, "server"], extra=["--dir", str(root / "data")]) as server, server.client() as client:
+        with Server([COREWHEEL, "server"], extra=["--dir", str(root / "data")]) as server, server.client() as client:
             wait_for("recovery", lambda: client.call("GET", "key") == b"later")
             self.assertIn("lacks writes", client.call("SINK", "READ", "sink", (root / "cursor").read_bytes()))
             wait_for("the report", lambda: "lacks writes" in str(status(client)[0]["sinks"][0]["error"]))
@@ -376,4 +377,4 @@ class ActiveActive(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -4,12 +4,14 @@ import csv
 import os
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from typing import Any
 
-from durable.witness import wait_loaded
+from judge.commands import wait_loaded
+from judge.polling import NO_TIMEOUT, wait_strictly
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions
 
 BENCHMARK = Path(os.environ["VALKEY_SERVER"]).with_name("valkey-benchmark")
 READERS: dict[bytes, list[str]] = {
@@ -52,30 +54,36 @@ def kill_under_load(server: Server) -> list[int]:
     """Increments counters in database 1. Returns values read just before the kill, which are durable because a client saw them."""
     command = benchmark(server, "--dbnum", "1", "-n", "10000000", "-t", "incr")
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
+
+        def enough_increments() -> list[int] | None:
+            seen = counters(server)
+            if sum(seen) >= 5000:
+                return seen
+            assert load.poll() is None, "valkey-benchmark ended before the kill"
+            return None
+
         try:
-            while sum(seen := counters(server)) < 5000:
-                assert load.poll() is None, "valkey-benchmark ended before the kill"
-                time.sleep(0.02)
+            seen = wait_strictly("5000 increments", enough_increments, NO_TIMEOUT)
             server.kill()
             return seen
         finally:
             load.kill()
 
 
-def main() -> None:
-    with tempfile.TemporaryDirectory() as directory, Server([os.environ["COREWHEEL"], "server"], extra=["--dir", directory]) as server:
-        wait_loaded(server.port, server)
+def crash_under_benchmark() -> None:
+    with tempfile.TemporaryDirectory() as directory, Server([COREWHEEL, "server"], extra=["--dir", directory]) as server:
+        wait_loaded(server)
         run_default_tests(server)
         before = contents(server)
         assert len(before) > len(COUNTERS)
         seen = kill_under_load(server)
         server.start()
-        wait_loaded(server.port, server)
+        wait_loaded(server)
         assert contents(server) == before, "database 0 changed across the restart"
         assert all(now >= then for now, then in zip(counters(server), seen, strict=True)), "increments were lost"
         run_default_tests(server)
-    print(f"pass  {len(before)} keys and {sum(seen)} increments survived kill -9")
+    print(f"{len(before)} keys and {sum(seen)} increments survived kill -9")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([crash_under_benchmark])

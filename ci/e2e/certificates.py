@@ -1,7 +1,6 @@
 """Certificates reload when their files change, and their expiry shows in INFO, the metrics, `status` and `doctor`."""
 
 import json
-import os
 import shutil
 import socket
 import ssl
@@ -14,10 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from judge import resp
-from judge.replica_set import ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.server import Server, free_port
+from judge.suite import run_classes
 
-COREWHEEL = os.environ["COREWHEEL"]
 DAY_S = 86_400
 
 
@@ -125,4 +126,4 @@ class Certificates(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -10,11 +10,11 @@ import unittest
 import urllib.request
 from pathlib import Path
 
-from durable.witness import wait_loaded
+from judge.commands import wait_loaded
+from judge.program import COREWHEEL
 from judge.resp import encode
 from judge.server import Server
-
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
+from judge.suite import run_classes
 
 
 def run(arguments: str, stdin: bytes = b"", status: int = 0) -> str:
@@ -27,7 +27,7 @@ class Scripting(unittest.TestCase):
     def setUp(self) -> None:
         self.directory = self.enterContext(tempfile.TemporaryDirectory())
         self.server = self.enterContext(Server([COREWHEEL, "server"], extra=["--dir", f"{self.directory}/data"]))
-        wait_loaded(self.server.port, self.server)
+        wait_loaded(self.server)
         self.client = self.enterContext(self.server.client())
         self.cli = f"cli -p {self.server.port}"
 
@@ -103,4 +103,4 @@ class Demo(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -1,24 +1,21 @@
 """Operating a replica set: options, discovery, membership changes, refused peers, forced recovery and the demo."""
 
 import json
-import os
 import re
 import socket
 import subprocess
 import tempfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from judge.replica_set import Node, ReplicaSet, wait_for
-
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
+from judge.polling import wait_for
+from judge.program import COREWHEEL, run_tool
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_functions
 
 
 def run(arguments: str, status: int = 0) -> str:
-    done = subprocess.run([COREWHEEL, *arguments.split()], capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == status, done
-    return done.stdout + done.stderr
+    return run_tool(*arguments.split(), status=status, timeout_s=120)
 
 
 def member(observer: Node, node: Node) -> Any:
@@ -184,14 +181,6 @@ def demo() -> None:
     assert not Path(re.findall(r"running in (\S+):", output)[0]).exists()
 
 
-def main() -> None:
-    cases = [forced_recovery, replacement_and_removal, learners_and_priority, refused_peers, demo, invalid_options]
-    # The cases mostly wait for timeouts.
-    with ThreadPoolExecutor(3) as pool:
-        for case, result in [(case, pool.submit(case)) for case in cases]:
-            result.result()
-            print("ok", case.__name__, flush=True)
-
-
 if __name__ == "__main__":
-    main()
+    # The cases mostly wait for timeouts.
+    run_functions([forced_recovery, replacement_and_removal, learners_and_priority, refused_peers, demo, invalid_options], threads=3)

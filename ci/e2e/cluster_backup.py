@@ -14,10 +14,12 @@ from http import HTTPStatus
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import Node, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node
 from judge.sharded import ShardedCluster, key_in
+from judge.suite import run_functions
 
-COREWHEEL = os.environ["COREWHEEL"]
 CHAINS = 3
 # The hash tags that a chain cycles through: alternately in `g1`, and in a partition of `main` that is about to move.
 TAGS: list[str] = []
@@ -134,7 +136,7 @@ def check_data_directory_is_no_store(directory: Path) -> None:
         assert done.returncode == 2 and "is a data directory, not a store" in done.stderr, done
 
 
-def main() -> None:
+def backups_during_moves() -> None:
     with tempfile.TemporaryDirectory() as folder:
         store, archive = Path(folder, "store"), Path(folder, "archive")
         # The stall detector must not end the script of `check_pause_is_bounded`, however long the backup takes to fail.
@@ -193,8 +195,7 @@ def main() -> None:
         assert f"--backup: {last} (the original)" in restore(store, Path(folder, "refused")).stderr
         assert "choose with --node" in restore(store, Path(folder, "refused"), "--to-time", str(now_ms())).stderr
         assert restore(store, Path(folder, "original"), "--backup", last).returncode == 0
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([backups_during_moves])

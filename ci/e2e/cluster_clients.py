@@ -10,7 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_functions
 
 ALERTS = Path(__file__).resolve().parents[2] / "packaging/observe/alerts.yaml"
 
@@ -194,9 +197,9 @@ def minority(cluster: ReplicaSet) -> None:
     assert (status, problem["code"]) == (503, "clusterdown"), problem
 
 
-def main() -> None:
+def clients_of_a_replica_set() -> None:
     # A member that stalls on a busy machine must not be reported as down.
-    cluster = ReplicaSet(os.environ["COREWHEEL"], flags=["--peer-suspect-ms", "5000"])
+    cluster = ReplicaSet(COREWHEEL, flags=["--peer-suspect-ms", "5000"])
     tls = tls_flags(cluster.root / "tls")
     for node in cluster.nodes:
         node.flags += [*tls, "--audit-log", str(node.dir.with_suffix(".audit"))]
@@ -205,8 +208,7 @@ def main() -> None:
         steady = (roles, sentinel, slots, publish, forwarding, blocking_call, metrics)
         for case in (*steady, transfer_under_load, foreign_certificate, minority):
             case(cluster)
-            print("ok", case.__name__, flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([clients_of_a_replica_set])

@@ -1,22 +1,20 @@
 """Members that are half alive: who leads, what the probes and tools report, and what happens to clients."""
 
 import os
-import subprocess
-import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL, tool_outcome
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_functions
 
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
 # A busy machine stalls a healthy process for up to three seconds.
 FLAGS = ["--peer-election-ms", "4000", "--peer-stall-ms", "5000"]
 
 
 def tool(node: Node, *arguments: str) -> tuple[int, str]:
-    done = subprocess.run([COREWHEEL, *arguments, "-p", str(node.port)], capture_output=True, text=True, timeout=60, check=False)
-    return done.returncode, done.stdout + done.stderr
+    return tool_outcome(node.port, *arguments, timeout_s=60)
 
 
 def probe(node: Node, path: str) -> int:
@@ -157,7 +155,7 @@ def damaged_snapshot() -> None:
             learner.kill()
 
 
-def main() -> None:
+if __name__ == "__main__":
     cases = [
         first_node_loses_its_disk,
         endless_script_on_a_follower,
@@ -166,14 +164,5 @@ def main() -> None:
         damaged_snapshot,
         isolated_leader,
     ]
-    by_name = {case.__name__: case for case in cases}
-    chosen = [by_name[name] for name in sys.argv[1:] or by_name]
     # The cases mostly wait for timeouts.
-    with ThreadPoolExecutor(3) as pool:
-        for case, result in [(case, pool.submit(case)) for case in chosen]:
-            result.result()
-            print("ok", case.__name__, flush=True)
-
-
-if __name__ == "__main__":
-    main()
+    run_functions(cases, threads=3)

@@ -1,18 +1,20 @@
 """The slow log, the audit log, ACL changes and replica roles apply to split, blocked and service commands."""
 
 import json
-import tempfile
 from pathlib import Path
 
-from e2e.coordination import HOUR_MS, call, connect, server
-from e2e.system_records import COREWHEEL, wait_until
+from e2e.coordination import HOUR_MS
 from judge import resp
+from judge.commands import call, connect
+from judge.polling import wait_strictly
+from judge.program import COREWHEEL, resp_server
 from judge.replica_data import error_of
 from judge.replica_set import ReplicaSet
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 
 def split_commands_are_logged_once(_: Path) -> None:
-    with server() as target, connect(target) as client:
+    with resp_server() as target, connect(target) as client:
         call(client, "CONFIG SET slowlog-log-slower-than 0")
         for line in ("MSET x 1 y 2 z 3 w 4", "MGET x y z w", "DEL x y z w", "SADD a 1 2", "SMOVE a b 1", "KEYS *", "SCAN 0", "FLUSHALL"):
             call(client, "SLOWLOG RESET")
@@ -22,7 +24,7 @@ def split_commands_are_logged_once(_: Path) -> None:
 
 
 def revoking_access_ends_a_wait(_: Path) -> None:
-    with server() as target, connect(target) as admin:
+    with resp_server() as target, connect(target) as admin:
         for line in ("ACL SETUSER app on nopass +@all ~*", f"LEASE.GRANT {HOUR_MS} ID 1", f"LEASE.GRANT {HOUR_MS} ID 2"):
             call(admin, line)
         call(admin, "LOCK.ACQUIRE m 1")
@@ -31,7 +33,7 @@ def revoking_access_ends_a_wait(_: Path) -> None:
             clients.append(connect(target))
             call(clients[-1], "AUTH app x")
             clients[-1].send(resp.encode([*line.split(), "BLOCK", 0]))
-        wait_until(lambda: int(resp.info(admin, "clients")["blocked_clients"]) == len(clients))
+        wait_strictly("the clients to block", lambda: int(resp.info(admin, "clients")["blocked_clients"]) == len(clients))
         for line in ("ACL SETUSER app resetkeys ~public", "KV.PUT secret 1", "KV.PUT public 1"):
             call(admin, line)
         assert clients[0].value()[2][0][1][0] == b"public"
@@ -46,7 +48,7 @@ def revoking_access_ends_a_wait(_: Path) -> None:
 
 def service_administration_is_audited(root: Path) -> None:
     log = root / "audit.log"
-    with server("--audit-log", log) as target, connect(target) as client:
+    with resp_server("--audit-log", log) as target, connect(target) as client:
         commands = [
             line.split()
             for line in (
@@ -61,7 +63,7 @@ def service_administration_is_audited(root: Path) -> None:
         ]
         for command in commands:
             client.call(*command)
-        wait_until(lambda: "FLUSHDB" in log.read_text() and log.read_text().endswith("\n"))
+        wait_strictly("the audit log", lambda: "FLUSHDB" in log.read_text() and log.read_text().endswith("\n"))
         logged = [json.loads(line)["what"] for line in log.read_text().splitlines()]
         assert logged[1:] == commands, logged
 
@@ -72,17 +74,6 @@ def followers_refuse_to_reload(_: Path) -> None:
             assert error_of(cluster.followers()[0], "DEBUG", name).startswith(("READONLY", "CLUSTERDOWN")), name
 
 
-def main() -> None:
-    for case in (
-        split_commands_are_logged_once,
-        revoking_access_ends_a_wait,
-        service_administration_is_audited,
-        followers_refuse_to_reload,
-    ):
-        with tempfile.TemporaryDirectory() as root:
-            case(Path(root))
-        print("ok", case.__name__)
-
-
 if __name__ == "__main__":
-    main()
+    cases = [split_commands_are_logged_once, revoking_access_ends_a_wait, service_administration_is_audited, followers_refuse_to_reload]
+    run_functions(with_fixture(temporary_directory, cases))

@@ -1,6 +1,7 @@
 """The console's files and the HTTP routes behind it. The browser tests are in gateway/console/tests."""
 
 import base64
+import http.client
 import json
 import os
 import random
@@ -9,14 +10,19 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import urlencode
 
-from judge.gateway import Gateway, check, until
+from judge.gateway import Gateway, check
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.replica_set import ReplicaSet
+from judge.suite import run_classes
 
 ADMIN = "default:sesame"
+wait_for_http = partial(wait_for, interval_s=0.02, ignoring=(OSError, http.client.HTTPException))
 
 
 class Console(unittest.TestCase):
@@ -24,7 +30,7 @@ class Console(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        options = SimpleNamespace(server=[os.environ["COREWHEEL"], "server"], cores="0,0,0")
+        options = SimpleNamespace(server=[COREWHEEL, "server"], cores="0,0,0")
         cls.gateway = cls.enterClassContext(Gateway(options, password="sesame"))
 
     def get(self, path: str, **query: Any) -> Any:
@@ -125,7 +131,7 @@ class Console(unittest.TestCase):
         # On a busy machine, the server's limit could be reached before the gateway has filled its backlog.
         self.call("CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 0 0")
         with subscribe(url, ADMIN) as feed, self.gateway.server.client() as client:
-            until("the unread feed is dropped", lambda: 0 in [client.call("PUBLISH", "news", "x" * 100_000) for _ in range(50)], 60)
+            wait_for_http("the unread feed to be dropped", lambda: 0 in [client.call("PUBLISH", "news", "x" * 100_000) for _ in range(50)])
             first, *_, error = (event for event in feed if event.get("items") != [])
             self.assertEqual((first["items"][0]["omitted_bytes"], error["code"]), (100_000 - 65_536, "overflow"))
         for query in ["", "channel=a&pattern=b", "channel=a&seconds=3601"]:
@@ -153,7 +159,7 @@ class Console(unittest.TestCase):
         self.assertIn("password required on 127.0.0.1", [finding["measured"] for finding in self.get("/v1/doctor")])
 
     def test_timeseries(self) -> None:
-        until("a sample has traffic", lambda: any(sample["commands_per_s"] for sample in self.get("/v1/timeseries")["samples"]), 60)
+        wait_for_http("a sample with traffic", lambda: any(sample["commands_per_s"] for sample in self.get("/v1/timeseries")["samples"]))
         last = self.get("/v1/timeseries")["samples"][-1]
         self.assertEqual(len(last["core_load"]), 3)
         self.assertNotIn(last, self.get("/v1/timeseries", after_ms=last["time_ms"])["samples"])
@@ -163,9 +169,9 @@ class Console(unittest.TestCase):
 
 class Replicated(unittest.TestCase):
     def test_a_script_error_is_not_mistaken_for_a_redirect(self) -> None:
-        with ReplicaSet(os.environ["COREWHEEL"], 1) as cluster:
+        with ReplicaSet(COREWHEEL, 1) as cluster:
             url = f"http://127.0.0.1:{cluster.leader().http_port}"
-            until("the gateway reaches the leader", lambda: urllib.request.urlopen(f"{url}/v1/keys", timeout=30).read())
+            wait_for_http("the gateway to reach the leader", lambda: urllib.request.urlopen(f"{url}/v1/keys", timeout=30).read())
             command = ["EVAL", "redis.call('INCR', KEYS[1]) return {err='READONLY from the script'}", "1", "runs"]
             request = urllib.request.Request(f"{url}/v1/commands", json.dumps({"command": command}).encode())
             request.add_header("Content-Type", "application/json")
@@ -178,12 +184,12 @@ class Replicated(unittest.TestCase):
             with urllib.request.urlopen(f"http://{address}{path}", timeout=30) as response:
                 return json.load(response)
 
-        with ReplicaSet(os.environ["COREWHEEL"], 3) as cluster:
-            until("the gateways", lambda: all(node.http("GET", "/readyz")[0] == 200 for node in cluster.nodes))
+        with ReplicaSet(COREWHEEL, 3) as cluster:
+            wait_for_http("the gateways", lambda: all(node.http("GET", "/readyz")[0] == 200 for node in cluster.nodes))
             leader = f"127.0.0.1:{cluster.leader().http_port}"
-            until("all nodes have joined", lambda: [node["role"] for node in get(leader, "/v1/nodes")].count("follower") == 2)
+            wait_for_http("all nodes to join", lambda: [node["role"] for node in get(leader, "/v1/nodes")].count("follower") == 2)
             own, other, _ = nodes = sorted(get(leader, "/v1/nodes"), key=lambda node: node["role"])
-            until("the follower knows them", lambda: len(get(own["http_address"], "/v1/nodes")) == 3)
+            wait_for_http("the follower to know them", lambda: len(get(own["http_address"], "/v1/nodes")) == 3)
             for node in nodes:
                 forwarded = get(own["http_address"], f"/v1/status?node={node['id']}")
                 self.assertEqual(forwarded["pid"], get(node["http_address"], "/v1/status")["pid"])
@@ -207,4 +213,4 @@ def node_at(boxes: list[list[float]], x: float, y: float) -> int:
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -9,13 +9,14 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from conformance.forbidding import PROFILE, ready
-from judge.cases import run_cases
+from conformance.forbidding import PROFILE
+from judge.commands import wait_gateway_ready
+from judge.program import COREWHEEL
 from judge.replica_set import ReplicaSet
 from judge.server import Server
+from judge.suite import run_functions, temporary_directory, with_arguments
 
 CI = Path(__file__).resolve().parents[1]
-COREWHEEL = os.environ["COREWHEEL"]
 CONFINED = [sys.executable, str(CI / "judge/confined.py"), "--profile", PROFILE]
 
 
@@ -64,7 +65,7 @@ def case_administration_under_seccomp(scratch: Path) -> None:
     acl.touch()
     flags = [f"--config={config}", f"--aclfile={acl}", f"--dir={data}", "--unixsocketperm=770"]
     with Server([*CONFINED, COREWHEEL, "server"], cores="0,0", unixsocket=str(socket), extra=flags) as server:
-        ready(server)
+        wait_gateway_ready(server)
         assert socket.stat().st_mode & 0o777 == 0o770
         with server.client(timeout=60) as client:
             for command in ("SET key value", "CONFIG SET timeout 77", "CONFIG REWRITE", "ACL SAVE", "SAVE"):
@@ -106,9 +107,15 @@ def case_traces_without_certificates(scratch: Path) -> None:
         raise AssertionError(f"no traces arrived:\n{server.log()}")
 
 
-CASES = [case_runtime_can_drop_privileges, case_hot_restart_can_signal_a_process, case_administration_under_seccomp,
-         case_replica_set_under_seccomp, case_s3_without_certificates, case_traces_without_certificates]
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as directory:
-        sys.exit(run_cases("container", CASES, sys.argv[1:], Path(directory)))
+    cases = [
+        case_runtime_can_drop_privileges,
+        case_hot_restart_can_signal_a_process,
+        case_administration_under_seccomp,
+        case_replica_set_under_seccomp,
+        case_s3_without_certificates,
+        case_traces_without_certificates,
+    ]
+    with temporary_directory() as directory:
+        run_functions(with_arguments(cases, directory))

@@ -4,44 +4,16 @@ import json
 import os
 import signal
 import socket
-import tempfile
 from pathlib import Path
 from typing import Any
 
-from durable.witness import wait_loaded
-from e2e.system_records import COREWHEEL, run, tool, wait_until
 from judge import resp
-from judge.server import Server
+from judge.commands import call, connect, refused, run_script, start
+from judge.polling import wait_strictly
+from judge.program import resp_server, run_tool
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 HOUR_MS = 3_600_000
-
-
-def server(*flags: str | Path, cores: int = 3) -> Server:
-    cpus = ",".join(str(core % (os.cpu_count() or 1)) for core in range(cores))
-    return Server([COREWHEEL, "server"], cores=cpus, extra=["--http-port", "off", "--grpc-port", "off", *map(str, flags)])
-
-
-def connect(target: Server) -> resp.Client:
-    wait_loaded(target.port, target)
-    return target.client(timeout=60)
-
-
-def call(client: resp.Client, line: str) -> Any:
-    reply = client.call(*line.split(" "))
-    assert not isinstance(reply, resp.Error), (line, reply)
-    return reply
-
-
-def refused(client: resp.Client, code: str, *lines: str) -> None:
-    for line in lines:
-        reply = client.call(*line.split(" "))
-        assert isinstance(reply, resp.Error) and reply.startswith(code), (line, reply)
-
-
-def start(target: Server, line: str) -> resp.Client:
-    client = connect(target)
-    client.send(resp.encode(line.split()))
-    return client
 
 
 def fill(client: resp.Client, prefix: str) -> None:
@@ -55,7 +27,7 @@ def contents(client: resp.Client) -> list[Any]:
 
 
 def watches_and_locks_block(root: Path) -> None:
-    with server("--dir", root) as target, connect(target) as client:
+    with resp_server("--dir", root) as target, connect(target) as client:
         watchers = [start(target, "KV.WATCH app/ PREFIX FROM 2 NOPUT BLOCK 0") for _ in range(6)]
         client.pipeline_raw([line.split() for line in ("KV.PUT other 1", "KV.INCR app/a TTL 50")])
         assert all(watcher.value() == [4, 5, [[b"delete", [b"app/a", b"", 0, 4, 0, 0], None]]] for watcher in watchers)
@@ -65,9 +37,9 @@ def watches_and_locks_block(root: Path) -> None:
         for lease in range(1, 6):
             call(client, f"LEASE.GRANT {HOUR_MS} ID {lease}")
             contenders.append(start(target, f"LOCK.ACQUIRE m {lease} BLOCK 0"))
-            wait_until(lambda: len(call(client, "LOCK.QUEUE m")[1]) == len(contenders))
+            wait_strictly("the contender to queue", lambda: len(call(client, "LOCK.QUEUE m")[1]) == len(contenders))
         contenders[1].close()
-        wait_until(lambda: call(client, "KV.GET m/2") is None)
+        wait_strictly("the contender to leave", lambda: call(client, "KV.GET m/2") is None)
         assert call(client, "LOCK.ACQUIRE m 2 BLOCK 10") is None
         for lease in (1, 3, 4, 5):
             assert contenders[lease - 1].value()[1:] == [b"m/%d" % lease, 4 + lease]
@@ -77,11 +49,11 @@ def watches_and_locks_block(root: Path) -> None:
 
 def acls_cover_ranges_and_leases(root: Path) -> None:
     log = root / "access.log"
-    with server("--access-log", log, "--access-log-prefixes", "secret/") as target, connect(target) as admin:
+    with resp_server("--access-log", log, "--access-log-prefixes", "secret/") as target, connect(target) as admin:
         for line in ("ACL SETUSER app on nopass +@all ~app/* %W~inbox/*", f"LEASE.GRANT {HOUR_MS} ID 1", "KV.PUT secret/a 1 LEASE 1"):
             call(admin, line)
         call(admin, "KV.RANGE a TO z")
-        wait_until(lambda: log.exists() and log.read_text().count("\n") == 3)
+        wait_strictly("the access log", lambda: log.exists() and log.read_text().count("\n") == 3)
         assert [json.loads(line)["what"] for line in log.read_text().splitlines()[1:]] == [["KV.PUT", "secret/a"], ["KV.RANGE", "a"]]
         for client in [connect(target) for _ in range(4)]:
             for line in ("AUTH app x", "KV.RANGE app/ PREFIX", "KV.RANGE app/x TO app0", "KV.PUT inbox/a 1", "LEASE.TTL 1"):
@@ -93,14 +65,14 @@ def acls_cover_ranges_and_leases(root: Path) -> None:
 
 
 def stores_are_outside_the_keyspace(_: Path) -> None:
-    with server() as target, connect(target) as client, socket.create_connection(("127.0.0.1", target.port), timeout=60) as replica:
+    with resp_server() as target, connect(target) as client, socket.create_connection(("127.0.0.1", target.port), timeout=60) as replica:
         fill(client, "versioned")
         replica.sendall(resp.encode(["SYNC"]))
-        wait_until(lambda: "online" in resp.info(client, "replication").get("slave0", ""))
+        wait_strictly("the replica", lambda: "online" in resp.info(client, "replication").get("slave0", ""))
         call(client, "KV.PUT versioned 1")
         before = contents(client)
         assert call(client, "KEYS *") == [] and call(client, "DEL kv versioned") == 0
-        run(target, "SWAPDB 0 1; FLUSHALL; SET last-write 1; MULTI; KV.PUT a 1 => ERR; EXEC => EXECABORT")
+        run_script(target, "SWAPDB 0 1; FLUSHALL; SET last-write 1; MULTI; KV.PUT a 1 => ERR; EXEC => EXECABORT")
         refused(client, "ERR", "EVAL return(redis.call('KV.PUT','a','1')) 0")
         assert contents(client) == before
         stream = b""
@@ -113,7 +85,7 @@ def stores_are_outside_the_keyspace(_: Path) -> None:
 
 def memory_limits_refuse_writes(_: Path) -> None:
     for limit in ("NAMESPACE CONFIG 0 max-memory 8mb", "CONFIG SET maxmemory 16mb"):
-        with server("--maxmemory-policy", "allkeys-lru") as target, connect(target) as client:
+        with resp_server("--maxmemory-policy", "allkeys-lru") as target, connect(target) as client:
             call(client, limit)
             fill_to_the_limit(client)
 
@@ -126,33 +98,33 @@ def fill_to_the_limit(client: resp.Client) -> None:
     _, deleted, _ = call(client, "KV.DEL k PREFIX")
     assert deleted == stored
     # The deleted versions are compacted automatically.
-    wait_until(lambda: isinstance(client.call("KV.PUT", "k", "v"), list))
+    wait_strictly("a write to succeed", lambda: isinstance(client.call("KV.PUT", "k", "v"), list))
 
 
 def crash_and_backup(root: Path) -> None:
-    with server("--dir", root / "data") as target, connect(target) as client:
+    with resp_server("--dir", root / "data") as target, connect(target) as client:
         fill(client, "snapshot")
-        run(target, "NAMESPACE CREATE shop => 1; SELECT shop; KV.PUT a 1 => 2; SAVE; NAMESPACE DROP shop; KV.GET a => -1")
+        run_script(target, "NAMESPACE CREATE shop => 1; SELECT shop; KV.PUT a 1 => 2; SAVE; NAMESPACE DROP shop; KV.GET a => -1")
         fill(client, "log")
         expected = contents(client)
-        tool("backup", "create", "--dir", root / "data", "--to", root / "backups")
+        run_tool("backup", "create", "--dir", root / "data", "--to", root / "backups")
         target.kill()
-    tool("check", root / "data")
-    tool("restore", "--from", root / "backups", "--dir", root / "restored", "--keep-counters")
+    run_tool("check", root / "data")
+    run_tool("restore", "--from", root / "backups", "--dir", root / "restored", "--keep-counters")
     for name, cores in (("data", 2), ("restored", 1)):
-        with server("--dir", root / name, cores=cores) as target, connect(target) as client:
+        with resp_server("--dir", root / name, cores=cores) as target, connect(target) as client:
             assert contents(client) == expected
-            run(target, "SELECT 1; KV.GET a => -1")
+            run_script(target, "SELECT 1; KV.GET a => -1")
 
 
 def repair_skips_a_damaged_revision(root: Path) -> None:
-    with server("--dir", root) as target, connect(target) as client:
+    with resp_server("--dir", root) as target, connect(target) as client:
         for line in ("KV.PUT a 1", "KV.PUT b damage-here", "KV.PUT c 3"):
             call(client, line)
     (segment,) = (path for path in root.glob("log/*.log") if b"damage-here" in path.read_bytes())
     segment.write_bytes(segment.read_bytes().replace(b"damage-here", b"DAMAGE-HERE"))
-    tool("repair", "--skip", root)
-    with server("--dir", root) as target, connect(target) as client:
+    run_tool("repair", "--skip", root)
+    with resp_server("--dir", root) as target, connect(target) as client:
         assert call(client, "KV.RANGE a TO z")[3] == [[b"a", b"1", 2, 2, 1, 0], [b"c", b"3", 4, 4, 1, 0]]
         assert call(client, "KV.GET a REV 2")[1] == b"1"
         # A watcher that is past the skipped revision has a key that no longer exists.
@@ -161,12 +133,12 @@ def repair_skips_a_damaged_revision(root: Path) -> None:
 
 def hot_restart(root: Path) -> None:
     for flags in ([], ["--dir", str(root)]):
-        with server(*flags) as old, connect(old) as client:
+        with resp_server(*flags) as old, connect(old) as client:
             fill(client, "a")
             expected = contents(client)
-            wait_until(lambda: "durability " in old.log())
+            wait_strictly("the startup banner", lambda: "durability " in old.log())
             os.kill(old.pid, signal.SIGUSR2)
-            wait_until(lambda: not old.alive())
+            wait_strictly("the old process to exit", lambda: not old.alive())
             successor = int(resp.info(client, "server")["process_id"])
             try:
                 assert contents(client) == expected
@@ -174,8 +146,8 @@ def hot_restart(root: Path) -> None:
                 os.kill(successor, signal.SIGKILL)
 
 
-def main() -> None:
-    for case in (
+if __name__ == "__main__":
+    cases = [
         watches_and_locks_block,
         acls_cover_ranges_and_leases,
         stores_are_outside_the_keyspace,
@@ -183,11 +155,5 @@ def main() -> None:
         crash_and_backup,
         repair_skips_a_damaged_revision,
         hot_restart,
-    ):
-        with tempfile.TemporaryDirectory() as root:
-            case(Path(root))
-        print("ok", case.__name__)
-
-
-if __name__ == "__main__":
-    main()
+    ]
+    run_functions(with_fixture(temporary_directory, cases))

@@ -10,10 +10,11 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from judge.etcd import process, standalone
-from judge.replica_set import wait_for
-
-COREWHEEL = os.environ["COREWHEEL"]
+from judge.etcd import standalone
+from judge.polling import wait_for
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.suite import run_classes
 
 
 def next_event(stream: http.client.HTTPResponse, name: str) -> tuple[str | None, Any]:
@@ -160,4 +161,4 @@ class Coordination(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -1,16 +1,17 @@
 """Copied, restored, rolled-back and wiped directories do not pass as the original. The simulator covers elections."""
 
-import os
 import shutil
 import subprocess
 import tempfile
 from pathlib import Path
 
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.replica_data import error_of
-from judge.replica_set import QUICK_ELECTIONS, Node, ReplicaSet, wait_for
+from judge.replica_set import QUICK_ELECTIONS, Node, ReplicaSet
 from judge.sharded import ShardedCluster, key_in
+from judge.suite import run_functions
 
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
 FIXTURE = Path(__file__).resolve().parents[1] / "fixtures/formats/v6-watermarks.tar.xz"
 PARTITION = 7
 KEYS = {"main": key_in(0), "g1": key_in(PARTITION)}
@@ -120,7 +121,7 @@ def rolled_back_group(spare: ReplicaSet) -> None:
     wait_for("the new address", lambda: other.address in error_of(first, "GET", KEYS["g1"]))
 
 
-def main() -> None:
+def copies_are_not_the_original() -> None:
     with tempfile.TemporaryDirectory() as store, ReplicaSet(COREWHEEL, 0, flags=QUICK_ELECTIONS) as spare:
         with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=["--backup-to", store, *QUICK_ELECTIONS]) as cluster:
             cluster.call("REPLICASET", "PIN", PARTITION, "g1")
@@ -135,8 +136,7 @@ def main() -> None:
             assert all(node.call("ACL", "GETUSER", "drill") is None and len(node.status()["members"]) == 1 for node in cluster.live())
             wiped_first_group(cluster)
         rolled_back_group(spare)
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([copies_are_not_the_original])

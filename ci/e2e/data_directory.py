@@ -4,32 +4,26 @@ import json
 import os
 import signal
 import subprocess
-import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from durable.witness import wait_loaded
 from judge import resp
+from judge.commands import wait_loaded
+from judge.polling import wait_for
+from judge.program import COREWHEEL, run_tool
 from judge.server import Server, wait_unheard
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 CI = Path(__file__).resolve().parents[1]
-COREWHEEL = os.environ["COREWHEEL"]
 SNAPSHOT_ONLY = ("--set", "appendonly=no", "--set", "save=3600 1")
-
-
-def run(*arguments: str | Path, status: int = 0) -> str:
-    done = subprocess.run([COREWHEEL, *arguments], capture_output=True, text=True, check=False)
-    assert done.returncode == status, f"{arguments}: exit status {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout + done.stderr
 
 
 @contextmanager
 def serve(directory: Path, *flags: str, cores: str = "0,0") -> Iterator[tuple[Server, resp.Client]]:
     extra = ["--dir", str(directory), "--log-segment-bytes", "64kb", "--http-port", "off", "--grpc-port", "off", *flags]
     with Server([COREWHEEL, "server"], cores=cores, extra=extra) as server:
-        wait_loaded(server.port, server)
+        wait_loaded(server)
         with server.client() as client:
             yield server, client
 
@@ -43,12 +37,12 @@ def skewed_wal(root: Path) -> None:
     data, store, restored = root / "data", root / "store", root / "restored"
     (data / "log/leftover.tmp").touch()
     before = contents(data)
-    totals = next(line for line in run("check", data).splitlines() if line.endswith("recovered, 0 ambiguous, 0 skipped"))
-    assert totals in run("repair", data, "--skip", status=2)
+    totals = next(line for line in run_tool("check", data).splitlines() if line.endswith("recovered, 0 ambiguous, 0 skipped"))
+    assert totals in run_tool("repair", data, "--skip", status=2)
     assert contents(data) == before
-    run("backup", "create", "--dir", data, "--to", store)
-    assert totals in run("backup", "verify", "--from", store)
-    run("restore", "--from", store, "--dir", restored)
+    run_tool("backup", "create", "--dir", data, "--to", store)
+    assert totals in run_tool("backup", "verify", "--from", store)
+    run_tool("restore", "--from", store, "--dir", restored)
     keys = (root / "acknowledged.txt").read_text().split()
     assert keys
     for directory, cores in ((data, "0,0"), (data, "0,0,0"), (restored, "0")):
@@ -64,16 +58,16 @@ def snapshot_only(root: Path) -> None:
     data, store = root / "data", root / "store"
     with serve(data, *SNAPSHOT_ONLY) as (server, client):
         client.call("SAVE")
-        saved = json.loads(run("backup", "create", "--dir", data, "--to", store, "--json").splitlines()[0])
+        saved = json.loads(run_tool("backup", "create", "--dir", data, "--to", store, "--json").splitlines()[0])
         client.call("MSET", "a", "1", "b", "2")
-        output = run("backup", "create", "--dir", data, "--to", store, "--json")
+        output = run_tool("backup", "create", "--dir", data, "--to", store, "--json")
         assert "not in this backup; run SAVE" in output, output
         assert json.loads(output.splitlines()[0])["until_ms"] == saved["until_ms"]
         assert server.stop() == 0
-    assert "warning" not in run("backup", "verify", "--from", store)
+    assert "warning" not in run_tool("backup", "verify", "--from", store)
     with serve(data) as (_, client):
         assert client.call("DBSIZE") == 2
-        assert "warning" not in run("backup", "create", "--dir", data, "--to", store)
+        assert "warning" not in run_tool("backup", "create", "--dir", data, "--to", store)
 
 
 def hot_restart_saves(root: Path) -> None:
@@ -86,10 +80,7 @@ def check_hot_restart(directory: Path, *flags: str) -> None:
     with serve(directory, *flags) as (server, client):
         client.call("MSET", "a", "1", "b", "2")
         os.kill(server.pid, signal.SIGUSR2)
-        deadline = time.monotonic() + 60
-        while server.alive():
-            assert time.monotonic() < deadline, f"timed out waiting for the server:\n{server.log()}"
-            time.sleep(0.05)
+        wait_for("the old process to exit", lambda: not server.alive(), ignoring=(), details=server.log)
         try:
             assert client.call("DBSIZE") == 2
         finally:
@@ -101,8 +92,8 @@ def private_files(root: Path) -> None:
     with serve(root / "data") as (_, client):
         client.call("SET", "a", "1")
         client.call("SAVE")
-    run("backup", "create", "--dir", root / "data", "--to", root / "store")
-    run("restore", "--from", root / "store", "--dir", root / "restored")
+    run_tool("backup", "create", "--dir", root / "data", "--to", root / "store")
+    run_tool("restore", "--from", root / "store", "--dir", root / "restored")
     assert [path for path in root.rglob("*") if path.stat().st_mode & 0o077] == []
 
 
@@ -113,9 +104,9 @@ def foreign_files(root: Path) -> None:
     (data / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
     with serve(data) as (server, _):
         assert f"corewheel import {data}/dump.rdb" in server.log(), server.log()
-    run("backup", "create", "--dir", data, "--to", store)
-    run("restore", "--from", store, "--dir", restored)
-    run("check", restored)
+    run_tool("backup", "create", "--dir", data, "--to", store)
+    run_tool("restore", "--from", store, "--dir", restored)
+    run_tool("check", restored)
     assert all((volume / "lost+found").is_dir() for volume in volumes)
 
 
@@ -139,12 +130,12 @@ def shared_directories(root: Path) -> None:
             for command in ("SAVE", "ACL SAVE", "CONFIG REWRITE"):
                 assert client.call(*command.split()) == b"OK", command
             source = ["--force", "--from", f"127.0.0.1:{server.port}"]
-            run("export", "jsonl", root / "keys.jsonl", *source)
+            run_tool("export", "jsonl", root / "keys.jsonl", *source)
             for target in ("-", str(store)):
-                assert "name a regular file" in run("export", "jsonl", target, *source, status=2)
-        run("backup", "create", "--dir", data, "--to", store)
-    run("backup", "prune", "--from", store, "--keep", "1")
-    run("check", data)
+                assert "name a regular file" in run_tool("export", "jsonl", target, *source, status=2)
+        run_tool("backup", "create", "--dir", data, "--to", store)
+    run_tool("backup", "prune", "--from", store, "--keep", "1")
+    run_tool("check", data)
     assert not before.items() - contents(root).items()
     assert (store / "project/empty").is_dir()
 
@@ -155,17 +146,11 @@ def occupied_names(root: Path) -> None:
         file = root / name / name
         file.parent.mkdir()
         file.write_text("notes\n")
-        assert str(file) in run("server", "--cores", "0", "--port", "0", "--dir", file.parent, status=1)
+        assert str(file) in run_tool("server", "--cores", "0", "--port", "0", "--dir", file.parent, status=1)
         assert file.read_text() == "notes\n"
 
 
-def main() -> None:
-    os.umask(0o022)
-    for case in (skewed_wal, snapshot_only, hot_restart_saves, private_files, foreign_files, shared_directories, occupied_names):
-        with tempfile.TemporaryDirectory() as root:
-            case(Path(root))
-        print(f"ok {case.__name__}")
-
-
 if __name__ == "__main__":
-    main()
+    os.umask(0o022)
+    cases = [skewed_wal, snapshot_only, hot_restart_saves, private_files, foreign_files, shared_directories, occupied_names]
+    run_functions(with_fixture(temporary_directory, cases))

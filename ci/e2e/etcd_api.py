@@ -1,16 +1,17 @@
 """The etcd API on one server: watches, locks, elections, authentication and limits. ci/etcd has the tests with real clients."""
 
-import os
 import unittest
 
 from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, revision, standalone
-from judge.replica_set import wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.resp import info
+from judge.suite import run_classes
 
 
 class EtcdApi(unittest.TestCase):
     def setUp(self) -> None:
-        server, self.etcd = self.enterContext(standalone(os.environ["COREWHEEL"], "--gateway-threads", "2"))
+        server, self.etcd = self.enterContext(standalone(COREWHEEL, "--gateway-threads", "2"))
         self.redis = self.enterContext(server.client())
 
     def closing(self, stream: Stream) -> Stream:
@@ -132,4 +133,4 @@ class EtcdApi(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

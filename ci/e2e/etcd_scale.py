@@ -1,17 +1,18 @@
 """The etcd API with many leases, watchers and keys; its probes; and counters after a restore."""
 
 import contextlib
-import os
 import subprocess
 import tempfile
 import unittest
 from typing import Any
 
-from judge.etcd import Etcd, EtcdError, b64, prefix, process, revision, standalone
+from judge.etcd import Etcd, EtcdError, b64, prefix, revision, standalone
 from judge.grpc_stream import GrpcStream, decode, encode
+from judge.process import process
+from judge.program import COREWHEEL
 from judge.resp import info
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 KEYS = [b"k%05d" % index for index in range(10_400)]
 
 
@@ -21,7 +22,7 @@ def keys_of(entries: list[Any]) -> list[str]:
 
 class EtcdScale(unittest.TestCase):
     def setUp(self) -> None:
-        self.server, self.etcd = self.enterContext(standalone(BINARY))
+        self.server, self.etcd = self.enterContext(standalone(COREWHEEL))
         self.redis = self.enterContext(self.server.client())
 
     def stream(self, path: str) -> GrpcStream:
@@ -83,7 +84,7 @@ class EtcdScale(unittest.TestCase):
             self.assertEqual((keys_of(response["kvs"]), "more" in response, response["count"]), (expected, more, str(len(KEYS))), options)
 
         watch = self.enterContext(contextlib.closing(self.etcd.watch(**everything)))
-        command = [BINARY, "watch", "-p", self.server.port, "k", "--from", 106]
+        command = [COREWHEEL, "watch", "-p", self.server.port, "k", "--from", 106]
         tool = self.enterContext(process(command, stdout=subprocess.PIPE))
         compare = [{**everything, "target": "VERSION", "version": 1}]
         operations = [
@@ -128,13 +129,13 @@ class EtcdScale(unittest.TestCase):
         written = self.etcd.put(b"kept", b"value")
         self.redis.call("JOB.ADD", "old", "x")
         directory = self.redis.call("CONFIG", "GET", "dir")[1].decode()
-        subprocess.run([BINARY, "backup", "create", "--dir", directory, "--to", f"{folder}/store"], check=True, capture_output=True)
+        subprocess.run([COREWHEEL, "backup", "create", "--dir", directory, "--to", f"{folder}/store"], check=True, capture_output=True)
         issued = issue(self.redis)
         for name in ("first", "second"):
-            restore = [BINARY, "restore", "--from", f"{folder}/store", "--dir", f"{folder}/{name}", "--raise-counters"]
+            restore = [COREWHEEL, "restore", "--from", f"{folder}/store", "--dir", f"{folder}/{name}", "--raise-counters"]
             subprocess.run(restore, check=True, capture_output=True)
             for _ in range(2):
-                with standalone(BINARY, directory=f"{folder}/{name}") as (server, etcd), server.client() as client:
+                with standalone(COREWHEEL, directory=f"{folder}/{name}") as (server, etcd), server.client() as client:
                     before, issued = issued, issue(client)
                     self.assertTrue(all(old < new for old, new in zip(before, issued, strict=True)), (before, issued))
                     self.assertEqual(client.call("KV.GET", "kept")[1:4], [b"value", written, written])
@@ -143,4 +144,4 @@ class EtcdScale(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

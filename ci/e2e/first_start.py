@@ -10,10 +10,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import wait_for
-from judge.server import Server, free_port
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL
+from judge.server import Server
+from judge.suite import run_classes
 
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
 FLAGS = ("--http-port", "off", "--grpc-port", "off", "--cluster-ports", "off", "--log-segment-bytes", "64kb")
 LIBRARY = "#!lua name=library\nredis.register_function('seven', function() return 7 end)"
 STAGING = "corewheel-import"
@@ -56,7 +58,7 @@ class FirstStart(unittest.TestCase):
             yield client
 
     def command(self, *flags: str, port: int | None = None) -> list[str]:
-        return [COREWHEEL, "server", str(self.conf), "--cores", "0,0", "--port", str(port or free_port()), *FLAGS, *flags]
+        return [COREWHEEL, "server", str(self.conf), "--cores", "0,0", "--port", str(port or reserve_ports()), *FLAGS, *flags]
 
     def refusal(self, *flags: str, port: int | None = None) -> str:
         before = self.files()
@@ -155,7 +157,7 @@ class FirstStart(unittest.TestCase):
         """The AOF ends in a script that never returns, so the load is certain to be in progress."""
         writes = aof("INCR n", "INCR n")
         self.prepare({"appendonly.aof": writes + resp.encode(["EVAL", "while true do end", 0])}, "appendonly yes")
-        port = free_port()
+        port = reserve_ports()
         with subprocess.Popen(self.command(port=port), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
                 wait_for("the load to begin", lambda: list(self.dir.glob(f"{STAGING}.tmp/log/*.log")))
@@ -195,4 +197,4 @@ class FirstStart(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

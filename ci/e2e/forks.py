@@ -11,29 +11,30 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from judge import resp, volumes
-from judge.replica_set import TIMEOUT_S, Node, Refused, ReplicaSet, wait_for
+from judge.errors import Refused
+from judge.polling import TIMEOUT_S, wait_for
+from judge.program import COREWHEEL, run_tool
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 TIMELINE = "corewheel.timeline"
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
 def tool(*arguments: object, status: int = 0) -> str:
-    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    assert done.returncode == status, done
-    return done.stdout + done.stderr
+    return run_tool(*arguments, status=status, timeout_s=TIMEOUT_S)
 
 
 @contextlib.contextmanager
 def serve(directory: Path, *flags: str) -> Iterator[resp.Client]:
-    with Server([BINARY, "server"], extra=["--dir", str(directory), *flags]) as server, server.client() as client:
+    with Server([COREWHEEL, "server"], extra=["--dir", str(directory), *flags]) as server, server.client() as client:
         wait_for("recovery", lambda: isinstance(client.call("DBSIZE"), int) and (directory / TIMELINE).exists())
         yield client
 
 
 def region(name: str) -> ReplicaSet:
-    return ReplicaSet(BINARY, 1, flags=["--region", name, "--durability", "batch"])
+    return ReplicaSet(COREWHEEL, 1, flags=["--region", name, "--durability", "batch"])
 
 
 def region_tool(group: ReplicaSet, *arguments: str, status: int = 0) -> str:
@@ -122,7 +123,7 @@ class Forks(unittest.TestCase):
         send(eu, us, b"restarted")
 
     def test_a_moved_follower_suspends_nothing(self) -> None:
-        group = self.enterContext(ReplicaSet(BINARY))
+        group = self.enterContext(ReplicaSet(COREWHEEL))
         group.call("SINK", "CREATE", "sink", "")
         node = group.followers()[0]
         wait_for("the file", (node.dir / TIMELINE).exists)
@@ -135,7 +136,7 @@ class Forks(unittest.TestCase):
 
     def test_nothing_is_lost_below_level_6(self) -> None:
         subprocess.run(["tar", "-C", self.root, "-xf", FIXTURES / "released/9c5a79c/services.tar.xz"], check=True)
-        group = ReplicaSet(BINARY, 1, flags=["--log-compression", "none"])
+        group = ReplicaSet(COREWHEEL, 1, flags=["--log-compression", "none"])
         [first] = group.nodes
         (self.root / "member").rename(first.dir)
         self.enterContext(group)
@@ -249,7 +250,7 @@ class Forks(unittest.TestCase):
                     self.assertEqual(("COMPACTED" in str(watched), revision > max(lost)), (not flags, not flags), directory)
                     self.assertEqual([entry[1] for entry in client.call("KV.HISTORY", "key")[2]], [b"older", b"kept", b"new"])
 
-        group = ReplicaSet(BINARY, 1)
+        group = ReplicaSet(COREWHEEL, 1)
         tool("restore", "--from", self.store, "--dir", group.nodes[0].dir)
         self.assertGreater(self.enterContext(group).call("KV.PUT", "key", "new")[0], max(lost))
         self.assertEqual([entry[1] for entry in group.call("KV.HISTORY", "key")[2]], [b"older", b"kept", b"new"])
@@ -276,4 +277,4 @@ class Forks(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -2,11 +2,12 @@
 
 import json
 import subprocess
-import tempfile
 from pathlib import Path
 
-from e2e.released import CI, COREWHEEL, check_directory, check_services, serve
-from e2e.system_records import run
+from e2e.released import CI, check_directory, check_services
+from judge.commands import run_script
+from judge.program import COREWHEEL, durable_server
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 HEADER_COPIES = (0, 2048)
 VERSION_OFFSET = 8
@@ -52,8 +53,8 @@ def json_documents_open(root: Path) -> None:
 
 def plugins_and_imports_open(root: Path) -> None:
     unpack("formats/v4-plugins.tar.xz", root)
-    with serve(root / "plain", 3) as server, server.client() as client:
-        run(server, "FCALL hit 1 key => 1; FCALL_RO seven 0 => 7; SELECT 1; KV.PUT key value => IMPORTING; KV.IMPORT END => 2")
+    with durable_server(root / "plain", 3) as server, server.client() as client:
+        run_script(server, "FCALL hit 1 key => 1; FCALL_RO seven 0 => 7; SELECT 1; KV.PUT key value => IMPORTING; KV.IMPORT END => 2")
         leased = [b"/b", b"2", 3, 3, 1, 77]
         for database, entries in enumerate([[[b"/a", b"3", 2, 4, 2, 0], leased], [leased, [b"/c", b"4", 5, 5, 1, 0]]]):
             client.call("SELECT", database)
@@ -74,8 +75,8 @@ def version_1_is_upgraded(root: Path) -> None:
     before = data_files(directory)
     subprocess.run([COREWHEEL, "check", directory], capture_output=True, check=True)
     assert data_files(directory) == before
-    with serve(directory, 2) as server:
-        run(server, "SET k v; SAVE")
+    with durable_server(directory, 2) as server:
+        run_script(server, "SET k v; SAVE")
     written = {path: data[VERSION_OFFSET] for path, data in data_files(directory).items() if data != before.get(path)}
     assert written.pop(directory / "node") == 6 and set(written.values()) == {3}, written
 
@@ -96,13 +97,13 @@ def a_later_version_is_refused(root: Path) -> None:
         assert data_files(directory) == before
 
 
-def main() -> None:
-    fixtures = (later_versions_open, json_documents_open, plugins_and_imports_open, incremental_snapshots_open)
-    for case in (*fixtures, version_1_is_upgraded, a_later_version_is_refused):
-        with tempfile.TemporaryDirectory() as root:
-            case(Path(root))
-        print("ok", case.__name__)
-
-
 if __name__ == "__main__":
-    main()
+    cases = [
+        later_versions_open,
+        json_documents_open,
+        plugins_and_imports_open,
+        incremental_snapshots_open,
+        version_1_is_upgraded,
+        a_later_version_is_refused,
+    ]
+    run_functions(with_fixture(temporary_directory, cases))

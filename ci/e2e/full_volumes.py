@@ -3,26 +3,27 @@
 import errno
 import os
 import shutil
-import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
 from durable.full import SmallDisk
 from judge import resp
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.program import COREWHEEL, tool_outcome
 from judge.replica_data import stale
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server
+from judge.suite import run_classes
 
-COREWHEEL = os.environ["COREWHEEL"]
 MIB = 1 << 20
 SEGMENTS = ["--log-segment-bytes", "1mb"]
 VALUE = os.urandom(MIB // 16)
 
 
 def tool(port: int, command: str) -> tuple[int, str]:
-    done = subprocess.run([COREWHEEL, *command.split(), "-p", str(port)], capture_output=True, text=True, timeout=120, check=False)
-    return done.returncode, done.stdout + done.stderr
+    return tool_outcome(port, *command.split(), timeout_s=120)
 
 
 def occupy(volume: Path, free_bytes: int = 0) -> None:
@@ -173,4 +174,4 @@ class FullVolumes(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -4,16 +4,17 @@ import hashlib
 import os
 import signal
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from e2e.migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
+from e2e.migration import LATER, WAIT_S, await_info, peer, run, tool, url
 from judge import resp
-from judge.cases import run_cases
+from judge.polling import wait_strictly
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions, with_arguments
 
 
 def aof(ours: Server, name: str, tail: bytes = b"") -> Path:
@@ -109,7 +110,7 @@ def case_failed_restore(ours: Server) -> None:
 @contextmanager
 def running_import(awaited: str, *arguments: object) -> Iterator[subprocess.Popen[str]]:
     """Yields once the import has printed `awaited`, and then kills it."""
-    command = [PROGRAM, "import", *map(str, arguments)]
+    command = [COREWHEEL, "import", *map(str, arguments)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
         try:
             assert importer.stderr and any(awaited in line for line in importer.stderr), awaited
@@ -125,9 +126,9 @@ def case_killed_live_import(ours: Server) -> None:
         run(source, f"SET k v PXAT {LATER}; SET lasting v; SELECT 2; HSETEX h PXAT {LATER} FIELDS 1 f v")
         with running_import("caught up", url(source), "--to", url(ours), "--follow"):
             run(source, "DEBUG SET-ACTIVE-EXPIRE 0; SET overdue v PX 1")
-            until(lambda: run(ours, "EXISTS overdue"))
+            wait_strictly("the overdue key", lambda: run(ours, "EXISTS overdue"), WAIT_S)
             assert run(ours, "PEXPIRETIME k") > LATER
-    until(lambda: "restored 3 expiry times" in ours.log())
+    wait_strictly("the expiry times to be restored", lambda: "restored 3 expiry times" in ours.log(), WAIT_S)
     assert (run(ours, "PEXPIRETIME k"), run(ours, "SELECT 2; HPEXPIRETIME h FIELDS 1 f")) == (LATER, [LATER])
     assert (run(ours, "PEXPIRETIME lasting"), run(ours, "EXISTS overdue")) == (-1, 0)
 
@@ -154,7 +155,7 @@ def case_killed_in_the_base(ours: Server) -> None:
         with running_import("expiry is suspended", folder, "--to", url(ours)):
             pass
         run(ours, "CLIENT UNPAUSE")
-        until(lambda: run(ours, "DBSIZE") == 0)
+        wait_strictly("an empty target", lambda: run(ours, "DBSIZE") == 0, WAIT_S)
         assert "starting over" in tool("import", folder, "--to", url(ours))
     assert run(ours, "DBSIZE") == count
 
@@ -163,15 +164,15 @@ def case_restarted_target(_: Server) -> None:
     """A hot restart hands over the import's connection. After a crash, the next start restores the times."""
     with (
         tempfile.TemporaryDirectory() as folder,
-        Server([PROGRAM, "server", "--dir", folder], cores="0") as ours,
+        Server([COREWHEEL, "server", "--dir", folder], cores="0") as ours,
         ours.client() as importer,
     ):
-        until(lambda: "  durability " in ours.log() and resp.info(importer, "persistence")["loading"] == "0")
+        wait_strictly("startup", lambda: "  durability " in ours.log() and resp.info(importer, "persistence")["loading"] == "0", WAIT_S)
         suspended = LATER + 35_000_000_000_000
         assert importer.pipeline_raw([["CLIENT", "RESTORE-EXPIRY", "ON"], ["SET", "k", "v", "PXAT", suspended]]) == [b"+OK\r\n"] * 2
-        until(Path(folder, "corewheel.importing").exists)
+        wait_strictly("the import marker", Path(folder, "corewheel.importing").exists, WAIT_S)
         os.kill(ours.pid, signal.SIGUSR2)
-        until(lambda: not ours.alive())
+        wait_strictly("the old process to exit", lambda: not ours.alive(), WAIT_S)
         successor = int(resp.info(importer, "server")["process_id"])
         try:
             assert importer.call("PEXPIRETIME", "k") == suspended
@@ -179,7 +180,7 @@ def case_restarted_target(_: Server) -> None:
             os.kill(successor, signal.SIGKILL)
         assert "restored" not in ours.log()
         ours.start()
-        until(lambda: not Path(folder, "corewheel.importing").exists())
+        wait_strictly("the import marker to be removed", lambda: not Path(folder, "corewheel.importing").exists(), WAIT_S)
         assert run(ours, "PEXPIRETIME k") == LATER
 
 
@@ -192,7 +193,7 @@ def case_damaged_file(ours: Server) -> None:
 def case_interrupted_file(ours: Server) -> None:
     command = ["import", str(aof(ours, "interrupted.aof", resp.encode(["INCR", "n"]) * 20000)), "--to", url(ours), "--quiet"]
     run(ours, "CLIENT PAUSE 30000 WRITE")
-    with subprocess.Popen([PROGRAM, *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
+    with subprocess.Popen([COREWHEEL, *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
         try:
             assert importer.stderr and "expiry is suspended" in importer.stderr.readline()
             importer.send_signal(signal.SIGINT)
@@ -211,7 +212,7 @@ def case_refused_resume(ours: Server) -> None:
         command = ["import", url(source), "--to", url(ours), "--position", f"{source.folder.name}/position"]
         run(source, f"SET k v PXAT {LATER}")
         tool(*command)
-        until(lambda: b"connected_slaves:0" in run(source, "INFO"))
+        wait_strictly("the importer to disconnect", lambda: b"connected_slaves:0" in run(source, "INFO"), WAIT_S)
         run(source, "INCR n; ACL SETUSER default -psync")
         assert "NOPERM" in tool(*command, code=1)
         assert run(ours, "PEXPIRETIME k") == LATER
@@ -221,8 +222,20 @@ def case_refused_resume(ours: Server) -> None:
 
 
 if __name__ == "__main__":
-    CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
-             case_refused_resume, case_missing_database, case_logged_scripts, case_other_kinds_of_file, case_export_names_omitted_data,
-             case_killed_live_import, case_killed_in_the_base, case_restarted_target]
-    with Server([PROGRAM, "server"]) as corewheel:
-        sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))
+    cases = [
+        case_non_empty_target,
+        case_restricted_user,
+        case_failed_restore,
+        case_damaged_file,
+        case_interrupted_file,
+        case_refused_resume,
+        case_missing_database,
+        case_logged_scripts,
+        case_other_kinds_of_file,
+        case_export_names_omitted_data,
+        case_killed_live_import,
+        case_killed_in_the_base,
+        case_restarted_target,
+    ]
+    with Server([COREWHEEL, "server"]) as corewheel:
+        run_functions(with_arguments(cases, corewheel))

@@ -9,10 +9,13 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from e2e.coordination import HOUR_MS, call, connect, refused, server, start
-from e2e.system_records import COREWHEEL
+from e2e.coordination import HOUR_MS
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.commands import call, connect, refused, start
+from judge.polling import wait_for
+from judge.program import COREWHEEL, resp_server
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_classes
 
 # Enough names to reach every core.
 QUEUES = [f"queue-{number}" for number in range(12)]
@@ -91,7 +94,7 @@ def rest(
 
 class Jobs(unittest.TestCase):
     def test_queues_are_listed_from_all_cores_by_namespace_and_permission(self) -> None:
-        with server() as target, connect(target) as client:
+        with resp_server() as target, connect(target) as client:
             replies = client.pipeline_raw(
                 [*(["JOB.ADD", queue, "x"] for queue in QUEUES), ["JOB.QUEUES"]]
             )
@@ -132,7 +135,7 @@ class Jobs(unittest.TestCase):
             )
 
     def test_each_blocked_worker_gets_one_job(self) -> None:
-        with server() as target, connect(target) as client:
+        with resp_server() as target, connect(target) as client:
             workers = [
                 start(target, f"JOB.CLAIM q LEASE {HOUR_MS} BLOCK 0")
                 for _ in range(100)
@@ -167,7 +170,7 @@ class Jobs(unittest.TestCase):
 
     def test_a_full_server_rejects_jobs_and_can_be_drained(self) -> None:
         with (
-            server(
+            resp_server(
                 "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru"
             ) as target,
             connect(target) as client,
@@ -195,7 +198,7 @@ class Jobs(unittest.TestCase):
             first: dict[str, int] = {}
             for number, cores in enumerate((3, 2, 4)):
                 with (
-                    server("--dir", root, cores=cores) as target,
+                    resp_server("--dir", root, cores=cores) as target,
                     connect(target) as client,
                 ):
                     first = schedule_all(client) | first
@@ -345,7 +348,7 @@ class Jobs(unittest.TestCase):
         )
 
     def test_command_line(self) -> None:
-        with server() as target, connect(target) as client:
+        with resp_server() as target, connect(target) as client:
             port = target.port
             self.assertEqual(
                 tool(port, "add q -", stdin=b"a" * 2**20)
@@ -402,4 +405,4 @@ class Jobs(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

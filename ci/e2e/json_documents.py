@@ -1,19 +1,17 @@
 """JSON documents with real processes on two cores: durability, replication, moves, files, access rules, memory limits and HTTP."""
 
 import json
-import tempfile
 from pathlib import Path
 from typing import Any
 
-from conformance.forbidding import ready
-from durable.witness import wait_loaded
-from e2e.coordination import connect
-from e2e.released import http_get, serve
-from e2e.system_records import COREWHEEL, run, tool, wait_until
 from judge import resp
+from judge.commands import connect, http_get, run_script, wait_gateway_ready, wait_loaded
+from judge.polling import wait_strictly
+from judge.program import COREWHEEL, durable_server, run_tool
 from judge.replica_set import ReplicaSet
 from judge.server import Server
 from judge.sharded import ShardedCluster, key_in
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 LARGE = json.dumps({"n": 0, "users": [{"name": f"user{number}", "tags": []} for number in range(3000)]})
 DOCUMENTS = {
@@ -52,14 +50,14 @@ def change(client: resp.Client) -> None:
 
 
 def contents(server: Server) -> dict[bytes, Any]:
-    wait_loaded(server.port, server)
+    wait_loaded(server)
     with server.client() as client:
         return {key: (call(client, "JSON.GET", key), call(client, "PEXPIRETIME", key)) for key in call(client, "KEYS", "*")}
 
 
 def crash_and_backup(root: Path) -> None:
-    with serve(root / "data", 2) as server, server.client() as client:
-        wait_loaded(server.port, server)
+    with durable_server(root / "data", 2) as server, server.client() as client:
+        wait_loaded(server)
         fill(client)
         call(client, "SAVE")
         change(client)
@@ -68,32 +66,32 @@ def crash_and_backup(root: Path) -> None:
         call(client, "JSON.MSET", "{large}x", "$", "1", "large", "$.users[0].tags", "null")
         assert 0 < int(resp.info(client, "everything")["log_payload_bytes"]) - before < 300, "only the commands are logged"
         expected = contents(server)
-        tool("backup", "create", "--dir", root / "data", "--to", root / "store")
+        run_tool("backup", "create", "--dir", root / "data", "--to", root / "store")
         server.kill()
-    tool("check", root / "data")
-    tool("restore", "--from", root / "store", "--dir", root / "restored")
+    run_tool("check", root / "data")
+    run_tool("restore", "--from", root / "store", "--dir", root / "restored")
     for name, cores in (("data", 3), ("restored", 1)):
-        with serve(root / name, cores) as server:
+        with durable_server(root / name, cores) as server:
             assert contents(server) == expected, name
 
 
 def export_import_and_psync(root: Path) -> None:
-    with serve(root / "source", 2) as source, serve(root / "target", 2) as target, source.client() as client:
+    with durable_server(root / "source", 2) as source, durable_server(root / "target", 2) as target, source.client() as client:
         assert contents(source) == contents(target) == {}
         fill(client)
         for form in ("rdb", "jsonl", "csv", "live"):
             path = f"redis://127.0.0.1:{source.port}" if form == "live" else root / f"keys.{form}"
             if form != "live":
-                tool("export", form, path, "--from", f"127.0.0.1:{source.port}")
-            assert f"verified: {len(DOCUMENTS)} keys\n" in tool("import", path, "--to", f"127.0.0.1:{target.port}"), form
+                run_tool("export", form, path, "--from", f"127.0.0.1:{source.port}")
+            assert f"verified: {len(DOCUMENTS)} keys\n" in run_tool("import", path, "--to", f"127.0.0.1:{target.port}"), form
             assert contents(target) == contents(source), form
-            run(target, "FLUSHALL")
+            run_script(target, "FLUSHALL")
         assert f'"value":{DOCUMENTS[b"exact"]},' in (root / "keys.jsonl").read_text()
-        run(target, f"REPLICAOF 127.0.0.1 {source.port}")
+        run_script(target, f"REPLICAOF 127.0.0.1 {source.port}")
         with target.client() as replica:
-            wait_until(lambda: resp.info(replica, "replication")["master_link_status"] == "up")
+            wait_strictly("the replication link", lambda: resp.info(replica, "replication")["master_link_status"] == "up")
         change(client)
-        wait_until(lambda: contents(target) == contents(source))
+        wait_strictly("equal documents", lambda: contents(target) == contents(source))
 
 
 def failover_and_moves(_: Path) -> None:
@@ -120,12 +118,13 @@ def failover_and_moves(_: Path) -> None:
 
 
 def access_events_and_http(root: Path) -> None:
-    with serve(root, 2) as server, server.client() as client, server.client() as listener:
-        ready(server)
-        run(server, "ACL SETUSER app on >pw ~app:* +@json -json.del; CONFIG SET notify-keyspace-events Kgd")
+    with durable_server(root, 2) as server, server.client() as client, server.client() as listener:
+        wait_gateway_ready(server)
+        run_script(server, "ACL SETUSER app on >pw ~app:* +@json -json.del; CONFIG SET notify-keyspace-events Kgd")
         call(listener, "SUBSCRIBE", "__keyspace@0__:app:1")
-        run(server, "AUTH app pw; JSON.SET app:1 $ [1]; JSON.MSET app:1 $ 2 k $ 1 => NOPERM; JSON.DEL app:1 => NOPERM; GET app:1 => NOPERM")
-        run(server, "JSON.SET app:1 $ 1 NX => -1; JSON.ARRAPPEND app:1 . 2 => 2; JSON.FORGET app:1 => 1")
+        forbidden = "JSON.MSET app:1 $ 2 k $ 1 => NOPERM; JSON.DEL app:1 => NOPERM; GET app:1 => NOPERM"
+        run_script(server, f"AUTH app pw; JSON.SET app:1 $ [1]; {forbidden}")
+        run_script(server, "JSON.SET app:1 $ 1 NX => -1; JSON.ARRAPPEND app:1 . 2 => 2; JSON.FORGET app:1 => 1")
         assert [listener.value()[2] for _ in range(4)] == [b"json.set", b"json.arrappend", b"json.del", b"del"]
         assert b"json.get" in call(client, "ACL", "CAT", "json") and b"@json" in call(client, "COMMAND", "INFO", "json.set")[0][6]
 
@@ -139,14 +138,14 @@ def access_events_and_http(root: Path) -> None:
 
 
 def memory_limits(root: Path) -> None:
-    with serve(root, 2) as server, server.client() as tenant, server.client() as neighbor:
-        wait_loaded(server.port, server)
-        run(server, "NAMESPACE CREATE shop max-memory 2mb eviction noeviction => 1")
+    with durable_server(root, 2) as server, server.client() as tenant, server.client() as neighbor:
+        wait_loaded(server)
+        run_script(server, "NAMESPACE CREATE shop max-memory 2mb eviction noeviction => 1")
         call(tenant, "SELECT", "shop")
         replies = [tenant.call("JSON.SET", f"doc:{number}", "$", LARGE) for number in range(40)]
         assert replies[0] == b"OK" and "OOM" in replies[-1], replies[-1]
         call(tenant, "NAMESPACE", "CONFIG", "shop", "max-memory", "1mb")
-        wait_until(lambda: "OOM" in str(tenant.call("JSON.ARRAPPEND", "doc:0", "$.users", "1")))
+        wait_strictly("an OOM error", lambda: "OOM" in str(tenant.call("JSON.ARRAPPEND", "doc:0", "$.users", "1")))
         assert call(tenant, "JSON.DEL", "doc:0", "$.users") == 1
         limit = resp.charged_memory(neighbor) + (2 << 20)
         call(neighbor, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
@@ -166,19 +165,19 @@ def with_checksum(data: bytes) -> bytes:
 
 def encodings_of_redis(root: Path) -> None:
     """Version 3 is text and version 4 is CBOR, here with a typed array. Both come as a DUMP payload and in an RDB file."""
-    with serve(root / "data", 2) as server, connect(server) as client:
+    with durable_server(root / "data", 2) as server, connect(server) as client:
         for version, data in [(3, b'{"a":[1,2]}'), (4, b"\xa1\x61a\xd8\x40\x42\x01\x02")]:
             value = b"\x81" + (0x45E25238DF912C00 + version).to_bytes(8) + bytes([5, len(data)]) + data + b"\0"
             call(client, "RESTORE", f"dump{version}", 0, with_checksum(b"\x07" + value + b"\x0a\0"))
             (root / "keys.rdb").write_bytes(with_checksum(b"REDIS0012\xfe\0\x07\x04rdb%d" % version + value + b"\xff"))
-            tool("import", root / "keys.rdb", "--to", f"127.0.0.1:{server.port}")
+            run_tool("import", root / "keys.rdb", "--to", f"127.0.0.1:{server.port}")
             assert call(client, "JSON.MGET", f"dump{version}", f"rdb{version}", ".") == [b'{"a":[1,2]}'] * 2
             call(client, "FLUSHALL")
 
 
 def amplified_writes(root: Path) -> None:
     """Copies for many matches are limited for a whole command, also where one match is inside another."""
-    with serve(root, 2) as server, connect(server) as client:
+    with durable_server(root, 2) as server, connect(server) as client:
         call(client, "JSON.SET", "nested", "$", '{"a":' * 100 + json.dumps("x" * 1_000_000) + "}" * 100)
         keys = [f"{{a}}{number}" for number in range(3)]
         for key in keys:
@@ -189,21 +188,23 @@ def amplified_writes(root: Path) -> None:
 
 
 def defragmentation(root: Path) -> None:
-    with serve(root, 2) as server, connect(server) as client:
+    with durable_server(root, 2) as server, connect(server) as client:
         fill(client)
         before = contents(server)
         call(client, "MEMORY", "PURGE")
-        wait_until(lambda: int(resp.info(client, "stats")["active_defrag_hits"]) > 500)
+        wait_strictly("defragmentation", lambda: int(resp.info(client, "stats")["active_defrag_hits"]) > 500)
         assert contents(server) == before
 
 
-def main() -> None:
-    cases = [crash_and_backup, export_import_and_psync, failover_and_moves, access_events_and_http, memory_limits]
-    for case in [*cases, encodings_of_redis, amplified_writes, defragmentation]:
-        with tempfile.TemporaryDirectory() as root:
-            case(Path(root))
-        print("ok", case.__name__, flush=True)
-
-
 if __name__ == "__main__":
-    main()
+    cases = [
+        crash_and_backup,
+        export_import_and_psync,
+        failover_and_moves,
+        access_events_and_http,
+        memory_limits,
+        encodings_of_redis,
+        amplified_writes,
+        defragmentation,
+    ]
+    run_functions(with_fixture(temporary_directory, cases))

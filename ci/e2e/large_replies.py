@@ -3,18 +3,20 @@
 import os
 
 from judge import resp
-from judge.replica_set import reserve_ports
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions
 
 TIMES = 150
 VALUE = b"v" * (1 << 20)
 
 
-def main() -> None:
+def replies_are_bounded() -> None:
     cpus = sorted(os.sched_getaffinity(0))
     # The defaults of these ports lie outside the reserved block.
     flags = ["--cluster-ports", "off", "--http-port", "off", "--grpc-port", "off"]
-    server = Server([os.environ["COREWHEEL"], "server"], port=reserve_ports(), cores=f"{cpus[0]},{cpus[-1]}", extra=flags)
+    server = Server([COREWHEEL, "server"], port=reserve_ports(), cores=f"{cpus[0]},{cpus[-1]}", extra=flags)
     with server, server.client() as client:
         client.call("SET", "{k}", VALUE)
         client.call("XGROUP", "CREATE", "{k}x", "g", 0, "MKSTREAM")
@@ -29,8 +31,7 @@ def main() -> None:
             kept = values.count(VALUE)
             assert 64 <= kept < 200 and count == 1, (other, kept, count)
             assert all(isinstance(reply, resp.Error) and "the command ran" in reply for reply in values[kept:])
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([replies_are_bounded])

@@ -1,12 +1,11 @@
 """The user `rescue` restores access to a replica set and its cluster, and other configured users do not."""
 
-import os
-
 from judge import resp
-from judge.replica_set import Node, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node
 from judge.sharded import ShardedCluster
-
-COREWHEEL = os.environ["COREWHEEL"]
+from judge.suite import run_functions
 
 
 def accepts(node: Node, *login: str) -> bool:
@@ -30,7 +29,7 @@ def change_as_rescue(nodes: list[Node], password: str, *command: str) -> None:
     wait_for(command[1], lambda: any(map(attempt, nodes)))
 
 
-def main() -> None:
+def rescue_restores_access() -> None:
     with ShardedCluster(COREWHEEL, password="lost") as cluster:
         first, other = cluster.first.nodes, cluster.add_group("g1", 1).nodes
         cluster.call("SET", "k", "v")
@@ -54,8 +53,7 @@ def main() -> None:
         restart_with(first, "rescue on >again role=admin")
         change_as_rescue(first, "again", "ACL", "SETUSER", "app")
         cluster.first.verify()
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([rescue_restores_access])

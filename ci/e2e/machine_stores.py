@@ -1,7 +1,6 @@
 """State machines in several stores: on the cores of one server, and over the groups of a sharded cluster."""
 
 import json
-import os
 import random
 import subprocess
 import tempfile
@@ -14,11 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from judge import resp
+from judge.errors import Refused
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
 from judge.rcp import SWITCH, Rcp, RcpError, Standalone, operation
-from judge.replica_set import LOOPBACK, TIMEOUT_S, Refused, wait_for
 from judge.sharded import PARTITION_SLOTS, ShardedCluster, slot_of
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 DEFINE = "SM.DEFINE switch 1 " + json.dumps(SWITCH, separators=(",", ":"))
 IDS = sorted(f"i{number}" for number in range(20))
 
@@ -43,7 +45,7 @@ class OneServer(unittest.TestCase):
     def setUp(self) -> None:
         self.threads = self.enterContext(ThreadPoolExecutor())
         self.audit = Path(self.enterContext(tempfile.TemporaryDirectory()), "audit")
-        self.server = self.enterContext(Standalone(BINARY, "--audit-log", str(self.audit)))
+        self.server = self.enterContext(Standalone(COREWHEEL, "--audit-log", str(self.audit)))
         self.call = self.connect("NAMESPACE CREATE shop", "SELECT shop", "SM.CONFIG STORES 4 ALLOWFLUSH 1", DEFINE)
         for name in IDS:
             self.call(f"SM.CREATE switch ID {name}")
@@ -116,7 +118,7 @@ class OneServer(unittest.TestCase):
         for route, items in [("machine-events?wait_ms=1000&", "events"), ("machine-log?", "records")]:
             with urllib.request.urlopen(f"http://{LOOPBACK}:{self.server.http_port}/v1/{route}namespace=shop&cursor={cursor}") as response:
                 self.assertEqual(len(json.load(response)[items]), 20)
-        command = [BINARY, "machine", "watch", "--from", cursor, "-p", str(self.server.port), "-n", "1"]
+        command = [COREWHEEL, "machine", "watch", "--from", cursor, "-p", str(self.server.port), "-n", "1"]
         tool = self.enterContext(subprocess.Popen(command, stdout=subprocess.PIPE))
         self.addCleanup(tool.kill)
         assert tool.stdout
@@ -173,7 +175,7 @@ class OneServer(unittest.TestCase):
 
 class StoredFormat(unittest.TestCase):
     def test_the_fixture_opens(self) -> None:
-        server = Standalone(BINARY)
+        server = Standalone(COREWHEEL)
         subprocess.run(
             ["tar", "-C", server.dir.parent, "-xf", Path(__file__).parents[1] / "fixtures/formats/v4-machines.tar.xz"], check=True
         )
@@ -188,7 +190,7 @@ class StoredFormat(unittest.TestCase):
 class Groups(unittest.TestCase):
     def test_moves_failover_and_restart(self) -> None:
         threads = self.enterContext(ThreadPoolExecutor())
-        cluster = self.enterContext(ShardedCluster(BINARY, nodes=1))
+        cluster = self.enterContext(ShardedCluster(COREWHEEL, nodes=1))
         first, second = cluster.first.nodes[0], cluster.add_group("g1", 3)
 
         def call(line: str) -> Any:
@@ -235,4 +237,4 @@ class Groups(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -1,14 +1,14 @@
 """Members report settings that differ, and one with lower limits costs the replica set no data."""
 
-import os
-import subprocess
 import unittest
 
 from judge import resp
+from judge.polling import wait_for
+from judge.program import COREWHEEL, tool_outcome
 from judge.replica_data import CORES
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_classes
 
-COREWHEEL = os.environ["COREWHEEL"]
 CACHE = ["--maxmemory-policy", "allkeys-lru"]
 KEYS = 400
 VALUE_BYTES = 50_000
@@ -17,8 +17,7 @@ SPARE_BYTES = KEYS * VALUE_BYTES // 5
 
 
 def tool(port: int, command: str) -> tuple[int, str]:
-    done = subprocess.run([COREWHEEL, *command.split(), "-p", str(port)], capture_output=True, text=True, timeout=120, check=False)
-    return done.returncode, done.stdout + done.stderr
+    return tool_outcome(port, *command.split(), timeout_s=120)
 
 
 def shrink(node: Node) -> int:
@@ -104,4 +103,4 @@ class MemberSettings(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

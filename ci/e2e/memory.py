@@ -4,25 +4,25 @@ import itertools
 import os
 import re
 import socket
-import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 from judge import resp
-from judge.cases import run_cases
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions
 
 MIB = 1 << 20
 Command = Sequence[str | bytes | int]
 
 
-def server(binary: str, *flags: str) -> Server:
+def server(*flags: str) -> Server:
     """A server on two cores, which own the hash tags {b} and {a} respectively."""
     first, second = sorted(os.sched_getaffinity(0))[:2]
-    return Server([binary, "server"], cores=f"{first},{second}", extra=["--http-port", "off", "--grpc-port", "off", *flags])
+    return Server([COREWHEEL, "server"], cores=f"{first},{second}", extra=["--http-port", "off", "--grpc-port", "off", *flags])
 
 
 def run(client: resp.Client, commands: Iterable[Command]) -> None:
@@ -36,35 +36,27 @@ def stat(client: resp.Client, name: str) -> int:
     return int(resp.info(client)[name])
 
 
-def wait_until(condition: Callable[[], bool], describe: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(describe())
-        time.sleep(0.05)
-
-
-def case_idle_core_evicts_and_logs_it(binary: str) -> None:
+def case_idle_core_evicts_and_logs_it() -> None:
     value = b"v" * 4000
-    with tempfile.TemporaryDirectory() as data, server(binary, "--dir", data, "--maxmemory-policy", "volatile-lru") as target:
+    with tempfile.TemporaryDirectory() as data, server("--dir", data, "--maxmemory-policy", "volatile-lru") as target:
         with target.client() as client:
-            wait_until(lambda: client.call("DBSIZE") == 0, target.log)
+            wait_for("an empty database", lambda: client.call("DBSIZE") == 0, ignoring=(), details=target.log)
             run(client, (["SET", f"{{a}}{i}", value, "EX", 3600] for i in range(6000)))
             run(client, [["CONFIG", "SET", "maxmemory", resp.charged_memory(client)]])
             run(client, (["SET", f"{{b}}{i}", value] for i in range(2000)))
-            wait_until(lambda: stat(client, "evicted_keys") > 1500, lambda: resp.info(client, "memory"))
+            wait_for("evictions", lambda: stat(client, "evicted_keys") > 1500, ignoring=(), details=lambda: resp.info(client, "memory"))
             run(client, [["CONFIG", "SET", "maxmemory", 0], ["SET", "{a}durable", 1]])
             keys = client.call("DBSIZE")
         target.kill()
         target.start()
         with target.client() as client:
-            wait_until(lambda: client.call("DBSIZE") == keys, lambda: (client.call("DBSIZE"), keys))
+            wait_for(f"{keys} keys", lambda: client.call("DBSIZE") == keys, ignoring=(), details=lambda: client.call("DBSIZE"))
 
 
-def case_pipelined_values_are_not_copied(binary: str) -> None:
+def case_pipelined_values_are_not_copied() -> None:
     """The replies are 400 MB in all. Those of the two cores alternate, so most arrive before an earlier one."""
     values = {"{a}": b"a" * 400_000, "{b}": b"b" * 400_000}
-    with server(binary, "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, target.client() as client:
+    with server("--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, target.client() as client:
         run(client, (["SET", key, value] for key, value in values.items()))
         # Small replies open the window of forwarded requests.
         run(client, (["SET", i, "v"] for i in range(3000)))
@@ -77,9 +69,9 @@ def case_pipelined_values_are_not_copied(binary: str) -> None:
         assert stat(client, "evicted_keys") == 0
 
 
-def case_unread_replies_stay_within_the_bound(binary: str) -> None:
+def case_unread_replies_stay_within_the_bound() -> None:
     """The replies are 800 MB in all. The limit and two allowances are 160 MiB; the rest is for replies in transit and freed pages."""
-    with server(binary, "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, ExitStack() as stack:
+    with server("--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, ExitStack() as stack:
         client = stack.enter_context(target.client())
         run(client, [["SET", "k", b"v" * 1_000_000]])
         before = target.rss_bytes()
@@ -109,26 +101,27 @@ def fragment(client: resp.Client) -> None:
         run(client, (["DEL", f"{layout}:{i}"] for i in range(count) if i % 20))
 
 
-def case_defragments_by_default(binary: str) -> None:
-    with server(binary) as target, target.client() as client:
+def case_defragments_by_default() -> None:
+    with server() as target, target.client() as client:
         empty = target.rss_bytes()
         fragment(client)
-        wait_until(lambda: target.rss_bytes() < empty + 40 * MIB, lambda: (empty, resp.info(client, "memory")))
+        limit = empty + 40 * MIB
+        wait_for(f"an RSS below {limit}", lambda: target.rss_bytes() < limit, ignoring=(), details=lambda: resp.info(client, "memory"))
         assert stat(client, "active_defrag_key_hits") > 0
 
 
-def case_large_values_request_no_huge_pages(binary: str) -> None:
+def case_large_values_request_no_huge_pages() -> None:
     """The kernel would fill the gaps between them again after defragmentation."""
-    with server(binary) as target, target.client() as client:
+    with server() as target, target.client() as client:
         run(client, (["SET", i, b"v" * 5000] for i in range(20_000)))
         mappings = re.findall(r"^Rss: +(\d+) kB.*?^VmFlags:(.*?)$", Path(f"/proc/{target.pid}/smaps").read_text("utf-8"), re.M | re.S)
         small_bytes = sum(int(kib) << 10 for kib, flags in mappings if "hg" not in flags.split() and "wr" in flags.split())
         assert small_bytes > 20_000 * 5000, mappings
 
 
-def case_purge_during_shard_transfers(binary: str) -> None:
+def case_purge_during_shard_transfers() -> None:
     script = "return redis.call('STRLEN', '{a}') + redis.call('STRLEN', '{b}')"
-    with server(binary, "--set", "activedefrag=no") as target, target.client() as client:
+    with server("--set", "activedefrag=no") as target, target.client() as client:
         fragment(client)
         dumps = [["DUMP", key] for key in client.call("KEYS", "*00")]
         before, resident = client.pipeline_raw(dumps), target.rss_bytes()
@@ -136,12 +129,12 @@ def case_purge_during_shard_transfers(binary: str) -> None:
         run(client, [["MEMORY", "PURGE"]])
         while stat(client, "active_defrag_running"):
             assert client.call("EVAL", script, 0) == 0
-        wait_until(lambda: target.rss_bytes() < resident - 50 * MIB, lambda: (resident, target.rss_bytes()))
+        wait_for("the purge", lambda: target.rss_bytes() < resident - 50 * MIB, ignoring=(), details=lambda: (resident, target.rss_bytes()))
         assert client.pipeline_raw(dumps) == before
 
 
 if __name__ == "__main__":
-    CASES = [
+    cases = [
         case_idle_core_evicts_and_logs_it,
         case_pipelined_values_are_not_copied,
         case_unread_replies_stay_within_the_bound,
@@ -149,4 +142,4 @@ if __name__ == "__main__":
         case_large_values_request_no_huge_pages,
         case_purge_during_shard_transfers,
     ]
-    sys.exit(run_cases("memory", CASES, sys.argv[1:], os.environ["COREWHEEL"]))
+    run_functions(cases)

@@ -1,19 +1,18 @@
 """A full server or namespace says so through the etcd API, the metrics and `corewheel status`, and still accepts deletes."""
 
-import os
 import subprocess
 import unittest
 import urllib.request
 
 from judge.etcd import Etcd, EtcdError, prefix, standalone
-from judge.replica_set import wait_for
-
-BINARY = os.environ["COREWHEEL"]
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.suite import run_classes
 
 
 class MemoryFull(unittest.TestCase):
     def setUp(self) -> None:
-        self.server, self.etcd = self.enterContext(standalone(BINARY))
+        self.server, self.etcd = self.enterContext(standalone(COREWHEEL))
         self.redis = self.enterContext(self.server.client())
 
     def fill(self, etcd: Etcd) -> None:
@@ -28,7 +27,7 @@ class MemoryFull(unittest.TestCase):
     def assert_reported(self, metric: str, problem: str) -> None:
         with urllib.request.urlopen(f"http://127.0.0.1:{self.server.port + 1}/metrics") as response:
             self.assertIn(f"\n{metric} 1\n", response.read().decode())
-        status = subprocess.run([BINARY, "status", "--port", str(self.server.port)], capture_output=True, text=True, check=False)
+        status = subprocess.run([COREWHEEL, "status", "--port", str(self.server.port)], capture_output=True, text=True, check=False)
         self.assertIn(problem, status.stdout)
 
     def test_a_full_server_raises_the_alarm_until_memory_is_freed(self) -> None:
@@ -61,4 +60,4 @@ class MemoryFull(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -5,19 +5,19 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from judge import resp
-from judge.cases import run_cases
-from judge.replica_set import reserve_ports
+from judge.polling import wait_strictly
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL, run_tool
 from judge.server import Server
+from judge.suite import run_functions, with_arguments
 
-PROGRAM = os.environ["COREWHEEL"]
 PEERS = {"redis-7.0": os.environ["REDIS7_SERVER"], "redis-8.8": os.environ["REDIS8_SERVER"], "valkey-9.1": os.environ["VALKEY_SERVER"]}
+WAIT_S = 30
 LATER = int(time.time() * 1000) + 1_200_000
 # Servers disagree on the listpack encoding of a string of this length.
 BOUNDARY = "x" * 16378
@@ -39,31 +39,22 @@ def run(server: Server, script: str) -> Any:
 
 
 def tool(*arguments: object, code: int = 0) -> str:
-    done = subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
-    return done.stdout + done.stderr
+    return run_tool(*arguments, status=code, timeout_s=60)
 
 
 def url(server: Server) -> str:
     return f"redis://127.0.0.1:{server.port}"
 
 
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for the condition in line {condition.__code__.co_firstlineno}"
-        time.sleep(0.02)
-
-
 def await_info(server: Server, text: str) -> None:
-    until(lambda: text in run(server, "INFO").decode())
+    wait_strictly(f"{text!r} in INFO", lambda: text in run(server, "INFO").decode(), WAIT_S)
 
 
 def settle(primary: Server, replica: Server, db: int = 0) -> None:
     await_info(replica, "master_link_status:up")
     marker = str(time.monotonic_ns())
     run(primary, f"SELECT {db}; MSET {{a}}marker {marker} {{b}}marker {marker}")
-    until(lambda: run(replica, f"SELECT {db}; MGET {{a}}marker {{b}}marker") == [marker.encode()] * 2)
+    wait_strictly("the marker", lambda: run(replica, f"SELECT {db}; MGET {{a}}marker {{b}}marker") == [marker.encode()] * 2, WAIT_S)
 
 
 def state(server: Server) -> dict[tuple[int, bytes], Any]:
@@ -138,13 +129,13 @@ def case_utf16_password(ours: Server) -> None:
     path.write_text("secret", encoding="utf-16")
     for command in (f"status -p {ours.port} --password-file", f"bench -p {ours.port} --password-file",
                     f"export jsonl {path}.jsonl --from {url(ours)} --from-password-file"):
-        done = subprocess.run([PROGRAM, *command.split(), path], capture_output=True, text=True, timeout=60, check=False)
+        done = subprocess.run([COREWHEEL, *command.split(), path], capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode != 0 and "the file is UTF-16" in done.stderr, done
 
 
 def case_retention(_: Server) -> None:
     """A retention rule must not turn a suspended expiry time into a longer life."""
-    with Server([PROGRAM, "server"]) as ours:
+    with Server([COREWHEEL, "server"]) as ours:
         run(ours, "NAMESPACE CONFIG 0 retention k:86400")
         path = Path(ours.folder.name, "retention.aof")
         path.write_bytes(resp.encode(["SET", "k1", "v", "PXAT", LATER]) + resp.encode(["SET", "k2", "v", "PXAT", 5]))
@@ -230,7 +221,7 @@ def case_before_redis_7(ours: Server) -> None:
 
 
 def case_high_databases(_: Server) -> None:
-    with Server([PROGRAM, "server"], extra=["--databases", "17"]) as ours:
+    with Server([COREWHEEL, "server"], extra=["--databases", "17"]) as ours:
         for db, is_loadable in ((15, True), (16, False)):
             run(ours, f"FLUSHALL; SELECT {db}; SET s v")
             target = peer("valkey-9.1")
@@ -271,7 +262,7 @@ def case_cluster_source(ours: Server) -> None:
             assert "incomplete" in tool(*command, code=3)
             assert "incomplete" not in tool(*command, "--partial")
         run(source, "CLUSTER ADDSLOTSRANGE 0 16383")
-        until(lambda: b"cluster_size:1" in run(source, "CLUSTER INFO"))
+        wait_strictly("the cluster to form", lambda: b"cluster_size:1" in run(source, "CLUSTER INFO"), WAIT_S)
         assert "cluster" not in tool(*export)
 
 
@@ -297,7 +288,7 @@ def case_outbound(ours: Server) -> None:
 
 
 def case_data_that_replicas_lack(_: Server) -> None:
-    with Server([PROGRAM, "server"]) as ours:
+    with Server([COREWHEEL, "server"]) as ours:
         copy = ["redis-cli", "-p", str(ours.port), "--rdb", f"{ours.folder.name}/copy.rdb"]
         for write, warns in (("SET plain 1", False), ("KV.PUT versioned 1", True)):
             run(ours, write)
@@ -314,14 +305,14 @@ def case_chained_replica(ours: Server) -> None:
         same(primary, ours)
         run(ours, "REPLICAOF NO ONE; FLUSHALL")
         command = ["import", url(middle), "--to", url(ours), "--quiet", "--position", f"{middle.folder.name}/position"]
-        with subprocess.Popen([PROGRAM, *command, "--follow"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as importer:
+        with subprocess.Popen([COREWHEEL, *command, "--follow"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as importer:
             try:
                 assert importer.stderr and b"caught up" in importer.stderr.readline()
                 importer.send_signal(signal.SIGSTOP)
                 run(primary, f"SELECT 3; MULTI; SET k v PX 200; PEXPIREAT k {LATER}; EXEC; PFADD p a; PFCOUNT p; DEL p; SET end 1")
                 time.sleep(0.3)
                 importer.send_signal(signal.SIGCONT)
-                until(lambda: run(ours, "SELECT 3; GET end"))
+                wait_strictly("the last write", lambda: run(ours, "SELECT 3; GET end"), WAIT_S)
             finally:
                 importer.send_signal(signal.SIGCONT)
                 importer.terminate()
@@ -334,7 +325,7 @@ def case_chained_replica(ours: Server) -> None:
 
 def case_lagging_replica(_: Server) -> None:
     """Hashes are renamed and renewed on the primary, but all their fields are overdue when the replica hears of it."""
-    durable = [PROGRAM, "server", "--durability", "batch", "--dir"]
+    durable = [COREWHEEL, "server", "--durability", "batch", "--dir"]
     with peer("valkey-9.1") as primary, Server([*durable, f"{primary.folder.name}/replica"]) as ours:
         await_info(ours, "\nloading:0")
         run(ours, f"REPLICAOF 127.0.0.1 {primary.port}")
@@ -402,8 +393,25 @@ def case_text(ours: Server) -> None:
 
 
 if __name__ == "__main__":
-    CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
-             case_text, case_retention, case_lagging_replica, case_unloadable, case_before_redis_7, case_high_databases,
-             case_lua_server_object, case_cluster_source, case_redis_cli_rdb, case_utf16_password, case_data_that_replicas_lack]
-    with Server([PROGRAM, "server"]) as corewheel:
-        sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))
+    cases = [
+        case_aof,
+        case_inbound,
+        case_outbound,
+        case_chained_replica,
+        case_verification,
+        case_redis8_types,
+        case_unreadable_primary,
+        case_text,
+        case_retention,
+        case_lagging_replica,
+        case_unloadable,
+        case_before_redis_7,
+        case_high_databases,
+        case_lua_server_object,
+        case_cluster_source,
+        case_redis_cli_rdb,
+        case_utf16_password,
+        case_data_that_replicas_lack,
+    ]
+    with Server([COREWHEEL, "server"]) as corewheel:
+        run_functions(with_arguments(cases, corewheel))

@@ -1,16 +1,18 @@
 """Metrics reach a collector over OTLP, with the values and series that Prometheus gets."""
 
 import json
-import os
 import queue
 import re
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
-from e2e.released import http_get
-from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
+from judge.commands import http_get
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions
 
 EXPORTS: queue.Queue[Any] = queue.Queue()
 
@@ -35,18 +37,18 @@ def point(metric: Any, kind: str, label: str) -> Any:
 
 def the_environment_can_turn_the_export_off(flags: list[str]) -> None:
     for environment in ({"OTEL_SDK_DISABLED": "true"}, {"OTEL_METRICS_EXPORTER": "none"}):
-        with Server([os.environ["COREWHEEL"], "server"], extra=flags, env=environment) as server:
+        with Server([COREWHEEL, "server"], extra=flags, env=environment) as server:
             wait_for("the notice", lambda: "not exporting metrics" in server.log())
     assert not Collector.has_refused
 
 
-def main() -> None:
+def metrics_reach_the_collector() -> None:
     collector = HTTPServer((LOOPBACK, 0), Collector)
     threading.Thread(target=collector.serve_forever, daemon=True).start()
     flags = ["--otlp-endpoint", f"http://{LOOPBACK}:{collector.server_port}", "--otlp-metrics-every-s", "1"]
     the_environment_can_turn_the_export_off(flags)
     environment = {"OTEL_EXPORTER_OTLP_METRICS_HEADERS": "x-key=a%20b", "OTEL_RESOURCE_ATTRIBUTES": "zone=a"}
-    with Server([os.environ["COREWHEEL"], "server"], extra=flags, env=environment) as server, server.client() as client:
+    with Server([COREWHEEL, "server"], extra=flags, env=environment) as server, server.client() as client:
         for number in range(20):
             client.call("SET", number, "value")
 
@@ -69,8 +71,8 @@ def main() -> None:
     assert metrics["corewheel_command_duration_seconds"]["unit"] == "s"
     assert sum(map(int, latency["bucketCounts"])) == int(latency["count"]) > 0, latency
     assert 0 < int(latency["startTimeUnixNano"]) <= int(latency["timeUnixNano"]), latency
-    print(f"ok {len(metrics)} metrics")
+    print(f"{len(metrics)} metrics")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([metrics_reach_the_collector])

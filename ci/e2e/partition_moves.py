@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import os
 import socket
 import threading
 from collections import Counter
@@ -10,9 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from judge import resp
+from judge.errors import Refused
+from judge.polling import TIMEOUT_S, wait_for
+from judge.program import COREWHEEL
 from judge.replica_data import CORES, error_of, stale, write_every_type
-from judge.replica_set import TIMEOUT_S, Node, Refused, wait_for
+from judge.replica_set import Node
 from judge.sharded import PARTITION_SLOTS, ShardedCluster, key_in, slot_of
+from judge.suite import run_functions
 
 BLOCKING = ["BLPOP queue 0", "BLMOVE {m}from {m}to LEFT LEFT 0", "XREAD BLOCK 0 STREAMS stream $", "KV.WATCH other BLOCK 0"]
 BLOCKING += ["JOB.CLAIM idle LEASE 1000 BLOCK 0"]
@@ -193,8 +196,8 @@ def a_follower_reports_no_false_miss(cluster: ShardedCluster, leader: Node, foll
     cluster.wait_moved()
 
 
-def main() -> None:
-    with ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--enable-debug-command", "yes"], cores=CORES) as cluster:
+def partitions_move() -> None:
+    with ShardedCluster(COREWHEEL, nodes=1, flags=["--enable-debug-command", "yes"], cores=CORES) as cluster:
         cluster.first.cores = CORES[1:]
         cluster.add_group("second", 1)
         first, second = (cluster.groups[name].leader() for name in ("main", "second"))
@@ -208,5 +211,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([partitions_move])

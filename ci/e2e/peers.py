@@ -1,11 +1,11 @@
 """Peers on Unix sockets, the failure detectors, and a node that is configured in XML."""
 
-import os
 import subprocess
 
-from judge.replica_set import Node, ReplicaSet, wait_for
-
-COREWHEEL = os.environ["COREWHEEL"]
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_functions
 
 
 def health(observer: Node, member_id: str) -> str:
@@ -53,6 +53,4 @@ def detectors_differ_as_documented() -> None:
 
 
 if __name__ == "__main__":
-    for case in (unix_peers_fail_over_and_rejoin, detectors_differ_as_documented):
-        case()
-        print("ok", case.__name__)
+    run_functions([unix_peers_fail_over_and_rejoin, detectors_differ_as_documented])

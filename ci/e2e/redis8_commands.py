@@ -3,11 +3,13 @@
 import os
 import random
 import tempfile
-import time
 from typing import Any
 
-from durable.witness import wait_loaded
+from judge.commands import wait_loaded
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.server import Server
+from judge.suite import run_functions
 
 SEED = int(os.environ.get("SEED", "1"))
 ROUNDS = 15
@@ -66,15 +68,15 @@ def check_consumer_active_time(ours: Any, reference: Any, redis7: Server) -> Non
     assert redis7.client().call("EXISTS", "idle") == 1, reply
 
 
-def main() -> None:
+def commands_match_redis_8() -> None:
     rng = random.Random(SEED)
     with (
         tempfile.TemporaryDirectory() as directory,
-        Server([os.environ["COREWHEEL"], "server"], extra=["--dir", directory, "--durability", "batch"]) as server,
+        Server([COREWHEEL, "server"], extra=["--dir", directory, "--durability", "batch"]) as server,
         Server([os.environ["REDIS8_SERVER"]]) as redis8,
         Server([os.environ["REDIS7_SERVER"]]) as redis7,
     ):
-        wait_loaded(server.port, server)
+        wait_loaded(server)
         ours, reference, replica = server.client(), redis8.client(), redis7.client()
         for call in SCRIPT_CALLS:
             compare(ours, reference, "EVAL", "return redis.pcall(unpack(ARGV))", 0, *call.split())
@@ -82,10 +84,7 @@ def main() -> None:
         check_consumer_active_time(ours, reference, redis7)
 
         replica.call("REPLICAOF", "127.0.0.1", server.port)
-        deadline = time.monotonic() + 60
-        while b"master_link_status:up" not in replica.call("INFO", "replication"):
-            assert time.monotonic() < deadline, f"timed out waiting for Redis:\n{redis7.log()}"
-            time.sleep(0.05)
+        wait_for("the replica", lambda: b"master_link_status:up" in replica.call("INFO", "replication"), ignoring=(), details=redis7.log)
         compare(ours, reference, "CONFIG", "SET", "stream-node-max-entries", 5)
         for number in range(ROUNDS):
             for step in range(1, STEPS):
@@ -97,10 +96,9 @@ def main() -> None:
 
         server.kill()
         server.start()
-        wait_loaded(server.port, server)
+        wait_loaded(server)
         assert contents(server.client()) == expected, "WAL replay produced different data"
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([commands_match_redis_8])

@@ -3,28 +3,19 @@
 import os
 import signal
 import subprocess
-import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from judge.polling import TIMEOUT_S, wait_strictly
+from judge.program import COREWHEEL
 from judge.resp import Client
 from judge.server import Server, free_port
-
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
-TIMEOUT_S = 60
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 
 def run(*args: str | Path, **env: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([COREWHEEL, *args], capture_output=True, text=True, timeout=TIMEOUT_S, env=os.environ | env, check=False)
-
-
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.02)
 
 
 @contextmanager
@@ -35,7 +26,7 @@ def daemon(conf: Path, pidfile: Path) -> Iterator[int]:
         yield int(pidfile.read_text())
     finally:
         os.kill(int(pidfile.read_text()), signal.SIGTERM)
-        wait_for("removal of the PID file", lambda: not pidfile.exists())
+        wait_strictly("removal of the PID file", lambda: not pidfile.exists())
 
 
 def check_lifecycle(folder: Path) -> None:
@@ -46,13 +37,13 @@ def check_lifecycle(folder: Path) -> None:
         "databases 512\nappendonly yes\nappendfsync everysec\nrequirepass first\ntcp-backlog 511\nuser app on >pw ~* +@all\n"
     )
     with daemon(conf, pidfile) as pid, Client(port) as client:
-        wait_for("loading", lambda: "serving:" in log.read_text())
+        wait_strictly("loading", lambda: "serving:" in log.read_text())
         assert client.call("PING").startswith("NOAUTH")
         assert [client.call("AUTH", "first"), client.call("SELECT", "511"), client.call("SET", "k", "v")] == [b"OK"] * 3
 
         conf.write_text(conf.read_text().replace("everysec", "always").replace("first", "second") + "save 900 1\n")
         os.kill(pid, signal.SIGHUP)
-        wait_for("the reload", lambda: "SIGHUP: requirepass: changed" in log.read_text())
+        wait_strictly("the reload", lambda: "SIGHUP: requirepass: changed" in log.read_text())
         assert [client.call("CONFIG", "GET", name)[1] for name in ("durability", "snapshot-interval-s")] == [b"batch", b"900"]
         assert log.read_text().count("tcp-backlog") == 1, log.read_text()
 
@@ -63,11 +54,11 @@ def check_lifecycle(folder: Path) -> None:
         assert run("server", conf).returncode == 1, "the port and the directory are in use"
         assert int(pidfile.read_text()) == pid
         os.kill(pid, signal.SIGUSR2)
-        wait_for("the hot restart", lambda: pidfile.read_text() not in ("", f"{pid}\n"))
+        wait_strictly("the hot restart", lambda: pidfile.read_text() not in ("", f"{pid}\n"))
         assert client.call("GET", "k") == b"v"
 
     with daemon(conf, pidfile), Client(port) as client:
-        wait_for("loading", lambda: client.call("AUTH", "third one") == b"OK" and client.call("DBSIZE") == 0)
+        wait_strictly("loading", lambda: client.call("AUTH", "third one") == b"OK" and client.call("DBSIZE") == 0)
         assert client.call("CONFIG", "GET", "timeout")[1] == b"900"
         assert [client.call("AUTH", "app", "pw"), client.call("SELECT", "511"), client.call("GET", "k")] == [b"OK", b"OK", b"v"]
     checked = run("check", folder)
@@ -85,17 +76,17 @@ def check_log_rotation(folder: Path) -> None:
     conf.write_text(f"port {port}\nhttp-port 0\ndir {folder}\ndaemonize yes\npidfile redis.pid\nlogfile redis.log\ndbfilename dump.rdb\n")
     (folder / "other.rdb").touch()
     with daemon(conf, folder / "redis.pid") as pid, Client(port) as client:
-        wait_for("startup", lambda: all(text in log.read_text() for text in ("serving:", "  password")))
+        wait_strictly("startup", lambda: all(text in log.read_text() for text in ("serving:", "  password")))
         assert log.read_text().count("corewheel import") == 1, log.read_text()
         rotated = log.rename(folder / "redis.log.1")
         log.mkdir()
         os.kill(pid, signal.SIGHUP)
-        wait_for("the failure to reopen", lambda: "logfile: cannot reopen" in rotated.read_text())
+        wait_strictly("the failure to reopen", lambda: "logfile: cannot reopen" in rotated.read_text())
         log.rmdir()
         os.kill(pid, signal.SIGHUP)
-        wait_for("the new log", lambda: log.exists() and "SIGHUP" in log.read_text())
+        wait_strictly("the new log", lambda: log.exists() and "SIGHUP" in log.read_text())
         assert client.call("CONFIG", "SET", "loglevel", "debug") == b"OK"
-        wait_for("a line from the gateway", lambda: "gateway log settings updated" in log.read_text())
+        wait_strictly("a line from the gateway", lambda: "gateway log settings updated" in log.read_text())
 
 
 def check_redaction(folder: Path, hides: str) -> None:
@@ -105,7 +96,7 @@ def check_redaction(folder: Path, hides: str) -> None:
     keys = (folder / "acknowledged.txt").read_text().split()
     flags = ["--dir", str(folder / "data"), "--hide-user-data-from-log", hides]
     with Server([COREWHEEL, "server"], cores="0,0", extra=flags) as server, Client(server.port) as client:
-        wait_for("recovery", lambda: "serving:" in server.log())
+        wait_strictly("recovery", lambda: "serving:" in server.log())
         assert any(f'"{key}"' in server.log() for key in keys) == (hides == "no"), server.log()
 
         assert client.call("CONFIG", "SET", "hide-user-data-from-log", "yes" if hides == "no" else "no") == b"OK"
@@ -113,9 +104,9 @@ def check_redaction(folder: Path, hides: str) -> None:
             primary.call("CONFIG", "SET", "repl-diskless-sync-delay", "0")
             primary.call("ARSET", "private-key", "0", "private-value")
             assert client.call("REPLICAOF", "127.0.0.1", str(redis.port)) == b"OK"
-            wait_for("the full sync", lambda: "full sync finished" in server.log())
+            wait_strictly("the full sync", lambda: "full sync finished" in server.log())
             primary.call("ARSET", "private-key", "1", "private-value")
-            wait_for("the skipped command", lambda: "skipped ARSET" in server.log())
+            wait_strictly("the skipped command", lambda: "skipped ARSET" in server.log())
         assert ("private-" in server.log()) == (hides == "yes"), server.log()
 
 
@@ -147,16 +138,14 @@ def check_config_command() -> None:
     assert checked.returncode == 0 and "ignoring OTEL_EXPORTER_OTLP_ENDPOINT" in checked.stderr, checked
 
 
-def main() -> None:
-    check_config_command()
-    for check in (check_lifecycle, check_log_rotation, check_sources, check_peer_directives):
-        with tempfile.TemporaryDirectory() as folder:
-            check(Path(folder))
-    for hides in ("yes", "no"):
-        with tempfile.TemporaryDirectory() as folder:
-            check_redaction(Path(folder), hides)
-    print("redis_conf: passed")
+def check_user_data_is_hidden(folder: Path) -> None:
+    check_redaction(folder, "yes")
+
+
+def check_user_data_is_shown(folder: Path) -> None:
+    check_redaction(folder, "no")
 
 
 if __name__ == "__main__":
-    main()
+    cases = [check_lifecycle, check_log_rotation, check_sources, check_peer_directives, check_user_data_is_hidden, check_user_data_is_shown]
+    run_functions([check_config_command, *with_fixture(temporary_directory, cases)])

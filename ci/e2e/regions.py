@@ -7,15 +7,16 @@ import unittest
 from typing import Any
 
 from judge import resp
+from judge.polling import TIMEOUT_S, wait_for
+from judge.program import COREWHEEL
 from judge.regions import behind_relays, link_ratios
-from judge.replica_set import TIMEOUT_S, Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.sharded import ShardedCluster, key_in
-
-BINARY = os.environ["COREWHEEL"]
+from judge.suite import run_classes
 
 
 def tool(line: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([BINARY, *line.split()], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    return subprocess.run([COREWHEEL, *line.split()], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
 
 
 def warnings(node: Node) -> list[str]:
@@ -42,7 +43,7 @@ class Regions(unittest.TestCase):
 
     def test_leaders_compression_and_bounded_reads(self) -> None:
         flags = "--leader-region eu --follower-staleness-ms 400 --peer-suspect-ms 1000".split()
-        group = ReplicaSet(BINARY, flags=flags, cores=[str(min(os.sched_getaffinity(0)))])
+        group = ReplicaSet(COREWHEEL, flags=flags, cores=[str(min(os.sched_getaffinity(0)))])
         (group.root / "secret").write_text("a secret of enough bytes")
         first, second, remote = group.nodes
         for node, region, priority in [(first, "eu", 2), (second, "eu", 1), (remote, "us", 999)]:
@@ -71,7 +72,7 @@ class Regions(unittest.TestCase):
         wait_for("a read under the new leader", lambda: read(remote.port) == b"newer")
 
     def test_groups_in_different_regions(self) -> None:
-        cluster = ShardedCluster(BINARY, nodes=1)
+        cluster = ShardedCluster(COREWHEEL, nodes=1)
         [first], key = cluster.first.nodes, key_in(7)
         first.flags += ["--region", "eu"]
         with cluster:
@@ -84,4 +85,4 @@ class Regions(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

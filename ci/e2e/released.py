@@ -1,24 +1,24 @@
 """Compatibility with every release in ci/fixtures/released: its names still exist, and its data opens whole."""
 
 import json
-import os
 import re
 import subprocess
 import tempfile
-import urllib.request
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from conformance.forbidding import ready
-from durable.witness import wait_loaded
 from judge import resp
-from judge.replica_set import Refused, reserve_ports, wait_for
+from judge.commands import http_get, wait_gateway_ready, wait_loaded
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL, durable_server
 from judge.server import Server
+from judge.suite import run_functions
 
 CI = Path(__file__).resolve().parents[1]
-COREWHEEL = os.environ["COREWHEEL"]
 RELEASES = CI / "fixtures/released"
 MEMBER_ADDRESS = "127.0.0.1:17599"
 # The feature level of the replica set in each release's services.tar.xz.
@@ -31,11 +31,6 @@ def run(*arguments: str | Path) -> str:
     done = subprocess.run([COREWHEEL, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{arguments}: exit status {done.returncode}\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def serve(directory: Path, cores: int, *flags: str) -> Server:
-    cpus = ",".join(str(core % (os.cpu_count() or 1)) for core in range(cores))
-    return Server([COREWHEEL, "server"], cores=cpus, extra=["--dir", str(directory), *flags])
 
 
 def member_flags() -> list[str]:
@@ -59,11 +54,6 @@ def text(reply: Any) -> Any:
     if isinstance(reply, list):
         return [text(item) for item in reply]
     return reply.decode("latin-1") if isinstance(reply, bytes) else reply
-
-
-def http_get(server: Server, path: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{server.port + 2000}{path}", timeout=30) as response:
-        return response.read().decode()
 
 
 def server_names(server: Server) -> Iterator[str]:
@@ -97,8 +87,8 @@ def is_connector_flag(name: str) -> bool:
 
 def check_names(release: Path, scratch: Path) -> None:
     released = {name for name in (release / "surface.txt").read_text().splitlines() if not is_connector_flag(name)}
-    with serve(scratch / "empty", 2) as server:
-        ready(server)
+    with durable_server(scratch / "empty", 2) as server:
+        wait_gateway_ready(server)
         current = set(server_names(server))
     current |= current_flags(released)
     assert released and released <= current, f"released names are missing: {sorted(released - current)}"
@@ -129,7 +119,7 @@ def read_key(client: resp.Client, key: bytes) -> list[Any]:
 
 
 def check_contents(server: Server, expected: dict[str, Any]) -> None:
-    wait_loaded(server.port, server)
+    wait_loaded(server)
     with server.client() as client:
         actual = {command: text(client.call(*command.split())) for command in expected if "/" not in command}
         for name in resp.info(client, "keyspace"):
@@ -144,10 +134,10 @@ def check_directory(directory: Path, expected: dict[str, Any], *flags: str, has_
     """Opens the released files, then those files with a new WAL after them, then a new snapshot. Each run ends with SIGKILL."""
     run("check", directory)
     for cores, save in ((2, False), (3, True), (1, False)):
-        with serve(directory, cores, *flags) as server, server.client(timeout=60) as client:
+        with durable_server(directory, cores, *flags) as server, server.client(timeout=60) as client:
             check_contents(server, expected)
             if has_namespace:
-                ready(server)
+                wait_gateway_ready(server)
                 namespace = json.loads(http_get(server, "/v1/namespaces/shop"))
                 assert namespace["settings"]["max-keys"] == "100000", namespace
             assert client.call("SET", f"new:{cores}", "value") == b"OK"
@@ -174,7 +164,7 @@ def check_services(archive: Path, scratch: Path, level: int) -> None:
         expected = {command: reply for command, reply in replies.items() if not is_query(command)}
         for cores in (2, 3):
             flags = member_flags() if name == "member" else []
-            with serve(scratch / name, cores, *flags) as server:
+            with durable_server(scratch / name, cores, *flags) as server:
                 wait_for(f"{name}'s data", partial(has_replies, server, expected))
                 with server.client(timeout=60) as client:
                     assert client.call("SAVE") == b"OK"
@@ -191,8 +181,8 @@ def check_features(archive: Path, scratch: Path) -> None:
     # With the released flags alone, timing decides whether the sampled values are among the cold ones.
     for cores, spill_all in ((2, "no"), (3, "yes")):
         flags = [*expected["flags"], "--set", f"disk-spill-all={spill_all}"]
-        with serve(directory, cores, *flags) as server, server.client(timeout=60) as client:
-            wait_loaded(server.port, server)
+        with durable_server(directory, cores, *flags) as server, server.client(timeout=60) as client:
+            wait_loaded(server)
             wait_for("cold values", partial(spill_count, client, "spill_entries"))
             wait_for("the features' data", partial(has_replies, server, expected["commands"]))
             if spill_all == "yes":
@@ -222,7 +212,7 @@ def has_replies(server: Server, expected: dict[str, Any]) -> bool:
     return True
 
 
-def main() -> None:
+def releases_are_compatible() -> None:
     releases = sorted(path for path in RELEASES.iterdir() if path.is_dir())
     assert releases, "no fixtures found"
     for release in releases:
@@ -236,4 +226,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([releases_are_compatible])

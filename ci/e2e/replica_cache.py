@@ -3,7 +3,6 @@
 Usage: replica_cache.py [ROUNDS [DURABILITY]]
 """
 
-import os
 import random
 import sys
 import threading
@@ -11,8 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from judge import resp
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.replica_data import CORES, error_of
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 
 # Each `?` becomes a random digit. Keys that expire and are written again diverge if a node frees them too early or too late.
 COMMANDS = """INCR n?; INCR n?; PEXPIRE n? 1?; PERSIST n?; MSET n? 1 n? 2 n? 3; MGET n? n?; RENAME n? n?; RANDOMKEY; GET n?; RPUSH l? x
@@ -53,7 +54,7 @@ def evicted_keys(node: Node) -> int:
 def main(rounds: str = "2", durability: str = "none") -> None:
     flags = ["--durability", durability, "--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]
     stop = threading.Event()
-    with ThreadPoolExecutor() as pool, ReplicaSet(os.environ["COREWHEEL"], cores=CORES, flags=flags) as cluster:
+    with ThreadPoolExecutor() as pool, ReplicaSet(COREWHEEL, cores=CORES, flags=flags) as cluster:
         with cluster.leader().client() as client:
             client.pipeline_raw([["SETRANGE", f"filler{number}", 1 << 20, "x"] for number in range(80)])
             assert client.call("WAIT", 2, 0) == 2

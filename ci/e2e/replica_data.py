@@ -6,8 +6,11 @@ import signal
 import time
 
 from judge import resp
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.replica_data import CORES, LIBRARY, error_of, stale, write_every_type
-from judge.replica_set import ReplicaSet, wait_for
+from judge.replica_set import ReplicaSet
+from judge.suite import run_functions
 
 
 def everything_replicates(cluster: ReplicaSet) -> None:
@@ -137,8 +140,8 @@ def acknowledged_writes_survive_the_leader(cluster: ReplicaSet) -> None:
     assert cluster.call("INCR", "counter") == count + 2
 
 
-def main() -> None:
-    cluster = ReplicaSet(os.environ["COREWHEEL"], cores=CORES)
+def followers_have_all_data() -> None:
+    cluster = ReplicaSet(COREWHEEL, cores=CORES)
     cluster.nodes[1].flags += ["--io", "epoll"]
     with cluster:
         everything_replicates(cluster)
@@ -151,5 +154,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([followers_have_all_data])

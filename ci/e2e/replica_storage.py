@@ -1,24 +1,23 @@
 """An encrypted standalone directory founds a replica set, whose members are snapshotted under load, backed up, restored and checked."""
 
 import os
-import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
-from durable.witness import wait_loaded
+from judge.commands import wait_loaded
+from judge.polling import wait_for
+from judge.program import COREWHEEL, run_tool
 from judge.replica_data import CORES, stale, write_every_type
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server, free_port
+from judge.suite import run_functions
 
-BINARY = os.environ["COREWHEEL"]
 PLAINTEXT = "a value that no file may show"
 
 
 def run(status: int, *arguments: object) -> str:
-    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == status, (arguments, done.returncode, done.stdout, done.stderr)
-    return done.stdout + done.stderr
+    return run_tool(*arguments, status=status, timeout_s=60)
 
 
 def refusal_to_start(directory: Path, *flags: str) -> str:
@@ -26,8 +25,8 @@ def refusal_to_start(directory: Path, *flags: str) -> str:
 
 
 def standalone(directory: Path, *commands: list[str]) -> list[Any]:
-    with Server(f"{BINARY} server", extra=["--dir", str(directory)]) as server:
-        wait_loaded(server.port, server)
+    with Server(f"{COREWHEEL} server", extra=["--dir", str(directory)]) as server:
+        wait_loaded(server)
         with server.client() as client:
             return [client.call(*command) for command in commands]
 
@@ -63,9 +62,9 @@ def check_finds_damage(node: Node) -> None:
         assert path.name in run(3, "check", node.dir)
 
 
-def main() -> None:
+def encrypted_replica_set() -> None:
     os.environ["COREWHEEL_ENCRYPTION_KEY"] = "1 " + os.urandom(32).hex()
-    cluster = ReplicaSet(BINARY, 1, cores=CORES, flags=["--read-mode", "read-index"])
+    cluster = ReplicaSet(COREWHEEL, 1, cores=CORES, flags=["--read-mode", "read-index"])
     leader, root = cluster.nodes[0], cluster.root
     standalone(leader.dir, ["SELECT", "9"], ["SET", "old", PLAINTEXT])
     assert "joining would discard" in refusal_to_start(leader.dir, "--peer-listen", leader.peer_address, "--join", leader.address)
@@ -101,5 +100,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([encrypted_replica_set])

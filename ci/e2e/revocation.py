@@ -4,19 +4,20 @@ import contextlib
 import http.client
 import os
 import signal
-import tempfile
 from pathlib import Path
 from typing import Any
 
 from judge import resp
 from judge.etcd import Etcd, EtcdError, prefix
 from judge.grpc_stream import GrpcStream, StreamEnded, decode, encode
+from judge.polling import TIMEOUT_S, wait_for
+from judge.program import COREWHEEL
 from judge.rcp import Rcp, RcpError, wait_ready
-from judge.replica_set import TIMEOUT_S, Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions, temporary_directory, with_fixture
 
-COREWHEEL = os.environ["COREWHEEL"]
 # A field of etcd's WatchResponse.
 WATCH_CANCELED = 4
 
@@ -136,10 +137,7 @@ def recreated_user() -> None:
         assert_closed(client)
 
 
-def main() -> None:
-    recreated_user()
-    with tempfile.TemporaryDirectory() as root:
-        standalone(Path(root))
+def sharded() -> None:
     # The long timeout keeps members in place on a busy machine.
     cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--peer-suspect-ms", "10000"])
     other = cluster.create_group("g1", 2)
@@ -153,5 +151,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([recreated_user, *with_fixture(temporary_directory, [standalone]), sharded])

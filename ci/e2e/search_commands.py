@@ -5,11 +5,12 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from e2e.coordination import call, connect, refused, server
 from e2e.released import CI
 from judge import resp
-from judge.replica_set import wait_for
-from search.model import pairs
+from judge.commands import call, connect, pairs, refused
+from judge.polling import wait_for
+from judge.program import resp_server
+from judge.suite import run_classes
 
 
 class Commands(unittest.TestCase):
@@ -17,7 +18,7 @@ class Commands(unittest.TestCase):
         self.dir = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def connect(self, *flags: str | Path, cores: int = 3) -> resp.Client:
-        self.server = self.enterContext(server(*flags, cores=cores))
+        self.server = self.enterContext(resp_server(*flags, cores=cores))
         return self.enterContext(connect(self.server))
 
     def log_in(self, admin: resp.Client, user: str, rules: str) -> resp.Client:
@@ -154,7 +155,7 @@ class Commands(unittest.TestCase):
 
     def test_suggestions_are_logged_and_replicated(self) -> None:
         primary, port = self.connect("--dir", self.dir), self.server.port
-        with server() as target, connect(target) as replica:
+        with resp_server() as target, connect(target) as replica:
             call(replica, f"REPLICAOF 127.0.0.1 {port}")
             wait_for("the sync", lambda: resp.info(replica, "replication")["master_link_status"] == "up")
             for line in ["ADD s shoe 1", "ADD s shop 2 PAYLOAD p", "ADD s shoe 4 INCR", "ADD s show 9", "DEL s show"]:
@@ -196,4 +197,4 @@ class Commands(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

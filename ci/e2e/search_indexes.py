@@ -6,10 +6,12 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from e2e.coordination import call, connect, refused, server, start
-from e2e.system_records import COREWHEEL
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.commands import call, connect, pairs, refused, start
+from judge.polling import wait_for
+from judge.program import COREWHEEL, resp_server
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_classes
 from search import model
 
 rng = random.Random()
@@ -36,7 +38,7 @@ def check(client: resp.Client) -> int:
 
 
 def info(client: resp.Client, name: str = "docs") -> dict[bytes, Any]:
-    return model.pairs(call(client, f"FT.INFO {name}"))
+    return pairs(call(client, f"FT.INFO {name}"))
 
 
 class Search(unittest.TestCase):
@@ -45,7 +47,7 @@ class Search(unittest.TestCase):
         self.dir = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def connect(self, *flags: str | Path, cores: int = 3) -> resp.Client:
-        self.server = self.enterContext(server(*flags, cores=cores))
+        self.server = self.enterContext(resp_server(*flags, cores=cores))
         return self.enterContext(connect(self.server))
 
     def test_every_kind_of_change(self) -> None:
@@ -199,4 +201,4 @@ class Search(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

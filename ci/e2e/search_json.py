@@ -8,10 +8,11 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from e2e.coordination import call, connect, refused, server
 from judge import resp
-from judge.replica_set import wait_for
-from search.model import pairs
+from judge.commands import call, connect, pairs, refused
+from judge.polling import wait_for
+from judge.program import resp_server
+from judge.suite import run_classes
 
 FIELDS = "$.name AS name TEXT $.tags AS tag TAG $..price AS price NUMERIC $.stores[*].at AS at GEO $.sold AS sold TAG"
 VECTORS = "$.images[*] AS image VECTOR HNSW 6 TYPE FLOAT64 DIM 2 DISTANCE_METRIC L2"
@@ -32,7 +33,7 @@ class Json(unittest.TestCase):
         call(self.client, f"FT.CREATE items ON JSON SCHEMA {FIELDS} {VECTORS}")
 
     def connect(self, cores: int) -> resp.Client:
-        self.server = self.enterContext(server("--dir", self.dir, cores=cores))
+        self.server = self.enterContext(resp_server("--dir", self.dir, cores=cores))
         return self.enterContext(connect(self.server))
 
     def test_a_transaction_replies_past_its_query(self) -> None:
@@ -159,4 +160,4 @@ class Json(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

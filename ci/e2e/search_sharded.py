@@ -3,10 +3,13 @@
 import contextlib
 import random
 
-from e2e.system_records import COREWHEEL
 from judge import resp
-from judge.replica_set import Node, wait_for
+from judge.commands import pairs
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions
 from search import model
 
 rng = random.Random(1)
@@ -19,7 +22,7 @@ def write(cluster: ShardedCluster, hashes: model.Hashes) -> None:
         hashes.pop(key, None)
     else:
         cluster.call("HSET", key, *model.random_fields(rng))
-        hashes[key] = model.pairs(cluster.call("HGETALL", key))
+        hashes[key] = pairs(cluster.call("HGETALL", key))
 
 
 def check_while_moving(cluster: ShardedCluster, hashes: model.Hashes, groups: list[str], until_remaining: int) -> None:
@@ -76,7 +79,7 @@ def check_hybrid_and_words(first: Node, second: Node, cluster: ShardedCluster) -
     first.call("FT.DROPINDEX", "shop", "DD")
 
 
-def main() -> None:
+def search_during_moves() -> None:
     flags = ["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]
     with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=flags) as cluster:
         first, second = (group.leader() for group in cluster.groups.values())
@@ -90,7 +93,7 @@ def main() -> None:
         first.call("REPLICASET", "CANCEL")
         wait_for("the last move", lambda: cluster.map()["remaining"] == 0)
         assert 0 < second.call("DBSIZE") < len(hashes)
-        wait_for("the counters", lambda: model.pairs(first.call("FT.INFO", "docs"))[b"num_docs"] == len(hashes))
+        wait_for("the counters", lambda: pairs(first.call("FT.INFO", "docs"))[b"num_docs"] == len(hashes))
 
         first.call(*"ACL SETUSER tenant on nopass +@read ~doc:1*".split())
         with second.client() as client:
@@ -110,4 +113,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([search_during_moves])

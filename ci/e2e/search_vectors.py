@@ -6,12 +6,13 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from e2e.coordination import call, connect, server
 from e2e.format_versions import unpack
-from e2e.system_records import COREWHEEL
 from judge import resp
-from judge.replica_set import ReplicaSet, wait_for
-from search.model import pairs
+from judge.commands import call, connect, pairs
+from judge.polling import wait_for
+from judge.program import COREWHEEL, resp_server
+from judge.replica_set import ReplicaSet
+from judge.suite import run_classes
 
 COUNT = 600
 rng = random.Random()
@@ -59,7 +60,7 @@ class Vectors(unittest.TestCase):
         self.dir = self.root / "data"
 
     def connect(self, *flags: str | Path, cores: int = 2) -> resp.Client:
-        self.server = self.enterContext(server("--dir", self.dir, *flags, cores=cores))
+        self.server = self.enterContext(resp_server("--dir", self.dir, *flags, cores=cores))
         return self.enterContext(connect(self.server))
 
     def restart(self, *flags: str | Path, cores: int = 2) -> resp.Client:
@@ -202,4 +203,4 @@ class Vectors(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -7,10 +7,12 @@ import random
 from typing import Any
 
 from judge import resp
-from judge.replica_set import Node, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node
 from judge.sharded import ShardedCluster, key_in
+from judge.suite import run_functions
 
-COREWHEEL = os.environ["COREWHEEL"]
 VALUE = b"x" * 4000
 HEADROOM_BYTES = 3 << 20
 
@@ -129,7 +131,7 @@ def full_cache_drains(cluster: ShardedCluster) -> None:
     cluster.first.verify()
 
 
-def main() -> None:
+def sharded_cache() -> None:
     cpus = sorted(os.sched_getaffinity(0))
     with ShardedCluster(COREWHEEL, nodes=2, cores=[f"{cpus[0]},{cpus[-1]}"]) as cluster:
         cluster.add_group("g1", 1)
@@ -137,8 +139,7 @@ def main() -> None:
         key_events(cluster)
         plans_weigh_load_and_size(cluster)
         full_cache_drains(cluster)
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([sharded_cache])

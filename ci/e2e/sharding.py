@@ -1,16 +1,18 @@
 """What clients see of a sharded cluster: topology, definitions, pub/sub and routing, also while the first group is down."""
 
 import json
-import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from judge import resp
 from judge.etcd import Etcd, b64, prefix
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.rcp import SWITCH, Rcp, wait_ready
-from judge.replica_set import Node, wait_for
+from judge.replica_set import Node
 from judge.sharded import PARTITION_SLOTS, ShardedCluster
+from judge.suite import run_functions
 
 KEYS = [f"key:{number}" for number in range(300)]
 LIBRARY = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
@@ -186,9 +188,9 @@ def first_group_down(cluster: ShardedCluster) -> None:
     wait_for("the deletion on all nodes", lambda: all(b"app" not in node.call("ACL", "USERS") for node in cluster.live()))
 
 
-def main() -> None:
+def clients_of_a_sharded_cluster() -> None:
     # The long timeout keeps members in place on a busy machine.
-    cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--peer-suspect-ms", "10000"])
+    cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--peer-suspect-ms", "10000"])
     other, secret = cluster.create_group("g1", 2), cluster.first.root / "secret"
     secret.write_text("a sufficiently long secret")
     for node in (*cluster.first.nodes, *other.nodes):
@@ -198,8 +200,7 @@ def main() -> None:
         cluster.start_group("g1", other)
         for case in (streams_follow_moves, topology, routing, users_and_functions, namespaces, publish, first_group_down):
             case(cluster)
-            print("ok", case.__name__, flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([clients_of_a_sharded_cluster])

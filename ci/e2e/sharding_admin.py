@@ -1,29 +1,23 @@
 """Operating a sharded cluster: joining, plans, backup and restore, and draining."""
 
 import json
-import os
 import shutil
 import subprocess
 import tempfile
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL, run_tool
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions
 
-COREWHEEL = os.environ["COREWHEEL"]
 KEYS = [f"key:{number}" for number in range(1000)]
 VALUE = b"x" * 8000
 
 
 def run(cluster: ShardedCluster, arguments: str, status: int = 0) -> str:
     done = cluster.cli("cluster", *arguments.split())
-    assert done.returncode == status, done
-    return done.stdout + done.stderr
-
-
-def tool(*arguments: object, status: int = 0) -> str:
-    done = subprocess.run([COREWHEEL, *map(str, arguments)], capture_output=True, text=True, check=False)
     assert done.returncode == status, done
     return done.stdout + done.stderr
 
@@ -110,17 +104,17 @@ def backup_over_http(cluster: ShardedCluster, folder: Path) -> None:
     status, backup = node.http("POST", "/v1/backups")
     assert status == 201 and backup["groups"] == ["main", "g1"], backup
     assert backup["bytes"] > len(KEYS) * len(VALUE) and node.http("GET", "/v1/backups")[1]["backups"][-1] == backup
-    tool("restore", "--from", folder / "store", "--cluster", "--backup", backup["id"], "--dir", folder / "from-http")
+    run_tool("restore", "--from", folder / "store", "--cluster", "--backup", backup["id"], "--dir", folder / "from-http")
     assert node.http("POST", f"/v1/backups/{backup['id']}/verify")[1]["files_damaged"] == 0
     for part in (folder / "store/groups/main").rglob("node.zst"):
         part.write_bytes(b"damaged")
     assert node.http("POST", f"/v1/backups/{backup['id']}/verify")[1]["files_damaged"] == 1
-    report = tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
+    report = run_tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
     assert "files (group main)" in report and "checksums ok (group g1)" in report, report
     shutil.rmtree(folder / "store/groups/main")
-    assert "of group 'main' is missing" in tool("backup", "list", "--from", folder / "store", status=1).splitlines()[-1]
+    assert "of group 'main' is missing" in run_tool("backup", "list", "--from", folder / "store", status=1).splitlines()[-1]
     shutil.rmtree(folder / "store/cluster")
-    assert "no complete cluster backup" in tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
+    assert "no complete cluster backup" in run_tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
 
 
 def partial_copies(cluster: ShardedCluster, folder: Path) -> None:
@@ -128,11 +122,11 @@ def partial_copies(cluster: ShardedCluster, folder: Path) -> None:
     password = folder / "password"
     password.write_text("secret")
     export = ["export", "rdb", folder / "main.rdb", "--force", "--from", main, "--from-password-file", password]
-    assert "incomplete" in tool(*export, status=3) and "incomplete" not in tool(*export, "--partial")
-    assert "the import is incomplete" in tool("import", folder / "main.rdb", "--to", other, "--to-password-file", password, status=1)
+    assert "incomplete" in run_tool(*export, status=3) and "incomplete" not in run_tool(*export, "--partial")
+    assert "the import is incomplete" in run_tool("import", folder / "main.rdb", "--to", other, "--to-password-file", password, status=1)
 
 
-def main() -> None:
+def administration() -> None:
     with (
         tempfile.TemporaryDirectory() as folder,
         ShardedCluster(COREWHEEL, nodes=1, flags=["--backup-to", f"{folder}/store"], password="secret") as cluster,
@@ -144,8 +138,7 @@ def main() -> None:
         backup_and_restore(cluster, Path(folder))
         backup_over_http(cluster, Path(folder))
         partial_copies(cluster, Path(folder))
-    print("ok")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([administration])

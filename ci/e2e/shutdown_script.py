@@ -1,12 +1,12 @@
 """SIGTERM on a snapshot-only server waits for a busy script, saves its write and stops."""
 
-import tempfile
-import time
 from pathlib import Path
 
-from e2e.released import serve
-from e2e.system_records import run
 from judge import resp
+from judge.commands import run_script
+from judge.polling import NO_TIMEOUT, wait_for
+from judge.program import durable_server
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 SNAPSHOT_ONLY = ("--appendonly", "no", "--save", "3600 1")
 SLOW_SCRIPT = """
@@ -17,20 +17,24 @@ return redis.call('INCR', KEYS[1])
 
 
 def stop_during_script(directory: Path, cores: int) -> None:
-    with serve(directory, cores, *SNAPSHOT_ONLY) as server, server.client() as client, server.client() as probe:
-        run(server, "DBSIZE => 0; CONFIG SET busy-reply-threshold 10")
+    with durable_server(directory, cores, *SNAPSHOT_ONLY) as server, server.client() as client, server.client() as probe:
+        run_script(server, "DBSIZE => 0; CONFIG SET busy-reply-threshold 10")
         client.send(resp.encode(["EVAL", SLOW_SCRIPT, "1", "k"]))
         # The reply is nil until the script starts, and BUSY while it runs.
-        while probe.call("GET", "k") is None:
-            time.sleep(0.01)
+        wait_for("the script to start", lambda: probe.call("GET", "k") is not None, NO_TIMEOUT, interval_s=0.01, ignoring=())
         assert server.stop() == 0, server.log()
         assert client.value() == 1
-    with serve(directory, cores, *SNAPSHOT_ONLY) as server:
-        run(server, "INCR k => 2")
+    with durable_server(directory, cores, *SNAPSHOT_ONLY) as server:
+        run_script(server, "INCR k => 2")
+
+
+def one_core(root: Path) -> None:
+    stop_during_script(root, 1)
+
+
+def two_cores(root: Path) -> None:
+    stop_during_script(root, 2)
 
 
 if __name__ == "__main__":
-    for count in (1, 2):
-        with tempfile.TemporaryDirectory() as root:
-            stop_during_script(Path(root), count)
-    print("ok")
+    run_functions(with_fixture(temporary_directory, [one_core, two_cores]))

@@ -11,10 +11,12 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import wait_for
-from judge.server import Server, free_port
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.program import COREWHEEL
+from judge.server import Server
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 CPUS = sorted(os.sched_getaffinity(0))
 KEYS = 6000
 VALUE_BYTES = 8000
@@ -30,14 +32,14 @@ class Spill(unittest.TestCase):
         """Starts a server whose `maxmemory` leaves about `DATA_BYTES` for data."""
         self.dir = directory or Path(self.enterContext(tempfile.TemporaryDirectory())) / "data"
         extra = ["--dir", str(self.dir), "--disk-limit", disk, "--enable-debug-command", "yes", "--log-segment-bytes", "4mb", *flags]
-        self.server = Server([BINARY, "server"], cores=f"{CPUS[0]},{CPUS[-1]}", extra=extra, maxmemory=self.memory_limit())
+        self.server = Server([COREWHEEL, "server"], cores=f"{CPUS[0]},{CPUS[-1]}", extra=extra, maxmemory=self.memory_limit())
         self.enterContext(self.server)
         self.connect()
 
     @classmethod
     def memory_limit(cls) -> int:
         if not hasattr(cls, "limit"):
-            with Server([BINARY, "server"], cores=f"{CPUS[0]},{CPUS[-1]}") as empty, empty.client() as client:
+            with Server([COREWHEEL, "server"], cores=f"{CPUS[0]},{CPUS[-1]}") as empty, empty.client() as client:
                 cls.limit = int(resp.info(client)["used_memory"]) + DATA_BYTES
         return int(cls.limit)
 
@@ -67,7 +69,7 @@ class Spill(unittest.TestCase):
         self.assertEqual([index for index, reply in zip(indexes, replies, strict=True) if reply != value_of(index)], [])
 
     def tool(self, *arguments: object) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, check=False)
+        return subprocess.run([COREWHEEL, *map(str, arguments)], capture_output=True, text=True, check=False)
 
     def test_data_exceeds_memory_and_survives_restart_and_restore(self) -> None:
         self.start()
@@ -206,7 +208,7 @@ class Spill(unittest.TestCase):
         self.assert_values(range(1))
 
     def test_operators_can_see_it(self) -> None:
-        port = free_port()
+        port = reserve_ports()
         self.start("--disk-spill-all", "yes", "--http-port", str(port))
         self.fill(10)
         wait_for("cold values", lambda: self.count("spill_entries") == 10)
@@ -239,10 +241,10 @@ class Spill(unittest.TestCase):
             (["--dir", directory, "--disk-spill-all", "yes"], "needs --disk-limit"),
         ]:
             self.assertIn(error, self.tool("server", "--port", 0, *flags).stderr)
-        command = ["prlimit", "--nofile=1024", os.environ["COREWHEEL"], "server", "--port=0", "--dir", directory, "--disk-limit=1000000gb"]
+        command = ["prlimit", "--nofile=1024", COREWHEEL, "server", "--port=0", "--dir", directory, "--disk-limit=1000000gb"]
         refused = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False)
         self.assertRegex(refused.stdout, "(?s)exceeds the size of the file system.*`ulimit -n` allows 1024")
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

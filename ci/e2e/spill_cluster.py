@@ -4,11 +4,13 @@ import os
 import unittest
 
 from judge import resp
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.replica_data import stale
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.sharded import ShardedCluster
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 DISK = ["--disk-limit", "256mb"]
 CPUS = sorted(os.sched_getaffinity(0))
 KEYS = 4200
@@ -44,7 +46,7 @@ def append_and_await(leader: Node, follower: Node, keys: list[str]) -> None:
 class SpillCluster(unittest.TestCase):
     def test_a_small_follower_keeps_up_reloads_and_leads(self) -> None:
         # With two cores, a value can be spilled while its core waits for the other to offer the batch.
-        with ReplicaSet(BINARY, flags=DISK, cores=[f"{CPUS[0]},{CPUS[-1]}"]) as cluster:
+        with ReplicaSet(COREWHEEL, flags=DISK, cores=[f"{CPUS[0]},{CPUS[-1]}"]) as cluster:
             leader, small = cluster.leader(), cluster.followers()[0]
             limit = shrink(small)
             run_all(leader, [["SET", f"key:{index}", value_of(index)] for index in range(KEYS)])
@@ -70,7 +72,7 @@ class SpillCluster(unittest.TestCase):
             self.assertEqual(cluster.call("GET", "key:1"), value_of(1))
 
     def test_cold_partitions_move(self) -> None:
-        with ShardedCluster(BINARY, groups=2, nodes=1, flags=DISK) as cluster:
+        with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=DISK) as cluster:
             source, target = (group.leader() for group in cluster.groups.values())
             shrink(source)
             shrink(target)
@@ -81,4 +83,4 @@ class SpillCluster(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -8,10 +8,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import ReplicaSet, wait_for
+from judge.errors import WaitTimeoutError
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.server import Server
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 DISK = ("--disk-limit", "32mb")
 ALL_COLD = (*DISK, "--disk-spill-all", "yes")
 CACHE = ("--maxmemory-policy", "allkeys-lru")
@@ -57,7 +60,7 @@ class Standalone(unittest.TestCase):
         return ["--dir", str(self.dir), "--log-segment-bytes", "256kb", "--http-port", "off", "--grpc-port", "off", *flags]
 
     def start(self, *flags: str) -> resp.Client:
-        self.server = self.enterContext(Server([BINARY, "server"], cores="0", extra=self.flags(*flags)))
+        self.server = self.enterContext(Server([COREWHEEL, "server"], cores="0", extra=self.flags(*flags)))
         client = self.enterContext(self.server.client())
         wait_for("the data to load", lambda: count(client, "loading") == 0)
         return client
@@ -70,7 +73,7 @@ class Standalone(unittest.TestCase):
         return client
 
     def refusal(self, *flags: str) -> str:
-        command = [BINARY, "server", "--port", "0", "--cores", "0", *self.flags(*flags)]
+        command = [COREWHEEL, "server", "--port", "0", "--cores", "0", *self.flags(*flags)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
         self.assertIn(done.returncode, (1, 2), done)
         return done.stderr
@@ -103,7 +106,7 @@ class Standalone(unittest.TestCase):
 
     def test_a_damaged_cache_value_is_a_miss(self) -> None:
         client = self.start_damaged("cache", *CACHE)
-        with Server([BINARY, "server"], cores="0") as replica, replica.client() as copy:
+        with Server([COREWHEEL, "server"], cores="0") as replica, replica.client() as copy:
             # The full sync reads every value.
             copy.call("REPLICAOF", "127.0.0.1", self.server.port)
             wait_for("the full sync", lambda: resp.info(copy)["master_link_status"] == "up")
@@ -201,7 +204,7 @@ class Standalone(unittest.TestCase):
 
 class Members(unittest.TestCase):
     def test_only_the_leader_evicts(self) -> None:
-        with ReplicaSet(BINARY, flags=(*ALL_COLD, *CACHE), cores=["0"]) as cluster:
+        with ReplicaSet(COREWHEEL, flags=(*ALL_COLD, *CACHE), cores=["0"]) as cluster:
             leader, follower = cluster.leader(), cluster.followers()[0]
             with leader.client() as client:
                 fill(client)
@@ -211,16 +214,18 @@ class Members(unittest.TestCase):
                 cluster.verify()
                 fill(client)
             cluster.verify()
-            with follower.client() as client, self.assertRaises((OSError, resp.Closed)):
+            with follower.client() as client, self.assertRaises((OSError, resp.Closed)) as raised:
                 settle(client)
                 for path in follower.dir.glob("spill/*.spill"):
                     path.write_bytes(bytes(path.stat().st_size))
                 client.call("READONLY")
                 for key in range(KEYS):
                     self.assertEqual(client.call("GET", key), VALUE)
+            if isinstance(raised.exception, WaitTimeoutError):
+                raise raised.exception
             wait_for("the follower to stop", lambda: not follower.running)
             self.assertIn("cannot read cold data", follower.log())
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

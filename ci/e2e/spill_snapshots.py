@@ -13,11 +13,13 @@ from pathlib import Path
 
 from durable.stores import Folder
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet
 from judge.server import Server, wait_unheard
 from judge.sharded import ShardedCluster
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 CPUS = sorted(os.sched_getaffinity(0))
 DISK = ("--disk-limit", "32mb")
 ALL_COLD = (*DISK, "--disk-spill-all", "yes")
@@ -63,7 +65,7 @@ def damage(path: Path, offset: int = 100) -> None:
 
 
 def tool(*arguments: object, statuses: tuple[int, ...] = (0,)) -> str:
-    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, check=False, timeout=40)
+    done = subprocess.run([COREWHEEL, *map(str, arguments)], capture_output=True, text=True, check=False, timeout=40)
     assert done.returncode in statuses, done
     return done.stdout + done.stderr
 
@@ -76,7 +78,7 @@ class Case(unittest.TestCase):
     def start(self, *flags: object, cores: int = 2, maxmemory: int | None = None) -> None:
         extra = ["--dir", str(self.dir), "--log-segment-bytes", "256kb", *map(str, flags)]
         cpus = ",".join(str(CPUS[core % len(CPUS)]) for core in range(cores))
-        self.server = self.enterContext(Server([BINARY, "server"], cores=cpus, extra=extra, maxmemory=maxmemory))
+        self.server = self.enterContext(Server([COREWHEEL, "server"], cores=cpus, extra=extra, maxmemory=maxmemory))
         self.client = self.enterContext(self.server.client(timeout=60))
         wait_for("the data to load", lambda: self.count("loading") == 0)
 
@@ -256,7 +258,7 @@ class Members(Case):
         return next(node.dir.glob("raft/snap-*/manifest")).parent
 
     def test_catch_up_sends_segments_only_from_level_5(self) -> None:
-        cluster = ReplicaSet(BINARY, 1)
+        cluster = ReplicaSet(COREWHEEL, 1)
         shutil.unpack_archive(LEVEL_4_DATA, self.root)
         shutil.move(self.root / "member", cluster.nodes[0].dir)
         with cluster:
@@ -289,7 +291,7 @@ class Members(Case):
             tool("check", follower.dir, statuses=(0, 1))
 
     def test_a_damaged_segment_is_not_sent(self) -> None:
-        with ReplicaSet(BINARY, 1, flags=ALL_COLD) as cluster:
+        with ReplicaSet(COREWHEEL, 1, flags=ALL_COLD) as cluster:
             leader = cluster.leader()
             with leader.client() as client:
                 fill(client, commands=("SET",))
@@ -302,7 +304,7 @@ class Members(Case):
             self.assertIn("replacing the damaged snapshot", leader.log())
 
     def test_adopted_partitions_move(self) -> None:
-        with ShardedCluster(BINARY, groups=2, nodes=1, flags=ALL_COLD) as cluster:
+        with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=ALL_COLD) as cluster:
 
             def reload() -> None:
                 for group in cluster.groups.values():
@@ -323,4 +325,4 @@ class Members(Case):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

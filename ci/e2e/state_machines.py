@@ -12,17 +12,19 @@ import subprocess
 import unittest
 from typing import Any
 
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
 from judge.rcp import HEADER, SWITCH, Rcp, RcpError, Standalone, frame, operation, request
-from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
 from judge.resp import Error, info
+from judge.suite import run_classes
 
-BINARY = os.environ["COREWHEEL"]
 FLIP = operation("APPLY_EVENT", instance_id="a", event="FLIP")
 
 
 class StateMachines(unittest.TestCase):
     def setUp(self) -> None:
-        self.server = self.enterContext(Standalone(BINARY))
+        self.server = self.enterContext(Standalone(COREWHEEL))
         self.rcp, self.redis = self.connect(), self.enterContext(self.server.client())
         self.rcp.call("PUT_MACHINE", machine="switch", version=1, definition=SWITCH)
         self.create("a")
@@ -61,7 +63,7 @@ class StateMachines(unittest.TestCase):
         return reply
 
     def tool(self, line: str, status: int = 0, stdin: bytes = b"") -> str:
-        done = subprocess.run([BINARY, *line.split()], input=stdin, capture_output=True, timeout=TIMEOUT_S, check=False)
+        done = subprocess.run([COREWHEEL, *line.split()], input=stdin, capture_output=True, timeout=TIMEOUT_S, check=False)
         self.assertEqual(done.returncode, status, done.stderr)
         return (done.stdout + done.stderr).decode()
 
@@ -206,7 +208,7 @@ class StateMachines(unittest.TestCase):
         self.assertEqual([json.loads(line)["result"].get("wal_offset") for line in self.rcp.file], [*range(4, 104), None])
 
     def test_listener_settings_apply(self) -> None:
-        server = self.enterContext(Standalone(BINARY, *"--rcp-max-connections 2 --rcp-idle-timeout 5 --rcp-namespace 3".split()))
+        server = self.enterContext(Standalone(COREWHEEL, *"--rcp-max-connections 2 --rcp-idle-timeout 5 --rcp-namespace 3".split()))
         watcher, idle, waiting = (self.enterContext(Rcp(server.rcp_port)) for _ in range(3))
         watcher.call("WATCH_ALL")
         idle.call("PUT_MACHINE", machine="m", version=1, definition=SWITCH)
@@ -272,4 +274,4 @@ class StateMachines(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -14,12 +14,15 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from judge import resp
 from judge.etcd import Etcd
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK, reserve_ports
+from judge.program import COREWHEEL
 from judge.rcp import Rcp, RcpError, frame, request
-from judge.replica_set import LOOPBACK, TIMEOUT_S, reserve_ports, wait_for
 from judge.server import Server
+from judge.suite import run_classes
 
-COREWHEEL = os.environ["COREWHEEL"]
 MIB = 1 << 20
 
 
@@ -28,7 +31,7 @@ def basic(user: str) -> str:
 
 
 def command(*args: bytes) -> bytes:
-    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
+    return bytes(resp.encode(args))
 
 
 def was_refused(sock: socket.socket) -> bool:
@@ -322,4 +325,4 @@ class Tenants(unittest.TestCase):
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    unittest.main()
+    run_classes()

@@ -5,15 +5,15 @@ import os
 import shlex
 import subprocess
 import tempfile
-import time
 import unittest
-from collections.abc import Callable
 from pathlib import Path
 
+from judge.polling import wait_for
+from judge.program import COREWHEEL, run_tool
 from judge.resp import info
 from judge.server import Server, free_port
+from judge.suite import run_classes
 
-COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
 REDIS = os.path.abspath(os.environ["REDIS7_SERVER"])
 MUTUAL = "--cacert ca.crt --cert good.crt --key good.key"
 LARGE = bytes(range(256)) * 4096
@@ -41,16 +41,7 @@ def make_certificates() -> None:
 
 
 def run(arguments: str, status: int = 0) -> str:
-    done = subprocess.run([COREWHEEL, *shlex.split(arguments)], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == status, done
-    return done.stdout + done.stderr
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for the condition in line {condition.__code__.co_firstlineno}"
-        time.sleep(0.05)
+    return run_tool(*shlex.split(arguments), status=status, timeout_s=60)
 
 
 class TlsClients(unittest.TestCase):
@@ -114,7 +105,7 @@ class TlsClients(unittest.TestCase):
         for each in (port, port + 1):
             command = f"openssl s_client -quiet -connect 127.0.0.1:{each} -cert {cert}.crt -key {cert}.key"
             subprocess.run(command.split(), input=b"", capture_output=True, timeout=30, check=False)
-        wait_until(lambda: server.log().count(reason) == 2)
+        wait_for("both errors in the log", lambda: server.log().count(reason) == 2, 30, ignoring=())
 
     def test_import_and_export(self) -> None:
         (source, source_port), (target, port) = self.start(redis=True), self.start()
@@ -140,14 +131,14 @@ class TlsClients(unittest.TestCase):
         primary, replica = self.enterContext(server.client()), self.enterContext(follower.client())
         primary.call("SET", "before", LARGE)
         replica.call("REPLICAOF", "127.0.0.1", port)
-        wait_until(lambda: "not valid for name" in info(replica).get("master_link_trouble", ""))
+        wait_for("the name mismatch", lambda: "not valid for name" in info(replica).get("master_link_trouble", ""), 30, ignoring=())
         replica.call("CONFIG", "SET", "tls-verify-hostname", "no")
-        wait_until(lambda: replica.call("GET", "before") == LARGE)
+        wait_for("the full sync", lambda: replica.call("GET", "before") == LARGE, 30, ignoring=())
         primary.call("SET", "after", LARGE)
-        wait_until(lambda: replica.call("GET", "after") == LARGE)
+        wait_for("the replicated write", lambda: replica.call("GET", "after") == LARGE, 30, ignoring=())
         self.assertIn(f"port={follower_port},", info(primary)["slave0"])
         replica.call("CONFIG", "SET", "tls-replication", "no")
-        wait_until(lambda: info(replica)["master_link_status"] == "down")
+        wait_for("the link to go down", lambda: info(replica)["master_link_status"] == "down", 30, ignoring=())
 
     def test_migrate(self) -> None:
         server, port = self.start(redis=True)
@@ -168,4 +159,4 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         make_certificates()
-        unittest.main()
+        run_classes()

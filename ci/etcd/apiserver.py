@@ -3,7 +3,6 @@
 import contextlib
 import http.client
 import json
-import os
 import re
 import ssl
 import subprocess
@@ -13,8 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from etcd import migration
-from judge.etcd import Etcd, process, reference, replicated
-from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, use_default_elections, wait_for
+from judge.etcd import Etcd, reference, replicated
+from judge.polling import wait_for
+from judge.ports import LOOPBACK, reserve_ports
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet, use_default_elections
+from judge.suite import run_functions
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 NAMES = [f"map-{index:03}" for index in range(200)]
@@ -60,7 +64,7 @@ def apiserver(cluster: ReplicaSet, *other_store: Etcd) -> Iterator[Kubernetes]:
 
 def objects_survive_the_move() -> None:
     paths = [CONFIG_MAPS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles"]
-    with replicated(os.environ["COREWHEEL"]) as cluster, reference() as members:
+    with replicated(COREWHEEL) as cluster, reference() as members:
         [source], port = members.values(), cluster.nodes[0].port
         with contextlib.ExitStack() as importing, apiserver(cluster, source) as kube:
             for name in NAMES[:100]:
@@ -80,7 +84,7 @@ def objects_survive_the_move() -> None:
 
 
 def a_watch_survives_a_failover() -> None:
-    with replicated(os.environ["COREWHEEL"]) as cluster, apiserver(cluster) as kube, ThreadPoolExecutor(4) as writers:
+    with replicated(COREWHEEL) as cluster, apiserver(cluster) as kube, ThreadPoolExecutor(4) as writers:
         start = kube.call("GET", CONFIG_MAPS)["metadata"]["resourceVersion"]
         watch = kube.open("GET", f"{CONFIG_MAPS}?watch=1&resourceVersion={start}")
         leader = cluster.leader()
@@ -112,5 +116,4 @@ def a_watch_survives_a_failover() -> None:
 
 if __name__ == "__main__":
     use_default_elections()
-    a_watch_survives_a_failover()
-    objects_survive_the_move()
+    run_functions([a_watch_survives_a_failover, objects_survive_the_move])

@@ -3,11 +3,11 @@
 import argparse
 import collections
 import contextlib
-import os
 import random
 from typing import Any
 
 from judge.etcd import Etcd, EtcdError, Stream, reference, revision, standalone
+from judge.program import COREWHEEL
 
 # etcd's sort is stable for up to six entries, so ties have a defined order.
 KEYS = [b"a", b"a\0", b"a/1", b"END", b"PREFIX", b"\xff"]
@@ -151,7 +151,7 @@ def main() -> None:
     parser.add_argument("--sequences", type=int, default=5)
     options = parser.parse_args()
     counts: collections.Counter[str] = collections.Counter()
-    with standalone(os.environ["COREWHEEL"]) as (_, ours), reference() as theirs:
+    with standalone(COREWHEEL) as (_, ours), reference() as theirs:
         for seed in range(options.seed, options.seed + options.sequences):
             run_sequence(seed, [ours, *theirs.values()], counts)
     print(f"differential: identical {dict(counts)}")

@@ -5,8 +5,11 @@ import os
 import subprocess
 import tempfile
 
-from judge.etcd import Etcd, process, replicated, standalone
-from judge.replica_set import wait_for
+from judge.etcd import Etcd, replicated, standalone
+from judge.polling import wait_for
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.suite import run_functions
 
 
 def etcdctl(arguments: str, stdin: str = "", *, fails: bool = False) -> str:
@@ -40,7 +43,7 @@ def check_keys_and_leases() -> None:
 
 
 def check_locks(port: int) -> None:
-    try_lock = [os.environ["COREWHEEL"], "lock", "-p", str(port), "-a", "pw", "--wait", "0", "l", "--", "true"]
+    try_lock = [COREWHEEL, "lock", "-p", str(port), "-a", "pw", "--wait", "0", "l", "--", "true"]
     with process(["etcdctl", "lock", "l"], stdout=subprocess.PIPE) as holder:
         assert read_lines(holder, 1).startswith("l/")
         assert subprocess.run(try_lock, capture_output=True, check=False).returncode == 7
@@ -84,7 +87,7 @@ def check_accounts(etcd: Etcd) -> None:
 
 
 def check_replica_set() -> None:
-    with replicated(os.environ["COREWHEEL"]) as cluster:
+    with replicated(COREWHEEL) as cluster:
         follower = Etcd(cluster.followers()[0].spare_port)
         os.environ["ETCDCTL_ENDPOINTS"] = follower.url
         check_accounts(follower)
@@ -98,12 +101,12 @@ def check_replica_set() -> None:
         assert etcdctl("defrag --cluster").count("Finished defragmenting") == 3
 
 
-def main() -> None:
+def etcdctl_works() -> None:
     with tempfile.TemporaryDirectory() as directory:
         key, cert = f"{directory}/key", f"{directory}/cert"
         request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -keyout {key} -out {cert}"
         subprocess.run(request.split(), check=True, capture_output=True)
-        with standalone(os.environ["COREWHEEL"], "--tls-cert-file", cert, "--tls-key-file", key, "--requirepass", "pw") as (server, etcd):
+        with standalone(COREWHEEL, "--tls-cert-file", cert, "--tls-key-file", key, "--requirepass", "pw") as (server, etcd):
             url = etcd.url.replace("http", "https")
             os.environ.update(ETCDCTL_ENDPOINTS=url, ETCDCTL_CACERT=cert, ETCDCTL_DIAL_TIMEOUT="60s", ETCDCTL_COMMAND_TIMEOUT="60s")
             assert "user name is empty" in etcdctl("get /a", fails=True)
@@ -121,8 +124,7 @@ def main() -> None:
             assert etcdctl("endpoint status --cluster").startswith(etcd.url)
     del os.environ["ETCDCTL_USER"]
     check_replica_set()
-    print("etcdctl: passed")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([etcdctl_works])

@@ -2,15 +2,19 @@
 
 import argparse
 import contextlib
-import os
 import subprocess
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
-from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, process, replicated
-from judge.replica_set import QUICK_ELECTIONS, Refused, ReplicaSet, wait_for
+from judge.errors import Refused
+from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, replicated
+from judge.polling import wait_for
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.replica_set import QUICK_ELECTIONS, ReplicaSet
 
 
 def write_until(stop: threading.Event, etcd: Etcd, name: bytes, acknowledged: dict[str, int]) -> None:
@@ -37,7 +41,7 @@ def fail_over(cluster: ReplicaSet, name: bytes, stack: contextlib.ExitStack, has
     held = first.call("lock/lock", name=lock, lease=lease)["key"]
     waiter = stack.enter_context(contextlib.closing(second.start("lock/lock", name=lock, lease=second.grant())))
     wait_for("the waiter to queue", lambda: first.count(lock) == 2)
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     watch_tool = stack.enter_context(process([cluster.binary, "watch", "-p", leader.port, data.decode()], **pipes))
     lock_tool = stack.enter_context(
         process([cluster.binary, "lock", "-p", followers[0].port, "--ttl", "60", "tool", "--", "sh", "-c", "echo; cat"], **pipes)
@@ -87,7 +91,7 @@ def main() -> None:
     secret = tempfile.NamedTemporaryFile(buffering=0)
     secret.write(b"the secret of this replica set\n")
     flags = ["--peer-secret-file", secret.name] if options.peer_secret else []
-    with secret, replicated(os.environ["COREWHEEL"], *QUICK_ELECTIONS, *flags) as cluster:
+    with secret, replicated(COREWHEEL, *QUICK_ELECTIONS, *flags) as cluster:
         cluster.call("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@read", "+@write")
         for index in range(options.rounds):
             with contextlib.ExitStack() as stack:

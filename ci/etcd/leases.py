@@ -2,13 +2,14 @@
 
 import argparse
 import contextlib
-import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from judge.etcd import Etcd, replicated
 from judge.grpc_stream import GrpcStream, decode, encode
-from judge.replica_set import Node, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node
 
 # Like generated IDs, these take nine bytes on the wire.
 FIRST_ID = 1 << 60
@@ -45,7 +46,7 @@ def main() -> None:
     parser.add_argument("--ttl", type=int, default=10, help="in seconds")
     parser.add_argument("--rounds", type=int, default=9, help="renewals of each lease, before and again after the failover")
     options = parser.parse_args()
-    with replicated(os.environ["COREWHEEL"]) as cluster, ThreadPoolExecutor() as threads:
+    with replicated(COREWHEEL) as cluster, ThreadPoolExecutor() as threads:
         leader, follower = cluster.leader(), cluster.followers()[0]
         etcd = Etcd(follower.spare_port)
         renewals: list[bytes] = []

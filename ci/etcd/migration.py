@@ -10,12 +10,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from judge.etcd import Etcd, EtcdError, prefix, process, reference, replicated, revision, standalone
-from judge.replica_set import LOOPBACK, TIMEOUT_S, reserve_ports, wait_for
+from judge.etcd import Etcd, EtcdError, prefix, reference, replicated, revision, standalone
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK, reserve_ports
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.suite import run_functions, with_fixture
 from judge.threads import CheckedThread
 from kubernetes.control_plane import issue_certificate
 
-COREWHEEL = os.environ["COREWHEEL"]
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
@@ -176,13 +179,13 @@ def tls_mistakes_are_explained() -> None:
         assert target.count(b"/key") == 1
 
 
-def main() -> None:
-    for case in (a_busy_source_is_followed_across_a_failover, large_revisions_and_compactions_are_survived, credentials_and_quotas_apply):
-        with reference() as members:
-            case(*members.values())
-        print("ok", case.__name__)
-    tls_mistakes_are_explained()
+@contextlib.contextmanager
+def new_source() -> Iterator[Etcd]:
+    with reference() as members:
+        [source] = members.values()
+        yield source
 
 
 if __name__ == "__main__":
-    main()
+    cases = [a_busy_source_is_followed_across_a_failover, large_revisions_and_compactions_are_survived, credentials_and_quotas_apply]
+    run_functions([*with_fixture(new_source, cases), tls_mistakes_are_explained])

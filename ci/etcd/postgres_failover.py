@@ -3,15 +3,19 @@
 import contextlib
 import glob
 import json
-import os
 import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from judge.etcd import Etcd, b64, process, replicated
-from judge.replica_set import LOOPBACK, reserve_ports, use_default_elections, wait_for
+from judge.etcd import Etcd, b64, replicated
+from judge.polling import wait_for
+from judge.ports import LOOPBACK, reserve_ports
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.replica_set import use_default_elections
+from judge.suite import run_functions
 
 TIMEOUT_S = 180
 BIN = Path(max(glob.glob("/usr/lib/postgresql/*/bin/postgres"))).parent
@@ -53,8 +57,8 @@ def expect(port: int, query: str, result: str) -> None:
     wait_for(query, lambda: subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() == result, TIMEOUT_S)
 
 
-def main() -> None:
-    with replicated(os.environ["COREWHEEL"]) as cluster, contextlib.ExitStack() as first_host:
+def patroni_fails_over() -> None:
+    with replicated(COREWHEEL) as cluster, contextlib.ExitStack() as first_host:
         cluster.call("ACL", "SETUSER", "patroni", "on", ">pw", "~/service/*", "+@read", "+@write")
         endpoints = [f"{LOOPBACK}:{node.spare_port}" for node in cluster.nodes]
         primary = first_host.enter_context(patroni("first", endpoints))
@@ -75,9 +79,8 @@ def main() -> None:
                 first_host.close()
                 assert [event["kv"].get("value") for event in leadership.events(2)] == [None, b64(b"second")]
             expect(standby, "INSERT INTO t SELECT * FROM t", "INSERT 0 2")
-    print("patroni: the standby was promoted with all rows")
 
 
 if __name__ == "__main__":
     use_default_elections()
-    main()
+    run_functions([patroni_fails_over])

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
-from .replica_set import wait_for
+from .polling import wait_for
 
 # What each server may use beyond its configured memory, for code, buffers and page cache.
 SLACK_BYTES = 96 << 20

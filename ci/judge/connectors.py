@@ -6,18 +6,19 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Self
 
-from judge import resp
-from judge.replica_set import TIMEOUT_S, Node, Refused, wait_for
-from judge.server import Server
-from judge.sql import Postgres
+from . import resp
+from .errors import Refused
+from .polling import TIMEOUT_S, wait_for
+from .program import COREWHEEL
+from .replica_set import Node
+from .server import Server
+from .sql import Postgres
 
-COREWHEEL = os.environ["COREWHEEL"]
 # Removed, so that `corewheel connect` looks beside itself.
 CONNECT = os.environ.pop("COREWHEEL_CONNECT")
 CPUS = sorted(os.sched_getaffinity(0))
@@ -191,11 +192,9 @@ def stored_rows(server: Server | Node, prefix: str, is_json: bool = False, names
                     yield key, {name.decode(): value.decode() for name, value in zip(reply[::2], reply[1::2], strict=True)}
 
 
-def run(cases: Sequence[Callable[[Source], None]]) -> None:
-    """Runs the cases named on the command line, or all. Each gets a new PostgreSQL with the empty table `t`."""
-    by_name = {case.__name__: case for case in cases}
-    for name in sys.argv[1:] or by_name:
-        with Source() as source:
-            source.sql(TABLE)
-            by_name[name](source)
-        print(f"pass  {name}", flush=True)
+@contextlib.contextmanager
+def new_source() -> Iterator[Source]:
+    """The fixture of each case: a new PostgreSQL with the empty table `t`."""
+    with Source() as source:
+        source.sql(TABLE)
+        yield source

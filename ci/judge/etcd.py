@@ -5,12 +5,14 @@ import contextlib
 import http.client
 import json
 import os
-import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
-from .replica_set import LOOPBACK, TIMEOUT_S, ReplicaSet, reserve_ports, wait_for
+from .polling import TIMEOUT_S, wait_for
+from .ports import LOOPBACK, reserve_ports
+from .process import process
+from .replica_set import ReplicaSet
 from .server import Server
 
 
@@ -111,22 +113,6 @@ class Etcd:
 
     def wait_healthy(self) -> None:
         wait_for(f"{self.url}/health", lambda: self.get("/health")["health"] == "true")
-
-
-@contextlib.contextmanager
-def process(command: Sequence[object], **options: Any) -> Iterator["subprocess.Popen[bytes]"]:
-    """Runs a program until the block ends, and prints the end of its log if the block fails."""
-    with tempfile.TemporaryFile() as log:
-        options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **options}
-        with subprocess.Popen([str(word) for word in command], **options) as child:
-            try:
-                yield child
-            except BaseException:
-                log.seek(0)
-                print(f"--- log of {command[0]}\n{log.read()[-4000:].decode(errors='replace')}")
-                raise
-            finally:
-                child.kill()
 
 
 @contextlib.contextmanager

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 from xml.sax.saxutils import escape
 
-from .replica_set import LOOPBACK
+from .ports import LOOPBACK
 
 BUCKET = "backups"
 

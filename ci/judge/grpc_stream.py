@@ -6,7 +6,8 @@ import socket
 import struct
 from collections.abc import Iterable
 
-from .replica_set import LOOPBACK, TIMEOUT_S
+from .polling import TIMEOUT_S
+from .ports import LOOPBACK
 
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 ACK = END_STREAM = 1

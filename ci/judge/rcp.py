@@ -11,8 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Self
 
-from .etcd import process
-from .replica_set import LOOPBACK, TIMEOUT_S, Refused, ReplicaSet, reserve_ports, wait_for
+from .errors import Refused
+from .polling import TIMEOUT_S, wait_for
+from .ports import LOOPBACK, reserve_ports
+from .process import process
+from .replica_set import ReplicaSet
 from .server import Server, wait_unheard
 
 HEADER = struct.Struct(">4sHHHII")

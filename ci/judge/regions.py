@@ -7,7 +7,8 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 
-from .replica_set import LOOPBACK, Node, ReplicaSet
+from .ports import LOOPBACK
+from .replica_set import Node, ReplicaSet
 
 
 class Relay:

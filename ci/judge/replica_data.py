@@ -4,7 +4,8 @@ import os
 from typing import Any
 
 from . import resp
-from .replica_set import Node, Refused
+from .errors import Refused
+from .replica_set import Node
 
 _CPUS = sorted(os.sched_getaffinity(0))
 # Three, two and four cores, so that no two nodes divide the slots alike.

@@ -4,71 +4,30 @@ import base64
 import contextlib
 import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from . import resp
+from .errors import Refused
+from .polling import TIMEOUT_S, wait_for  # The exempt scripts of ci/durable import wait_for from this module.
+from .ports import LOOPBACK, reserve_ports
 from .server import wait_unheard
 
-T = TypeVar("T")
-TIMEOUT_S = 60.0
-LOOPBACK = "127.0.0.1"
-# A node's ports, from its main port: peers, HTTP, gRPC, four for the test's own use, then one per core.
-PORTS_PER_NODE = 16
 # With the server's default, a busy machine deposes leaders. A node's own flags take precedence.
 _election_flags = ["--peer-election-ms", "5000"]
 # For a test that waits for many failovers.
 QUICK_ELECTIONS = ["--peer-election-ms", "2000"]
-_reservations: list[socket.socket] = []
-
-
-class Refused(Exception):
-    """An error reply."""
 
 
 def use_default_elections() -> None:
     """Leaves the election timeout to the server. This is for benchmarks and fault tests, which have the machine to themselves."""
     _election_flags.clear()
-
-
-def wait_for(what: str, probe: Callable[[], T | None], timeout_s: float = TIMEOUT_S) -> T:
-    """Polls until `probe` returns a true value. Connection errors and error replies count as false."""
-    deadline = time.monotonic() + timeout_s
-    while True:
-        last: object
-        try:
-            if result := probe():
-                return result
-            last = result
-        except (OSError, resp.Closed, Refused) as error:
-            last = error
-        assert time.monotonic() < deadline, f"timed out waiting for {what}; last result: {last!r}"
-        time.sleep(0.05)
-
-
-def reserve_ports() -> int:
-    """The first of a block of free TCP ports. A UDP socket keeps concurrent tests from taking it while its node is down."""
-    for first in random.SystemRandom().sample(range(10_000, 19_000, PORTS_PER_NODE), 200):
-        reservation = socket.socket(type=socket.SOCK_DGRAM)
-        try:
-            reservation.bind((LOOPBACK, first))
-            for port in range(first, first + PORTS_PER_NODE):
-                socket.create_server((LOOPBACK, port)).close()
-        except OSError:
-            reservation.close()
-            continue
-        _reservations.append(reservation)
-        return first
-    raise RuntimeError("no free ports")
 
 
 class Node:
@@ -78,6 +37,7 @@ class Node:
         self.command = [binary]
         self.dir, self.cores, self.flags, self.password = directory, cores, list(flags), password
         self.host = LOOPBACK
+        # The main port is followed by those for peers, HTTP and gRPC, four for the test's own use, and one per core.
         self.port = reserve_ports()
         self.peer_port, self.http_port, self.grpc_port, self.spare_port = range(self.port + 1, self.port + 5)
         self.cluster_port = self.port + 8

@@ -8,7 +8,9 @@ import subprocess
 from collections.abc import Callable, Sequence
 from typing import Any, Self
 
-from .replica_set import Node, Refused, ReplicaSet, wait_for
+from .errors import Refused
+from .polling import wait_for
+from .replica_set import Node, ReplicaSet
 
 PARTITION_SLOTS = 64
 MOVES_TIMEOUT_S = 300.0

@@ -17,7 +17,10 @@ from typing import Any, Self, TypeAlias
 
 import psycopg
 
-from .replica_set import LOOPBACK, Node, Refused, reserve_ports, wait_for
+from .errors import Refused
+from .polling import wait_for
+from .ports import LOOPBACK, reserve_ports
+from .replica_set import Node
 from .server import Server
 
 POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")

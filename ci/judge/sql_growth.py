@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from judge.sql import Connection
+from .sql import Connection
 
 TABLES = """
 CREATE TABLE users (

@@ -7,12 +7,12 @@ import functools
 import os
 import shutil
 import tempfile
-import time
 import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from judge.polling import wait_for
 from kubernetes.control_plane import ControlPlane
 from kubernetes.kubelet import Kubelet
 from kubernetes.pod import Pod
@@ -67,10 +67,13 @@ class Case(unittest.TestCase):
         return [pod for _, pod in sorted(self.kubelet.pods.items()) if pod.main["name"] == "corewheel"]
 
     def wait(self, what: str, probe: Callable[[], Any]) -> Any:
-        deadline = time.monotonic() + TIMEOUT_S
-        while not (result := probe()):
-            if time.monotonic() > deadline or not self.kubelet.is_alive():
-                logs = "".join(f"--- {name}\n{pod.output[-800:]}\n" for name, pod in self.kubelet.pods.items())
-                self.fail(f"timed out waiting for {what}\n{self.command('kubectl get cwc,pods,pvc')}\n{logs}")
-            time.sleep(0.3)
-        return result
+        def probe_with_kubelet() -> Any:
+            result = probe()
+            assert result or self.kubelet.is_alive(), f"the kubelet stopped during the wait for {what}\n{self.describe()}"
+            return result
+
+        return wait_for(what, probe_with_kubelet, TIMEOUT_S, interval_s=0.3, ignoring=(), details=self.describe)
+
+    def describe(self) -> str:
+        logs = "".join(f"--- {name}\n{pod.output[-800:]}\n" for name, pod in self.kubelet.pods.items())
+        return f"{self.command('kubectl get cwc,pods,pvc')}\n{logs}"

@@ -10,7 +10,8 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
+from judge.process import process
 
 HOST, PORT = "127.0.0.1", 6443
 CONTROLLERS = "statefulset,job,cronjob,disruption,garbagecollector,pvc-protection,serviceaccount"
@@ -54,10 +55,7 @@ class ControlPlane:
         self._start(f"kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 --controllers {CONTROLLERS}")
 
     def _start(self, command: str) -> None:
-        with open(self.root / f"{command.split()[0]}.log", "w") as log:
-            process = subprocess.Popen(command.split(), cwd=self.root, env=self._environment, stdout=log, stderr=log)
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
+        self._stack.enter_context(process(command.split(), cwd=self.root, env=self._environment))
 
     def run(self, command: str) -> str:
         """Runs kubectl or helm."""

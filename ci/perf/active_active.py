@@ -19,8 +19,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from judge import resp
+from judge.polling import wait_for
+from judge.ports import LOOPBACK
+from judge.process import process
 from judge.regions import Relay
-from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 
 ROUND_TRIP_MS = 80
 CPUS = [str(cpu) for cpu in sorted(os.sched_getaffinity(0))]
@@ -60,12 +63,9 @@ def valkey(cpu: str) -> Iterator[Node]:
     with tempfile.TemporaryDirectory() as folder:
         node = Node(os.environ["VALKEY_SERVER"], Path(folder), cpu, [], None)
         flags = ["--bind", LOOPBACK, "--port", str(node.port), "--save", "", "--repl-diskless-sync-delay", "0"]
-        with subprocess.Popen(["taskset", "-c", cpu, *node.command, *flags], cwd=folder, stdout=subprocess.DEVNULL) as process:
-            try:
-                wait_for("Valkey", lambda: node.call("PING"))
-                yield node
-            finally:
-                process.kill()
+        with process(["taskset", "-c", cpu, *node.command, *flags], cwd=folder):
+            wait_for("Valkey", lambda: node.call("PING"))
+            yield node
 
 
 def wait_idle(node: Node) -> None:

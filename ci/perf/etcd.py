@@ -16,7 +16,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from judge.etcd import Etcd, reference, replicated, standalone
-from judge.replica_set import LOOPBACK, use_default_elections
+from judge.ports import LOOPBACK
+from judge.replica_set import use_default_elections
 from judge.server import status_bytes
 
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8

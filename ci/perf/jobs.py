@@ -16,8 +16,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from durable.witness import wait_loaded
 from judge import resp
+from judge.commands import wait_loaded
 from judge.server import Server
 
 LOAD = Path(__file__).with_name("bullmq")
@@ -42,7 +42,7 @@ def corewheel(binary: str, durability: str) -> Iterator[Server]:
             durability,
         ]
         with Server([binary, "server"], pin=CPU, extra=flags) as server:
-            wait_loaded(server.port, server)
+            wait_loaded(server)
             yield server
 
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures the cost of one field of a JSON document against that of a hash, and the memory of documents against their text.
 
-    json_documents.py BINARY            print the figures
-    json_documents.py BINARY --check    also fail if a ratio is above its limit
+    PYTHONPATH=ci python3 ci/perf/json_documents.py BINARY            print the figures
+    PYTHONPATH=ci python3 ci/perf/json_documents.py BINARY --check    also fail if a ratio is above its limit
 
 Costs are user-space instructions per request under callgrind, at pipeline depth 16 on one core; see request_instructions.py. Requests go to
 random fields. Each hash has the same fields and values as its document.

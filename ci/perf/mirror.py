@@ -13,12 +13,16 @@ import time
 from collections.abc import Callable
 
 from judge.connectors import Mirror, Source, corewheel
-from judge.replica_set import TIMEOUT_S, wait_for
+from judge.polling import wait_for
 from judge.sql import POSTGRES_BIN, Postgres, outcome
 
 ROWS = 10_000
 COLUMNS = "(id int PRIMARY KEY, n int, body text)"
 RATIO_MAX = 2
+
+
+def wait_replicated(table: str, read: Callable[[], int], value: int) -> None:
+    wait_for(f"the update of {table}", lambda: read() == value, interval_s=0.0001, ignoring=())
 
 
 def sample_ms(source: Source, table: str, read: Callable[[], int], options: argparse.Namespace) -> list[float]:
@@ -32,9 +36,7 @@ def sample_ms(source: Source, table: str, read: Callable[[], int], options: argp
         while load.poll() is None:
             [(value,)] = outcome(writer, f"UPDATE {table} SET n = n + 1 WHERE id = 0 RETURNING n")
             committed = time.monotonic()
-            while read() != value:
-                assert time.monotonic() < committed + TIMEOUT_S, f"{table} is not being replicated"
-                time.sleep(0.0001)
+            wait_replicated(table, read, value)
             lags.append((time.monotonic() - committed) * 1000)
             time.sleep(0.004)
     assert load.returncode == 0

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from judge import resp
+from judge.polling import NO_TIMEOUT, wait_for
 from judge.server import Server
 
 ONE, TWO, VALKEY, REDIS, MEMCACHED = SERVERS = ["1 core", "2 cores", "Valkey", "Redis", "memcached"]
@@ -80,8 +81,11 @@ def cpu_ns(server: Server) -> int:
 
 def wait_for_disk(client: resp.Client) -> None:
     fields = ("loading", "rdb_bgsave_in_progress", "aof_rewrite_in_progress")
-    while any(value == "1" for name, value in resp.info(client, "persistence").items() if name in fields):
-        time.sleep(0.05)
+
+    def is_idle() -> bool:
+        return not any(value == "1" for name, value in resp.info(client, "persistence").items() if name in fields)
+
+    wait_for("an idle disk", is_idle, NO_TIMEOUT, ignoring=())
 
 
 def median(values: list[float]) -> str:

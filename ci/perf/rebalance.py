@@ -17,7 +17,9 @@ from pathlib import Path
 
 from judge import resp
 from judge.load import fill
-from judge.replica_set import Node, reserve_ports, wait_for
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.replica_set import Node
 from judge.server import Server
 from judge.sharded import ShardedCluster
 

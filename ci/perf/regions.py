@@ -12,8 +12,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from judge.polling import wait_for
 from judge.regions import behind_relays, link_ratios
-from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 
 ROUND_TRIPS_MAX = 1.2
 

@@ -19,9 +19,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from judge import resp
 from judge.load import fill
-from judge.replica_set import Node, Refused, ReplicaSet, reserve_ports, use_default_elections, wait_for
+from judge.polling import UNAVAILABLE, wait_for
+from judge.ports import reserve_ports
+from judge.process import process
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.server import Server, status_bytes
 
 CPUS = sorted(os.sched_getaffinity(0))
@@ -43,13 +45,14 @@ def bench(options: argparse.Namespace, port: int, flags: str) -> Any:
 
 
 def first_write_s(nodes: list[Node], started: float) -> float:
-    while time.monotonic() < started + 60:
-        for node in nodes:
-            with contextlib.suppress(Refused, resp.Closed, OSError):
-                node.call("INCR", "probe")
-                return time.monotonic() - started
-        time.sleep(0.002)
-    raise SystemExit("no node accepted a write")
+    def accepts_write(node: Node) -> bool:
+        with contextlib.suppress(*UNAVAILABLE):
+            node.call("INCR", "probe")
+            return True
+        return False
+
+    wait_for("a node to accept a write", lambda: any(map(accepts_write, nodes)), interval_s=0.002)
+    return time.monotonic() - started
 
 
 def failover(options: argparse.Namespace) -> None:
@@ -84,8 +87,7 @@ def etcd_writes_per_s(options: argparse.Namespace) -> float:
             client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
             flags = f"--name n{port} --initial-cluster {peers} --listen-client-urls {client}"
             flags += f" --advertise-client-urls {client} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
-            etcd = subprocess.Popen([options.etcd, "--data-dir", f"{folder}/{port}", *flags.split()], stderr=subprocess.DEVNULL)
-            stack.callback(stack.enter_context(etcd).kill)
+            stack.enter_context(process([options.etcd, "--data-dir", f"{folder}/{port}", *flags.split()]))
 
         def leads(port: int) -> bool:
             return "leader" in (status := etcd_status(port)) and status["leader"] == status["header"]["member_id"]

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Counts the user-space instructions per request with callgrind, and fails if a count is more than 5% above the baseline.
 
-    request_instructions.py BINARY                          print the counts
-    request_instructions.py BINARY --baseline release       check them; `debug` is the build of `cargo test`
-    request_instructions.py BINARY --baseline release --update
+    PYTHONPATH=ci python3 ci/perf/request_instructions.py BINARY                          print the counts
+    PYTHONPATH=ci python3 ci/perf/request_instructions.py BINARY --baseline release       check them; `debug` is the build of `cargo test`
+    PYTHONPATH=ci python3 ci/perf/request_instructions.py BINARY --baseline release --update
 
 A row is a workload and a pipeline depth, with 16-byte keys and values. One connection sends one pipeline at a time, so every event-loop
 iteration sees the same batch. Periodic work is left out. The server uses epoll, because valgrind does not support io_uring.
@@ -16,12 +16,15 @@ import itertools
 import json
 import os
 import re
-import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
+
+from judge import resp
+from judge.polling import NO_TIMEOUT, wait_for
+from judge.ports import reserve_ports
+from judge.process import process
 
 BASELINE = Path(__file__).with_suffix(".json")
 RISE_MAX = 1.05
@@ -41,7 +44,7 @@ Exchange = tuple[bytes, bytes]
 
 
 def array(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+    return bytes(resp.encode(words))
 
 
 def bulk(value: bytes) -> bytes:
@@ -51,29 +54,24 @@ def bulk(value: bytes) -> bytes:
 class Counted:
     """One connection to a server under callgrind."""
 
-    def __init__(self, process: subprocess.Popen[bytes], port: int, folder: str) -> None:
-        self.pid, self.folder, self.dumps, self.fresh = process.pid, folder, 0, itertools.count()
-        while True:
-            try:
-                self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
-                break
-            except ConnectionRefusedError:
-                if process.poll() is not None:
-                    raise SystemExit(f"the server exited with status {process.returncode}") from None
-                time.sleep(0.2)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.replies = self.socket.makefile("rb")
+    def __init__(self, server: subprocess.Popen[bytes], port: int, folder: str) -> None:
+        self.pid, self.folder, self.dumps, self.fresh = server.pid, folder, 0, itertools.count()
+
+        def connect() -> resp.Client:
+            assert server.poll() is None, f"the server exited with status {server.returncode}"
+            return resp.Client(port, timeout=120)
+
+        self.client = wait_for("the server", connect, NO_TIMEOUT, interval_s=0.2, ignoring=(ConnectionRefusedError,))
 
     def exchange(self, exchanges: Iterator[Exchange], depth: int, batches: int) -> None:
         for _ in range(batches):
             requests, expected = map(b"".join, zip(*itertools.islice(exchanges, depth), strict=True))
-            self.socket.sendall(requests)
-            if (replies := self.replies.read(len(expected))) != expected:
+            self.client.send(requests)
+            if (replies := self.client.file.read(len(expected))) != expected:
                 raise SystemExit(f"unexpected reply {replies[:80]!r} to {requests[:80]!r}")
 
     def info(self, field: str) -> int:
-        self.socket.sendall(array(b"INFO", b"everything"))
-        text = self.replies.read(int(self.replies.readline()[1:]) + 2).decode()
+        text = self.client.call("INFO", "everything").decode()
         return sum(map(int, re.findall(rf"\b{field}[:=](\d+)", text)))
 
     def prepare(self, name: str) -> Iterator[Exchange]:
@@ -117,8 +115,7 @@ class Counted:
 
 @contextlib.contextmanager
 def counted(binary: str, cores: int, extra: list[str]) -> Iterator[Counted]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = reserve_ports()
     cpus = ",".join(map(str, sorted(os.sched_getaffinity(0))[:cores]))
     flags = f"--port {port} --cores {cpus} --io epoll --http-port off --grpc-port off --cluster-ports off --maxmemory 256mb".split()
     # Under valgrind every request is slow. Sampling would make the counts random.
@@ -126,16 +123,11 @@ def counted(binary: str, cores: int, extra: list[str]) -> Iterator[Counted]:
     with tempfile.TemporaryDirectory() as folder:
         valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/counts"]
         valgrind += ["--toggle-collect=*::periodic_tick", "--collect-atstart=yes", "--vgdb-poll=200"]
-        process = subprocess.Popen([*valgrind, binary, "server", *flags, *extra], stdout=subprocess.DEVNULL)
-        try:
-            server = Counted(process, port, folder)
-            while server.info("loading"):
-                time.sleep(0.2)
+        with process([*valgrind, binary, "server", *flags, *extra]) as child:
+            server = Counted(child, port, folder)
+            wait_for("the data to load", lambda: not server.info("loading"), NO_TIMEOUT, interval_s=0.2, ignoring=())
             server.exchange(((array(b"SET", key, VALUE), OK) for key in KEYS), 100, len(KEYS) // 100)
             yield server
-        finally:
-            process.kill()
-            process.wait()
 
 
 def measure_process(binary: str, cores: int, baseline: dict[str, int], extra: list[str]) -> dict[str, int]:

@@ -24,11 +24,11 @@ from typing import Any
 import numpy
 import psycopg
 
-from durable.witness import wait_loaded
 from judge import resp
-from judge.replica_set import wait_for
+from judge.commands import pairs, wait_loaded
+from judge.polling import NO_TIMEOUT, wait_for
+from judge.process import process
 from judge.server import Server
-from search.model import pairs
 
 DIMENSIONS = 384
 RECALL = 0.95
@@ -44,7 +44,7 @@ def cpu_seconds(pid: int) -> float:
 def corewheel(binary: str, *extra: str) -> Iterator[tuple[int, resp.Client]]:
     flags = "--http-port off --grpc-port off --set spin-us=0".split() + list(extra)
     with Server([binary, "server"], pin=max(os.sched_getaffinity(0)), extra=flags) as server, server.client(timeout=600) as client:
-        wait_loaded(server.port, server)
+        wait_loaded(server)
         yield server.pid, client
 
 
@@ -126,8 +126,7 @@ def wait_for_graph(client: resp.Client) -> None:
         return (info[b"percent_indexed"], info[b"pending_vectors"]) == (b"1", 0)
 
     # Frequent commands would slow the linking down.
-    while not is_ready():
-        time.sleep(0.1)
+    wait_for("the graph", is_ready, NO_TIMEOUT, interval_s=0.1, ignoring=())
 
 
 def corewheel_vectors(binary: str, data: Dataset, directory: str) -> float:
@@ -171,13 +170,10 @@ def postgres(prefix: Path) -> Iterator[Any]:
             "listen_addresses= shared_buffers=1GB maintenance_work_mem=1GB max_parallel_maintenance_workers=0 enable_seqscan=off jit=off"
         )
         command = [str(prefix / "bin/postgres"), "-F", "-D", directory, "-k", directory, *(f"--{each}" for each in settings.split())]
-        with subprocess.Popen(command, user=user, cwd="/", stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_for("PostgreSQL", lambda: subprocess.run([prefix / "bin/pg_isready", "-qh", directory]).returncode == 0)
-                with psycopg.connect(host=directory, user="bench", dbname="postgres", autocommit=True) as connection:
-                    yield connection
-            finally:
-                process.send_signal(signal.SIGINT)
+        with process(command, stop=signal.SIGINT, user=user, cwd="/"):
+            wait_for("PostgreSQL", lambda: subprocess.run([prefix / "bin/pg_isready", "-qh", directory]).returncode == 0)
+            with psycopg.connect(host=directory, user="bench", dbname="postgres", autocommit=True) as connection:
+                yield connection
 
 
 def pgvector_vectors(prefix: Path, data: Dataset) -> float:

@@ -21,7 +21,8 @@ from typing import Any
 
 from judge import resp
 from judge.cgroup import MemoryGroup
-from judge.replica_set import wait_for
+from judge.polling import NO_TIMEOUT, wait_for
+from judge.process import process
 from judge.server import free_port, status_bytes
 
 MIB = 1 << 20
@@ -39,16 +40,13 @@ def is_open(port: int) -> bool:
 @contextlib.contextmanager
 def limited(command: list[str], port: int, memory_bytes: int) -> Iterator[int]:
     """Runs a server in a new cgroup, and yields its process ID."""
-    with MemoryGroup() as group:
+    pinned = ["taskset", "-c", CPUS[0], *command]
+    with MemoryGroup() as group, contextlib.ExitStack() as stack:
         group.limit(memory_bytes)
         with group.starting():
-            process = subprocess.Popen(["taskset", "-c", str(CPUS[0]), *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        with process:
-            try:
-                wait_for("the server", lambda: is_open(port))
-                yield process.pid
-            finally:
-                process.kill()
+            server = stack.enter_context(process(pinned, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        wait_for("the server", lambda: is_open(port))
+        yield server.pid
     # The kernel closes the sockets of an io_uring after its process has ended.
     wait_for("a closed port", lambda: not is_open(port))
 
@@ -99,8 +97,7 @@ def save(port: int) -> float:
 
 
 def wait_for_data(port: int) -> None:
-    while info(port)["loading"] != "0":
-        time.sleep(0.005)
+    wait_for("the data to load", lambda: info(port)["loading"] == "0", NO_TIMEOUT, interval_s=0.005, ignoring=())
 
 
 def restart(command: list[str], port: int, memory_bytes: int, folder: str) -> tuple[float, int]:

@@ -20,7 +20,9 @@ RUST_TIMEOUT = re.compile(r"^thread '(\S+)' .*panicked at .*\ntimed out waiting 
 UNITTEST_FAILURE_MARK = re.compile(r"^\.*[FE][.FE]*(?:$|--- |Traceback)|\.\.\. (?:FAIL|ERROR)$", re.MULTILINE)
 # The runner ends a job at its time limit with SIGINT.
 TIMEOUT = re.compile(
-    r"(?:FAIL  \w+: )?(?:TimeoutError|KeyboardInterrupt|(?:subprocess\.)?TimeoutExpired|AssertionError:? timed out waiting for )"
+    r"(?:FAIL  \w+: )?"
+    r"(?:TimeoutError|(?:judge\.errors\.)?WaitTimeoutError|KeyboardInterrupt|(?:subprocess\.)?TimeoutExpired"
+    r"|AssertionError:? timed out waiting for )"
 )
 
 

@@ -1,13 +1,16 @@
 """WebAssembly libraries in a running server: the samples, limits, access control, persistence and replication."""
 
 import base64
-import os
 import re
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import ClassVar
 
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet
+from judge.suite import run_classes
 from judge.wasm import assemble, library, sample
 
 LIMITER = library("limiter", sample("limiter"), "no-writes=used")
@@ -41,7 +44,7 @@ class OneNode(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.node = cls.enterClassContext(ReplicaSet(os.environ["COREWHEEL"], 1, flags=["--peer-stall-ms", "600000"])).leader()
+        cls.node = cls.enterClassContext(ReplicaSet(COREWHEEL, 1, flags=["--peer-stall-ms", "600000"])).leader()
         wait_for("the gateway", lambda: cls.node.http("GET", "/readyz")[0] == 200)
 
     def setUp(self) -> None:
@@ -149,7 +152,7 @@ class OneNode(unittest.TestCase):
 
 class Replicated(unittest.TestCase):
     def test_libraries_and_effects_survive_a_failover_and_a_restart(self) -> None:
-        with ReplicaSet(os.environ["COREWHEEL"]) as cluster:
+        with ReplicaSet(COREWHEEL) as cluster:
             cluster.call("FUNCTION", "LOAD", LIMITER)
             self.assertEqual(cluster.call("FCALL", "allow", 1, "a", 1, 600_000), 1)
             leader = cluster.leader()
@@ -164,4 +167,4 @@ class Replicated(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

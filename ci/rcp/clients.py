@@ -2,16 +2,18 @@
 
 import asyncio
 import json
-import os
 import subprocess
 import tempfile
 from pathlib import Path
 
 from rstmdb import Client, ServerError  # type: ignore[import-not-found]
 
-from judge.etcd import process
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK
+from judge.process import process
+from judge.program import COREWHEEL
 from judge.rcp import SWITCH, replicated
-from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
+from judge.suite import run_functions
 
 
 def check_cli(port: int, token: str, certificate: Path, role: str) -> None:
@@ -74,14 +76,14 @@ async def check_python(port: int, token: str, certificate: Path) -> None:
         assert (await client.delete_instance(lamp))["deleted"] and (await client.flush_all()).machines_removed == 1
 
 
-def main() -> None:
+def rstmdb_clients_work() -> None:
     with tempfile.TemporaryDirectory() as directory:
         certificate, key = Path(directory, "cert.pem"), Path(directory, "key.pem")
         openssl = f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -out {certificate} -keyout {key}
             -addext subjectAltName=IP:{LOOPBACK} -addext basicConstraints=critical,CA:FALSE"""
         subprocess.run(openssl.split(), capture_output=True, check=True)
         flags = f"--tls-cert-file {certificate} --tls-key-file {key} --tls-auth-clients no".split()
-        with replicated(os.environ["COREWHEEL"], *flags) as cluster:
+        with replicated(COREWHEEL, *flags) as cluster:
             cluster.call("SM.CONFIG", "ALLOWFLUSH", 1)
             cluster.call("ACL", "SETUSER", "app", "on", "+@all", "~*")
             token = cluster.call("ACL", "ADDTOKEN", "app", "test").decode()
@@ -90,8 +92,7 @@ def main() -> None:
                 check_cli(node.spare_port, token, certificate, "primary" if node is cluster.leader() else "replica")
                 asyncio.run(check_python(node.spare_port, token, certificate))
             cluster.verify()
-    print("rstmdb-cli and the Python client passed on 3 nodes")
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([rstmdb_clients_work])

@@ -5,14 +5,14 @@ Finally, rstmdb's data is imported and compared.
 """
 
 import argparse
-import os
 import random
 import subprocess
 from collections import Counter
 from typing import Any
 
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
 from judge.rcp import Rcp, RcpError, Standalone, reference
-from judge.replica_set import LOOPBACK
 
 STATES, EVENTS = ["a", "b", "c"], ["X", "Y", "Z"]
 VALUES: list[object] = [None, True, False, 0, 1, 1.0, -2.5, 7, "", "x", "1", "é", [], [0], {}, {"p": 1}]
@@ -138,14 +138,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sequences", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
-    options, binary = parser.parse_args(), os.environ["COREWHEEL"]
-    with Standalone(binary, "--durability", "periodic:1000") as server, reference() as (port, _):
+    options = parser.parse_args()
+    with Standalone(COREWHEEL, "--durability", "periodic:1000") as server, reference() as (port, _):
         pair = Pair(Rcp(server.rcp_port), Rcp(port))
         for seed in range(options.seed, options.seed + options.sequences):
             with Rcp(server.rcp_port) as ours, Rcp(port) as theirs:
                 run_sequence(pair, Pair(ours, theirs), seed)
         assert len(set(pair.offsets.values())) == len(pair.offsets), "two changes share an offset"
-        check_import(pair, [binary, "machine", "import", f"{LOOPBACK}:{port}", "-p", str(server.port)])
+        check_import(pair, [COREWHEEL, "machine", "import", f"{LOOPBACK}:{port}", "-p", str(server.port)])
     print(f"no differences in {pair.outcomes.total()} operations: {dict(pair.outcomes)}")
 
 

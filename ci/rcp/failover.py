@@ -1,13 +1,15 @@
 """Kills the leader of a replica set under RCP load: events apply once, timeouts fire once, and watchers see both without gaps."""
 
-import os
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.rcp import SWITCH, Rcp, RcpError, frame, operation, replicated, request, wait_ready
-from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections
+from judge.suite import run_functions
 
 WRITERS = 3
 # A timeout that fired twice would flip the switch back.
@@ -95,8 +97,8 @@ def lose_quorum(cluster: ReplicaSet) -> None:
     cluster.wait_healthy()
 
 
-def main() -> None:
-    with replicated(os.environ["COREWHEEL"]) as cluster:
+def events_apply_once_across_failovers() -> None:
+    with replicated(COREWHEEL) as cluster:
         with Rcp(cluster.followers()[0].spare_port) as client:
             retry(client, "PUT_MACHINE", machine="switch", version=1, definition=SWITCH)
             retry(client, "PUT_MACHINE", machine="timer", version=1, definition=TIMER)
@@ -108,4 +110,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     use_default_elections()
-    main()
+    run_functions([events_apply_once_across_failovers])

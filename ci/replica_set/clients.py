@@ -13,7 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from judge.replica_set import ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.process import process
+from judge.replica_set import ReplicaSet
 
 ROOT = Path(__file__).resolve().parents[2]
 # Only installed in the clients' virtual environment, which the type checker does not use.
@@ -35,13 +37,13 @@ def python_writer(client: Any) -> Writer:
 
 def node_writer(stack: contextlib.ExitStack, script: str, mode: str, cluster: ReplicaSet) -> Writer:
     command = ["node", script, mode, PASSWORD, *(str(node.port) for node in cluster.nodes)]
-    process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
-    stack.callback(process.kill)
+    child = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+    stack.callback(child.kill)
 
     def write(key: str, value: str) -> bool:
-        assert process.stdout and process.poll() is None, f"ioredis {mode} exited"
-        print(key, value, file=process.stdin, flush=True)
-        return process.stdout.readline() == "OK\n"
+        assert child.stdout and child.poll() is None, f"ioredis {mode} exited"
+        print(key, value, file=child.stdin, flush=True)
+        return child.stdout.readline() == "OK\n"
 
     return write
 
@@ -55,7 +57,7 @@ def start_haproxy(stack: contextlib.ExitStack, cluster: ReplicaSet) -> int:
     config += "".join(f"    server n{node.port} {node.address} port {node.http_port}\n" for node in cluster.nodes)
     path = cluster.root / "haproxy.cfg"
     path.write_text(config)
-    stack.callback(stack.enter_context(subprocess.Popen(["haproxy", "-db", "-q", "-f", path])).kill)
+    stack.enter_context(process(["haproxy", "-db", "-q", "-f", path]))
     return port
 
 

@@ -10,6 +10,7 @@ import secrets
 import sys
 import time
 
+from judge.program import COREWHEEL
 from judge.replica_set import use_default_elections
 from judge.sharded import ShardedCluster
 from judge.sql import Endpoint
@@ -25,7 +26,7 @@ def main() -> None:
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, "--in-namespace"])
     # The bank's sums then run on the groups' workers.
     os.environ["PGOPTIONS"] = "-c min_distributed_rows=1 -c min_columnar_table_rows=1"
-    cluster = ShardedCluster(os.environ["COREWHEEL"])
+    cluster = ShardedCluster(COREWHEEL)
     others, secret = {name: cluster.create_group(name) for name in ("g1", "g2")}, cluster.first.root / "secret"
     nodes = [node for group in (cluster.first, *others.values()) for node in group.nodes]
     secret.write_text(secrets.token_hex())

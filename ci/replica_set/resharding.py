@@ -10,7 +10,8 @@ import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from judge.replica_set import use_default_elections, wait_for
+from judge.polling import wait_for
+from judge.replica_set import use_default_elections
 from judge.sharded import ShardedCluster
 from replica_set.clients import PASSWORD, Writer, node_writer, python_writer, redis
 

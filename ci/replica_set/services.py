@@ -1,6 +1,5 @@
 """Clients of every service, each of which repeats a checked cycle on a bounded set of names."""
 
-import contextlib
 import http.client
 import itertools
 import json
@@ -10,8 +9,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Self
 
-from judge import resp
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.errors import Refused, WaitTimeoutError
+from judge.polling import UNAVAILABLE, wait_for
+from judge.replica_set import Node, ReplicaSet
 from replica_set.workload import NOT_EXECUTED, executed
 
 # The soak also blocks cores with scripts.
@@ -119,12 +119,15 @@ class Services:
         numbers = itertools.count()
         for node in itertools.cycle(self.cluster.nodes):
             try:
-                with contextlib.suppress(OSError, resp.Closed, Refused, http.client.HTTPException):
-                    while not self.stopped.wait(INTERVAL_S):
-                        self.cycles[name](node, next(numbers))
-                        self.completed[name] += 1
-                    return
+                while not self.stopped.wait(INTERVAL_S):
+                    self.cycles[name](node, next(numbers))
+                    self.completed[name] += 1
+                return
             except Exception as error:
+                is_interruption = isinstance(error, (*UNAVAILABLE, http.client.HTTPException))
+                # A gateway that never listens is a failure, although that timeout is an OSError.
+                if is_interruption and not isinstance(error, WaitTimeoutError):
+                    continue
                 self.failures.append(f"{name} on {node.address}: {error!r}")
                 return
 

@@ -19,7 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
+from judge.polling import wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 from replica_set.services import REFUSALS, Services
 from replica_set.workload import Workload
 

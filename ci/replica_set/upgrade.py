@@ -8,10 +8,12 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
+from judge.polling import wait_for
 from judge.regions import behind_relays, link_ratios
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.resp import Error
 from judge.sharded import ShardedCluster
+from judge.suite import run_functions, with_arguments
 from replica_set.upgrade_steps import Load, finalize, lead, restart, under_load, wait_level
 
 OLD_LEVEL, NEW_LEVEL = 3, 6
@@ -209,18 +211,14 @@ def sharded(old: str, new: str) -> None:
 
 
 def from_level_3(old: Path, new: Path) -> None:
-    for case in (replica_set, cold_data, regions, state_machines, sharded):
-        print(case.__name__, flush=True)
-        case(str(old), str(new))
+    run_functions(with_arguments([replica_set, cold_data, regions, state_machines, sharded], str(old), str(new)), names=[])
 
 
 def with_sql(old: Path, old_sql: Path, new: Path, new_sql: Path) -> None:
     # Imported here because only these cases need psycopg.
     from replica_set.upgrade_features import CASES, Release
 
-    for case in CASES:
-        print(case.__name__, flush=True)
-        case(Release(old, old_sql), Release(new, new_sql))
+    run_functions(with_arguments(CASES, Release(old, old_sql), Release(new, new_sql)), names=[])
 
 
 def program(argument: str) -> Path:

@@ -13,7 +13,9 @@ from typing import Any
 import psycopg
 
 from judge import resp
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.replica_set import Node, ReplicaSet
 from judge.sharded import ShardedCluster
 from judge.sql import Endpoint, partitioned, sql_process
 from replica_set.upgrade_steps import WORKLOAD, Call, Load, Workload, finalize, lead, restart, under_load, wait_level

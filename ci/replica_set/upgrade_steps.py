@@ -7,7 +7,8 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.replica_set import Node, ReplicaSet
 
 Call = Callable[..., Any]
 Workload = Sequence[tuple[str, str, object]]

@@ -20,7 +20,9 @@ from functools import partial
 from typing import Any, Self
 
 from judge import resp
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.errors import Refused
+from judge.polling import wait_for
+from judge.replica_set import Node, ReplicaSet
 
 INTERVAL_S = 0.03
 TIMEOUT_S = 1.0

@@ -16,10 +16,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from judge.etcd import process
-from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.ports import LOOPBACK
+from judge.process import process
+from judge.program import COREWHEEL
+from judge.replica_set import Node, ReplicaSet
 from judge.resp import encode
 from judge.sharded import ShardedCluster
+from judge.suite import run_classes
 
 PYTHON = "venv/bin/python"
 RUST_TESTS = "cargo test --locked --manifest-path rust/Cargo.toml --test client -- --test-threads=1"
@@ -76,7 +80,7 @@ def named_proxy(name: str, port: Callable[[], int]) -> type[socketserver.BaseReq
 class Sharded(unittest.TestCase):
     def test_clients_follow_redirects(self) -> None:
         """The clients know only a group that owns nothing."""
-        with ShardedCluster(os.environ["COREWHEEL"], groups=2, nodes=1, password="secret") as cluster:
+        with ShardedCluster(COREWHEEL, groups=2, nodes=1, password="secret") as cluster:
             url = f"redis://default:secret@{cluster.groups['g1'].leader().address}/1"
             for command, expected in EXAMPLES.items():
                 with self.subTest(command):
@@ -89,7 +93,7 @@ class Sdks(unittest.TestCase):
     def setUp(self) -> None:
         # Follower reads would expose a client that settles for a follower.
         flags = "--follower-reads --peer-election-ms 2000 --tls-cert-file tls.crt --tls-key-file tls.key".split()
-        self.cluster = ReplicaSet(os.environ["COREWHEEL"], flags=flags, password="admin-password")
+        self.cluster = ReplicaSet(COREWHEEL, flags=flags, password="admin-password")
         for node in self.cluster.nodes:
             node.flags += ["--tls-port", str(node.spare_port)]
         self.enterContext(self.cluster)
@@ -257,4 +261,4 @@ def fields(reply: list[Any]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

@@ -21,8 +21,9 @@ from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, HybridQ
 from redisvl.query.filter import Geo, GeoRadius, Num, Tag, Text
 from redisvl.utils.vectorize import CustomVectorizer
 
-from e2e.coordination import server
-from judge.replica_set import wait_for
+from judge.polling import wait_for
+from judge.program import resp_server
+from judge.suite import run_classes
 
 ITEMS = [
     {"sku": str(n), "title": f"Wool sock {n}", "kind": ["a-b c", "odd"][n % 2], "price": n, "v": struct.pack("<2f", n, 1)}
@@ -38,7 +39,7 @@ class Defaults(unittest.TestCase):
     options: dict[str, Any] = {}
 
     def setUp(self) -> None:
-        target = self.enterContext(server())
+        target = self.enterContext(resp_server())
         self.client: Any = self.enterContext(redis.Redis("127.0.0.1", target.port, **self.options))
 
     def test_redis_py(self) -> None:
@@ -142,4 +143,4 @@ class Resp3(Defaults):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

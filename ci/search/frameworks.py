@@ -19,7 +19,8 @@ from langgraph.graph import START, StateGraph
 from langgraph.store.redis import RedisStore
 from redisvl.query.filter import Num, Tag
 
-from e2e.coordination import server
+from judge.program import resp_server
+from judge.suite import run_classes
 from search.clients import letter_counts
 
 
@@ -37,7 +38,7 @@ class State(TypedDict):
 
 class Frameworks(unittest.TestCase):
     def setUp(self) -> None:
-        self.url = f"redis://127.0.0.1:{self.enterContext(server()).port}"
+        self.url = f"redis://127.0.0.1:{self.enterContext(resp_server()).port}"
 
     def test_redis_om(self) -> None:
         # The library reads its address when it is imported.
@@ -142,4 +143,4 @@ class Frameworks(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

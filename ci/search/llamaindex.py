@@ -10,7 +10,8 @@ from llama_index.core.schema import NodeRelationship, RelatedNodeInfo, TextNode
 from llama_index.core.vector_stores import ExactMatchFilter, MetadataFilters
 from llama_index.vector_stores.redis import RedisVectorStore
 
-from e2e.coordination import server
+from judge.program import resp_server
+from judge.suite import run_classes
 
 DIMENSIONS = 1536
 
@@ -21,7 +22,7 @@ def embedding(x: float, y: float) -> list[float]:
 
 class LlamaIndex(unittest.TestCase):
     def test_vector_store(self) -> None:
-        store = RedisVectorStore(redis_url=f"redis://127.0.0.1:{self.enterContext(server()).port}", overwrite=True)
+        store = RedisVectorStore(redis_url=f"redis://127.0.0.1:{self.enterContext(resp_server()).port}", overwrite=True)
         nodes = [
             TextNode(text=text, embedding=embedding(x, 1), relationships={NodeRelationship.SOURCE: RelatedNodeInfo(node_id=source)})
             for text, x, source in [("east", 9, "file-1"), ("north", 0, "file-2"), ("west", -9, "file-2")]
@@ -42,4 +43,4 @@ class LlamaIndex(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    run_classes()

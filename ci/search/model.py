@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from judge import resp
+from judge.commands import pairs
 
 Fields = dict[bytes, bytes]
 Hashes = dict[bytes, Fields]
@@ -14,10 +15,6 @@ Call = Callable[..., Any]
 
 CREATE = "FT.CREATE docs PREFIX 1 doc: SCHEMA tag TAG n NUMERIC text TEXT v VECTOR HNSW 6 TYPE FLOAT32 DIM 3 DISTANCE_METRIC L2".split()
 WORDS = ["red", "reed", "green", "grey", "blue"]
-
-
-def pairs(flat: list[Any]) -> dict[bytes, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
 def vector(rng: random.Random) -> bytes:

@@ -14,9 +14,9 @@ from typing import Any
 import redis
 
 from conformance.suites import sources
-from e2e.coordination import server
 from judge import known_failures, suite_output
 from judge.known_failures import Run
+from judge.program import resp_server
 
 CI = Path(__file__).resolve().parents[1]
 VERSION = "8.2.1"
@@ -40,7 +40,7 @@ def pytest_runtest_setup(item: Any) -> None:
 
 
 def run(folder: Path, options: list[str]) -> Run:
-    with server() as target:
+    with resp_server() as target:
         url = f"redis://127.0.0.1:{target.port}/0"
         command = [sys.executable, "-m", "pytest", "tests/test_search.py", "--redis-url", url, "--redis-mod-url", url]
         command += ["-p", "search.redis_py_suite", "-p", "no:cacheprovider", "-o", "filterwarnings=ignore", "-m", "not onlycluster"]

@@ -8,7 +8,6 @@ import os
 import resource
 import socket
 import subprocess
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -17,9 +16,12 @@ from typing import Any
 
 import psycopg
 
-from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
+from judge.polling import TIMEOUT_S, wait_for
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
 from judge.server import Server
 from judge.sql import SqlServer, outcome
+from judge.suite import run_classes
 
 
 def request(server: SqlServer, path: str, body: object = None, login: str = "default:") -> tuple[int, Any]:
@@ -264,7 +266,7 @@ class Access(unittest.TestCase):
 
     def test_a_missing_program_is_explained(self) -> None:
         with Server(
-            [os.environ["COREWHEEL"], "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": f"{self.folder}/absent"}
+            [COREWHEEL, "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": f"{self.folder}/absent"}
         ) as server:
             wait_for("the build command", lambda: "cargo build --release --manifest-path sql/Cargo.toml" in server.log())
 
@@ -272,10 +274,10 @@ class Access(unittest.TestCase):
         slow = Path(self.folder, "slow")
         slow.write_text(f"#!/bin/sh\nsleep 5\nexec '{os.environ['COREWHEEL_SQL']}'\n")
         slow.chmod(0o700)
-        with Server([os.environ["COREWHEEL"], "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": str(slow)}) as server:
+        with Server([COREWHEEL, "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": str(slow)}) as server:
             wait_for("the banner", lambda: "\n  memory " in server.log())
             self.assertRegex(server.log(), r"\n  sql +127\.0\.0\.1:\d+")
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

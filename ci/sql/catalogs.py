@@ -5,6 +5,7 @@ import difflib
 import random
 
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
+from judge.suite import run_functions
 
 SCHEMA = """
 CREATE SCHEMA sales;
@@ -203,7 +204,7 @@ def psql(server: Endpoint, script: str) -> list[str]:
     return server.tool("psql", "--no-psqlrc", "--echo-all", "--set=ON_ERROR_STOP=1", "shop", stdin=script).splitlines()
 
 
-def main() -> None:
+def catalogs_match_postgres() -> None:
     with SqlServer() as ours, Postgres() as postgres:
         postgres.tool("createuser", "--superuser", ours.user)
         reference = Endpoint(postgres.port, ours.user)
@@ -227,4 +228,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([catalogs_match_postgres])

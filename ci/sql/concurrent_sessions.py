@@ -1,13 +1,13 @@
 """A statement that is slow, large or commits many rows does not stop or end other sessions."""
 
 import os
-import sys
 import unittest
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import Connection, SqlServer, outcome, sql_process
+from judge.suite import run_classes
 
 # Each takes minutes or more, and none waits for storage.
 SLOW = [
@@ -102,4 +102,4 @@ class Bystanders(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -1,7 +1,6 @@
 """Continuous materialized views reach the rows that PostgreSQL computes for their queries, and queries that read them stay exact."""
 
 import contextlib
-import os
 import random
 import subprocess
 import sys
@@ -13,11 +12,13 @@ from typing import Any
 
 import psycopg
 
-from judge.replica_set import ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 from sql.queries import run
 
-QUICK = "--quick" in sys.argv
 FIXTURE = Path(__file__).resolve().parents[1] / "fixtures/sql/continuous.tar.xz"
 # History is compacted after 10 seconds.
 COMPACTION_S = 14
@@ -358,7 +359,7 @@ class Continuous(unittest.TestCase):
 class Cluster(unittest.TestCase):
     def test_every_node_maintains_during_a_failover(self) -> None:
         """Writes keep the sum of the view's rows at zero, which a change that is applied twice or in part would break."""
-        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        cluster = ReplicaSet(COREWHEEL)
         endpoints = [Endpoint.enable(node) for node in cluster.nodes]
         query = "select g, sum(amount), count(*) from t group by g"
 
@@ -410,4 +411,4 @@ if __name__ == "__main__":
     if "--record" in sys.argv:
         record()
     else:
-        unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+        run_classes()

@@ -5,7 +5,6 @@ import decimal
 import io
 import itertools
 import random
-import sys
 import tempfile
 import unittest
 import uuid
@@ -17,9 +16,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 from sql.queries import run
 
-QUICK = "--quick" in sys.argv
 SETUP = r"""
 create extension hstore;
 create type mood as enum ('low', 'high');
@@ -379,4 +378,4 @@ class CopyFormats(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=sys.argv[:1])
+    run_classes()

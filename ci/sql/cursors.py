@@ -1,12 +1,12 @@
 """Cursors compute rows on demand, and go on seeing what their statement saw. Compared with PostgreSQL."""
 
 import random
-import sys
 import unittest
 from collections.abc import Iterable
 from typing import ClassVar
 
 from judge.sql import Postgres, SqlServer, outcome
+from judge.suite import run_classes
 
 SETUP = """DROP TABLE IF EXISTS t; CREATE TABLE t (k int PRIMARY KEY, v int); CREATE INDEX ON t (v);
     INSERT INTO t SELECT g, -g FROM generate_series(1, 5000) g"""
@@ -69,4 +69,4 @@ class Cursors(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

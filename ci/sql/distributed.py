@@ -5,7 +5,6 @@ import itertools
 import os
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -16,13 +15,14 @@ from pathlib import Path
 from typing import Any
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
+from judge.suite import run_classes
 from judge.tpcc import Workload
 from sql.failover import Bank
 
-QUICK = "--quick" in sys.argv
 TABLE = partitioned("CREATE TABLE t (k int PRIMARY KEY, v int)", 4) + "; INSERT INTO t SELECT generate_series(1, 100), 0"
 
 
@@ -209,7 +209,7 @@ def three_groups(
     nodes: int, archive: str = "", data: str = "", last_flags: Sequence[str] = ()
 ) -> Iterator[tuple[ShardedCluster, list[Endpoint]]]:
     """The first node of each group serves SQL, and can write to an archive or start from restored data."""
-    cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=nodes, flags=["--set", "restore-point-every-s=1"])
+    cluster = ShardedCluster(COREWHEEL, nodes=nodes, flags=["--set", "restore-point-every-s=1"])
     groups = {"main": cluster.first} | {name: cluster.create_group(name) for name in ("g1", "g2")}
     for name, group in groups.items():
         group.nodes[0].flags += ["--archive", f"{archive}/groups/{name}", "--archive-every-s", "1"] if archive else []
@@ -264,7 +264,7 @@ class Groups(unittest.TestCase):
         [lost] = cluster.groups["g1"].nodes
         [replacement] = (group := cluster.create_group("g1")).nodes
         for tool in (["backup", "create", "--dir", lost.dir, "--to", backup], ["restore", "--from", backup, "--dir", replacement.dir]):
-            subprocess.run([os.environ["COREWHEEL"], *map(str, tool)], capture_output=True, check=True)
+            subprocess.run([COREWHEEL, *map(str, tool)], capture_output=True, check=True)
         self.assertEqual(warnings("UPDATE t SET v = v + 1") + warnings(), [])
         lost.kill()
         self.addCleanup(group.__exit__, None, None, None)
@@ -331,7 +331,7 @@ class Slow(unittest.TestCase):
             wait_for("the archives", lambda: all(int(resp.info(node)["archive_until_ms"]) > times_ms[-1] for node in cluster.live()))
         for time_ms in times_ms:
             data = self.enterContext(tempfile.TemporaryDirectory())
-            command = [os.environ["COREWHEEL"], "restore", "--cluster", "--from", archive, "--dir", data, "--to-time", str(time_ms)]
+            command = [COREWHEEL, "restore", "--cluster", "--from", archive, "--dir", data, "--to-time", str(time_ms)]
             subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
             with three_groups(1, data=data) as (_, endpoints):
                 transfers.append(len(Bank(endpoints).verify_balances()))
@@ -341,4 +341,4 @@ class Slow(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"], defaultTest=["OneServer", "Groups"] if QUICK else None)
+    run_classes(quick=["OneServer", "Groups"])

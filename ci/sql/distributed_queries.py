@@ -4,13 +4,13 @@ import contextlib
 import os
 import re
 import signal
-import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, Postgres, outcome, partitioned, sql_process
+from judge.suite import run_classes
 from sql.distributed import pin, three_groups
 from sql.plans import apply, explain
 from sql.queries import compare
@@ -197,5 +197,4 @@ class TaskLimit(ThreeGroups):
 
 
 if __name__ == "__main__":
-    selection = "Queries" if "--quick" in sys.argv else None
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"], defaultTest=selection)
+    run_classes(quick=["Queries"])

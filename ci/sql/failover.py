@@ -5,20 +5,21 @@ import itertools
 import os
 import random
 import signal
-import sys
 import threading
-import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import psycopg
 
-from judge.replica_set import ReplicaSet, wait_for
+from judge.polling import NO_TIMEOUT, wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
 from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
+from judge.suite import QUICK, run_classes
 
-QUICK = "--quick" in sys.argv
 ACCOUNTS = 12
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 ROLLED_BACK = {"40001", "40P01", "57P03"}
@@ -66,8 +67,13 @@ class Bank:
 
     def retry(self, sql: str) -> list[tuple[int, ...]]:
         with self.endpoints[0].wait_ready(self.database) as connection:
-            while str(result := outcome(connection, sql)) in ROLLED_BACK | UNKNOWN:
-                time.sleep(0.1)
+
+            def attempt() -> list[Any]:
+                """The result is in a list, because it may be empty."""
+                result = outcome(connection, sql)
+                return [] if str(result) in ROLLED_BACK | UNKNOWN else [result]
+
+            [result] = wait_for("the statement to commit", attempt, NO_TIMEOUT, interval_s=0.1, ignoring=())
         return list(result)
 
     def client(self, number: int) -> None:
@@ -113,7 +119,7 @@ class Bank:
 
 class Failover(unittest.TestCase):
     def test_bank(self) -> None:
-        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        cluster = ReplicaSet(COREWHEEL)
         bank = Bank([Endpoint.enable(node) for node in cluster.nodes])
         with cluster:
             with bank.running() as progress:
@@ -132,7 +138,7 @@ class Failover(unittest.TestCase):
             cluster.verify()
 
     def test_another_node_follows_schema_changes(self) -> None:
-        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        cluster = ReplicaSet(COREWHEEL)
         endpoints = [Endpoint.enable(node) for node in cluster.nodes]
         with cluster, endpoints[0].wait_ready() as writer, endpoints[1].wait_ready() as reader:
             for change, expected in (
@@ -184,7 +190,7 @@ class Failover(unittest.TestCase):
 
 class Slow(unittest.TestCase):
     def test_bank_while_its_database_moves_between_groups(self) -> None:
-        cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1)
+        cluster = ShardedCluster(COREWHEEL, nodes=1)
         endpoint = Endpoint.enable(cluster.first.nodes[0])
         with cluster:
             cluster.add_group("other")
@@ -200,7 +206,7 @@ class Slow(unittest.TestCase):
                 progress()
 
     def test_a_move_finishes_while_the_first_group_is_down(self) -> None:
-        with ShardedCluster(os.environ["COREWHEEL"], nodes=1) as cluster:
+        with ShardedCluster(COREWHEEL, nodes=1) as cluster:
             group = cluster.create_group("source")
             endpoint = Endpoint.enable(group.nodes[0])
             source = cluster.start_group("source", group).leader()
@@ -252,7 +258,7 @@ class Slow(unittest.TestCase):
             self.assertEqual(outcome(idle, "SELECT k FROM t ORDER BY k"), [(-1,), (60,)])
 
     def test_locks_and_snapshots_outlive_the_lease_only_while_their_process_runs(self) -> None:
-        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        cluster = ReplicaSet(COREWHEEL)
         first, second, _ = [Endpoint.enable(node) for node in cluster.nodes]
         with cluster, first.wait_ready() as holder, second.wait_ready() as other:
             holder.execute("CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0)")
@@ -270,4 +276,4 @@ class Slow(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"], defaultTest="Failover" if QUICK else None)
+    run_classes(quick=["Failover"])

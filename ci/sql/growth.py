@@ -7,8 +7,8 @@ import sys
 
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
 from judge.sql_growth import DATA, SCHEMA, Dimension
+from judge.suite import QUICK, run_functions
 
-QUICK = "--quick" in sys.argv
 WORK = """SELECT coalesce(sum(shared_blks_hit + shared_blks_read + shared_blks_dirtied * %s), 0)
     FROM pg_stat_statements WHERE query !~ 'pg_stat'"""
 
@@ -58,7 +58,7 @@ def compare(ours: Endpoint, reference: Endpoint, dimension: Dimension, sizes: tu
     return growing
 
 
-def main() -> None:
+def work_does_not_grow() -> None:
     settings = [
         "shared_preload_libraries=pg_stat_statements",
         "pg_stat_statements.track_planning=on",
@@ -74,4 +74,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_functions([work_does_not_grow])

@@ -6,7 +6,6 @@ Generated statements run on PostgreSQL and on two copies of a table here, one wi
 import contextlib
 import itertools
 import random
-import sys
 import threading
 import unittest
 from collections.abc import Callable, Sequence
@@ -14,10 +13,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 
-QUICK = "--quick" in sys.argv
 SEEDS = range(1 if QUICK else 8)
 STATEMENTS = 70 if QUICK else 300
 Generator = Callable[[random.Random], str]
@@ -636,4 +635,4 @@ class Servers(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -1,15 +1,15 @@
 """The standard anomalies and lock waits at each isolation level. PostgreSQL runs the same schedules and must give the same results."""
 
 import select
-import sys
 import time
 import unittest
 from typing import Any
 
 from psycopg import pq
 
-from judge.replica_set import TIMEOUT_S, wait_for
+from judge.polling import TIMEOUT_S, wait_for
 from judge.sql import PARTITIONS, Connection, Endpoint, Postgres, SqlServer, partitioned
+from judge.suite import run_classes
 
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 SETUP = """DROP TABLE IF EXISTS child, t; CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20);
@@ -207,4 +207,4 @@ class Isolation(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -12,8 +12,9 @@ from django.db import IntegrityError, connections, transaction
 from django.db.models import Count, Q
 from django.db.models.functions import TruncMonth
 
-from judge.replica_set import LOOPBACK
+from judge.ports import LOOPBACK
 from judge.sql import Endpoint, Postgres, SqlServer
+from judge.suite import run_functions
 
 
 def database(server: Endpoint) -> dict[str, object]:
@@ -59,7 +60,7 @@ def scenario(alias: str) -> Iterator[object]:
     connection.close()
 
 
-def main() -> None:
+def django_matches_postgres() -> None:
     with SqlServer() as ours, Postgres() as reference:
         settings.configure(
             DATABASES={"default": database(ours), "reference": database(reference)},
@@ -72,5 +73,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([django_matches_postgres])

@@ -10,6 +10,7 @@ from sqlalchemy.dialects import postgresql
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, joinedload, mapped_column, relationship
 
 from judge.sql import Endpoint, Postgres, SqlServer
+from judge.suite import run_functions
 
 
 class Base(DeclarativeBase):
@@ -84,12 +85,11 @@ def scenario(server: Endpoint) -> Iterator[object]:
     engine.dispose()
 
 
-def main() -> None:
+def sqlalchemy_matches_postgres() -> None:
     with SqlServer() as ours, Postgres() as reference:
         for expected, actual in zip(scenario(reference), scenario(ours), strict=True):
             assert repr(actual) == repr(expected), f"\nours:       {actual}\nPostgreSQL: {expected}"
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([sqlalchemy_matches_postgres])

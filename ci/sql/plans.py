@@ -1,13 +1,12 @@
 """Compares queries with PostgreSQL while each plan type is forced on and off, and tests statistics, EXPLAIN, the cache and spilling."""
 
-import argparse
 import contextlib
-import sys
 import unittest
 from collections.abc import Iterator
 from typing import Any, TypeAlias
 
 from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 from sql._query_generator import Generator
 from sql.queries import compare, run, statements
 
@@ -26,7 +25,7 @@ MODES = {
     ),
 }
 MARKERS = {"Lookup Cond": "Lookup", "Columnar Cache Percent": "Columnar", "Temporary File kB": "Spill", "Searched Relations": "Lateral"}
-GENERATED = 400
+GENERATED = 25 if QUICK else 400
 Node: TypeAlias = dict[str, Any]
 CORRELATED = """select (select 1 + count(*) from posts p where p.user_id = u.id), exists (select from posts p where p.rank = u.id)
     from users u, spans s where s.id = u.team"""
@@ -263,8 +262,4 @@ class SmallMemory(Case):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="generate 25 queries for each setting instead of 400")
-    options, rest = parser.parse_known_args()
-    GENERATED = 25 if options.quick else GENERATED
-    unittest.main(argv=[sys.argv[0], *rest])
+    run_classes()

@@ -6,7 +6,6 @@ import random
 import socket
 import struct
 import subprocess
-import sys
 import tempfile
 import unittest
 import uuid
@@ -16,10 +15,12 @@ from typing import Any
 
 import psycopg
 
-from judge.replica_set import LOOPBACK, TIMEOUT_S
+from judge.polling import TIMEOUT_S
+from judge.ports import LOOPBACK
 from judge.sql import Endpoint, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 
-CASES = 150 if "--quick" in sys.argv else 3000
+CASES = 150 if QUICK else 3000
 
 
 def message(kind: str, *parts: str | bytes) -> bytes:
@@ -246,4 +247,4 @@ class Protocol(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -4,9 +4,10 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.server import status_bytes
 from judge.sql import Connection, SqlServer, outcome, sql_process
+from judge.suite import run_functions
 
 WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
 TOO_LARGE = [
@@ -172,7 +173,7 @@ def row_locks() -> None:
         assert outcome(connection, insert.format(1000)) == "INSERT 0 1000"
 
 
-def main() -> None:
+def queries_are_limited() -> None:
     row_locks()
     with (
         SqlServer("--sql-query-memory-mb", "32") as server,
@@ -208,5 +209,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([queries_are_limited])

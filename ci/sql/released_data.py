@@ -1,13 +1,15 @@
 """The SQL data of every release in ci/fixtures/released gives the replies that the release gave."""
 
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 
-from e2e.released import RELEASES, is_query, member_flags, serve, unpack
-from judge.replica_set import reserve_ports, wait_for
+from e2e.released import RELEASES, is_query, member_flags, unpack
+from judge.polling import wait_for
+from judge.ports import reserve_ports
+from judge.program import durable_server
 from judge.sql import Endpoint, outcome
+from judge.suite import run_classes
 
 
 class ReleasedData(unittest.TestCase):
@@ -29,7 +31,7 @@ class ReleasedData(unittest.TestCase):
         scratch = Path(self.enterContext(tempfile.TemporaryDirectory()))
         unpack(RELEASES / "9c5a79c/services.tar.xz", scratch)
         endpoint = Endpoint(reserve_ports())
-        server = self.enterContext(serve(scratch / "member", 2, *member_flags(), "--sql-port", str(endpoint.port)))
+        server = self.enterContext(durable_server(scratch / "member", 2, *member_flags(), "--sql-port", str(endpoint.port)))
         session = self.enterContext(endpoint.wait_ready())
         session.execute("""CREATE EXTENSION IF NOT EXISTS citext; CREATE SCHEMA s; CREATE TABLE s.t (name citext, data bytea);
             CREATE FUNCTION s.f() RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE VIEW s.old AS SELECT max(name) FROM s.t;
@@ -57,7 +59,7 @@ class ReleasedData(unittest.TestCase):
         self.assertTrue(queries)
         for cores in (2, 3):
             endpoint = Endpoint(reserve_ports())
-            with serve(directory, cores, *flags, "--sql-port", str(endpoint.port)) as server:
+            with durable_server(directory, cores, *flags, "--sql-port", str(endpoint.port)) as server:
                 endpoint.wait_ready().close()
                 for query, reply in queries.items():
                     actual = endpoint.tool("psql", "-XAt", "-d", "options=-ctimezone=UTC client_encoding=UTF8", "-c", query)
@@ -67,4 +69,4 @@ class ReleasedData(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=sys.argv[:1])
+    run_classes()

@@ -1,11 +1,11 @@
 """Old row versions and staged commits have budgets of their own, and evict no key of a cache in the same server."""
 
-import sys
 import unittest
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import SqlServer, outcome, partitioned
+from judge.suite import run_classes
 
 MIB = 1 << 20
 LIMIT_BYTES = 16 * MIB
@@ -92,4 +92,4 @@ class SharedMemory(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -2,14 +2,14 @@
 
 import contextlib
 import itertools
-import sys
 import unittest
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 from sql.protocol import SYNC, RawClient, bind, execute, parse
 from sql.protocol import query as simple_query
 
@@ -106,7 +106,7 @@ class SideEffects(unittest.TestCase):
 
     def test_a_consumer_that_stops_stops_the_effects(self) -> None:
         cases = [(query, name, script) for query in QUERIES for name, script in consumers(query).items()]
-        for query, name, script in cases[:: QUICK_STEP if "--quick" in sys.argv else 1]:
+        for query, name, script in cases[:: QUICK_STEP if QUICK else 1]:
             with self.subTest(name, query=query):
                 self.compare(["BEGIN", *script])
 
@@ -323,4 +323,4 @@ def holds_advisory_lock(observer: Connection) -> bool:
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

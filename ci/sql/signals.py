@@ -2,15 +2,17 @@
 
 import os
 import signal
-import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import ClassVar
 
 import psycopg
 
-from judge.replica_set import TIMEOUT_S, ReplicaSet, wait_for
+from judge.polling import TIMEOUT_S, wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
+from judge.suite import run_classes
 
 
 def receive(connection: Connection, count: int) -> list[str]:
@@ -22,7 +24,7 @@ class AcrossNodes(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        nodes = ReplicaSet(os.environ["COREWHEEL"])
+        nodes = ReplicaSet(COREWHEEL)
         cls.endpoints = [Endpoint.enable(node) for node in nodes.nodes]
         cls.enterClassContext(nodes)
 
@@ -87,4 +89,4 @@ class AfterCrash(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

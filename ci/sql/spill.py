@@ -1,11 +1,11 @@
 """Statements that write several times `maxmemory` wait for the disk. They neither fail, nor evict keys, nor exceed the limit."""
 
-import sys
 import unittest
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import SqlServer, outcome
+from judge.suite import run_classes
 
 MEMORY_BYTES = 16 << 20
 ROWS = 16_000
@@ -29,4 +29,4 @@ class LargeStatements(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=sys.argv[:1])
+    run_classes()

@@ -1,10 +1,10 @@
 """pg_stat_statements, compared with PostgreSQL's, and index advice."""
 
-import sys
 import unittest
 from typing import ClassVar
 
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import run_classes
 
 ENTRIES_MAX = 5000
 WORKLOAD = [
@@ -135,4 +135,4 @@ class Statistics(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

@@ -16,14 +16,14 @@ from typing import ClassVar
 
 from psycopg import pq
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
 # The fixtures of each storage format, with the suffix of their scripts.
 FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4"}
-QUICK = "--quick" in sys.argv
 # The OIDs of the types that are not built in differ between servers.
 USER_TYPES = 10_000
 VALUES = {
@@ -282,4 +282,4 @@ if __name__ == "__main__":
     if "--record" in sys.argv:
         record(sys.argv[-1])
     else:
-        unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+        run_classes()

@@ -1,8 +1,7 @@
 """A view keeps its meaning when its tables are renamed and extended, and PostgreSQL gives the same rows for its printed definition."""
 
-import sys
-
 from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.suite import QUICK, run_functions
 from sql._query_generator import Generator
 from sql.queries import run, statements
 
@@ -38,8 +37,8 @@ def create_views(ours: Connection, reference: Connection, queries: list[str]) ->
     return views
 
 
-def main() -> None:
-    generated = [Generator(seed).statement() for seed in range(60 if "--quick" in sys.argv else 1500)]
+def views_keep_their_meaning() -> None:
+    generated = [Generator(seed).statement() for seed in range(60 if QUICK else 1500)]
     with SqlServer() as server, Postgres("jit=off") as postgres, server.wait_ready() as ours, postgres.connect() as reference:
         for connection in (ours, reference):
             connection.execute(";".join(statements("setup.sql")))
@@ -60,5 +59,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
-    print("ok")
+    run_functions([views_keep_their_meaning])

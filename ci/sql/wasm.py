@@ -1,15 +1,16 @@
 """Functions in `LANGUAGE wasm`: values, errors, limits, privileges, dumps and replicas."""
 
 import base64
-import os
-import sys
 import unittest
 from typing import ClassVar
 
 import psycopg
 
-from judge.replica_set import ReplicaSet, wait_for
+from judge.polling import wait_for
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.sql import Connection, Endpoint, outcome
+from judge.suite import run_classes
 from judge.wasm import assemble, sample
 
 MODULE = assemble(r"""
@@ -47,7 +48,7 @@ class Functions(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.nodes = ReplicaSet(os.environ["COREWHEEL"])
+        cls.nodes = ReplicaSet(COREWHEEL)
         cls.endpoints = [Endpoint.enable(node) for node in cls.nodes.nodes]
         cls.enterClassContext(cls.nodes)
 
@@ -124,4 +125,4 @@ class Functions(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

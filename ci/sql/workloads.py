@@ -1,19 +1,19 @@
 """pgbench, sysbench and a TPC-C-style workload keep their invariants, as do writers that race with DDL and foreign key actions."""
 
-import os
 import random
 import re
 import subprocess
-import sys
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from judge.replica_set import LOOPBACK, ReplicaSet
+from judge.ports import LOOPBACK
+from judge.program import COREWHEEL
+from judge.replica_set import ReplicaSet
 from judge.sql import Connection, Endpoint, SqlServer, outcome
+from judge.suite import QUICK, run_classes
 from judge.tpcc import Workload, throughput
 
-QUICK = "--quick" in sys.argv
 ROUNDS = 1 if QUICK else 10
 
 
@@ -66,7 +66,7 @@ class Workloads(unittest.TestCase):
         self.assertEqual([requests(sql) for sql in (read, "BEGIN", write, read, "COMMIT")], [1, 0, 1, 0, 1])
 
     def test_ddl_loses_no_write_from_other_nodes(self) -> None:
-        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        cluster = ReplicaSet(COREWHEEL)
         endpoints = [Endpoint.enable(node) for node in cluster.nodes]
         self.enterContext(cluster)
         self.connection = self.enterContext(endpoints[0].wait_ready())
@@ -132,4 +132,4 @@ class Workloads(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    run_classes()

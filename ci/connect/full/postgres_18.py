@@ -5,7 +5,8 @@ import subprocess
 from pathlib import Path
 
 from judge import sql
-from judge.connectors import Mirror, Source, corewheel, run
+from judge.connectors import Mirror, Source, corewheel, new_source
+from judge.suite import run_functions, with_fixture
 
 ORDINARY_COLUMNS = "(SELECT id, n FROM t) t"
 GENERATED = "g int GENERATED ALWAYS AS (n + 1)"
@@ -57,7 +58,13 @@ def virtual_columns_need_the_default_identity(source: Source) -> None:
             mirror.wait_equal(source, server)
 
 
-initdb = shutil.which("initdb")
-assert initdb and " 18." in subprocess.check_output([initdb, "--version"], text=True), "PostgreSQL 18 is not on the PATH"
-sql.POSTGRES_BIN = Path(initdb).parent
-run([stored_columns_need_no_further_copy, a_publication_is_replaced_once_it_blocks_writes, virtual_columns_need_the_default_identity])
+if __name__ == "__main__":
+    initdb = shutil.which("initdb")
+    assert initdb and " 18." in subprocess.check_output([initdb, "--version"], text=True), "PostgreSQL 18 is not on the PATH"
+    sql.POSTGRES_BIN = Path(initdb).parent
+    cases = [
+        stored_columns_need_no_further_copy,
+        a_publication_is_replaced_once_it_blocks_writes,
+        virtual_columns_need_the_default_identity,
+    ]
+    run_functions(with_fixture(new_source, cases))

@@ -12,7 +12,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from judge.replica_set import wait_for
+from judge.polling import wait_for
 from pipeline import __main__ as command_line
 from pipeline import full, gate, scheduler, suites
 from pipeline.job import Job, Kind, with_needs
