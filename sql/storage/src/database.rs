@@ -1,12 +1,19 @@
-//! A database: its stores, its open transactions, and requests that wait for whatever is in their
-//! way.
+//! A database as one process sees it: its stores, and the requests to them.
+//!
+//! [`Database::call`] repeats a request until nothing is in its way. Each store also has two
+//! background tasks, which renew the process's [lease](leases) and [`sweep`] for two-phase commits
+//! that need [`resolution`].
 
+mod clock;
 mod deadlocks;
 mod leases;
+mod pins;
 mod places;
-mod resolution;
+pub(crate) mod resolution;
 mod splits;
+mod sweep;
 
+pub(crate) use resolution::Outcome;
 pub use splits::Split;
 
 use crate::link::{Delivery, NO_CLOCK, PENDING};
@@ -16,7 +23,8 @@ use crate::transaction::{BATCH_KEYS_MAX, unpack};
 use crate::{Config, Isolation, KeyRange, Place, Transaction, lock};
 use bytes::Bytes;
 use deadlocks::WaitGraph;
-use resolution::Pending;
+use pins::Pin;
+use resolution::Blocked;
 use splits::SplitMonitor;
 use sql_types::Result;
 use std::collections::BTreeMap;
@@ -27,7 +35,7 @@ use std::time::UNIX_EPOCH;
 use tokio::runtime::Handle;
 
 /// Connections close after this many renewal intervals without a transaction.
-const IDLE_INTERVALS: u64 = 30;
+const DISCONNECT_AFTER_INTERVALS: u64 = 30;
 
 /// A key space with transactions.
 #[derive(Clone)]
@@ -35,8 +43,11 @@ pub struct Database(Arc<Shared>);
 
 struct Shared {
     config: Arc<Config>,
+    /// Identifies this process to the stores.
     client: u64,
+    /// The runtime of the lease renewals, which busy statements cannot delay.
     renewals: Handle,
+    /// The feature level of the cluster.
     level: Arc<AtomicU64>,
     /// Whether it is known to have several stores. Until then, any key is in the home store.
     is_distributed: AtomicBool,
@@ -50,8 +61,9 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// Open transactions with their snapshots, or zero. A revision belongs to the store beside it.
-    open: BTreeMap<u64, (Place, u64)>,
+    /// By transaction number.
+    open: BTreeMap<u64, Pin>,
+    /// How many renewal intervals have passed without an open transaction.
     idle_intervals: u64,
 }
 
@@ -64,8 +76,8 @@ pub(crate) struct IdBlock {
     pub(crate) unused: Range<u64>,
 }
 
-/// It follows the time in microseconds, because a prepared transaction outlives its process, whose
-/// successor may get the same ID.
+/// A transaction number. It follows the time in microseconds, because a prepared transaction
+/// outlives its process, and the next process may get the same ID.
 fn next_number() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_max(
@@ -97,7 +109,7 @@ impl Database {
             waits: Default::default(),
             splits,
         });
-        renewals.spawn(leases::keep(Arc::downgrade(&shared), Place::HOME));
+        renewals.spawn(leases::keep_renewing(Arc::downgrade(&shared), Place::HOME));
         Database(shared)
     }
 
@@ -107,7 +119,7 @@ impl Database {
         // Numbered under the lock, so that a renewal lists every open transaction below its own
         // number.
         let number = next_number();
-        state.open.insert(number, (Place::HOME, 0));
+        state.open.insert(number, Pin::default());
         state.idle_intervals = 0;
         Transaction::new(self.clone(), number, isolation)
     }
@@ -194,7 +206,8 @@ impl Database {
     }
 
     pub(crate) fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.0) > 1 || lock(&self.0.state).idle_intervals < IDLE_INTERVALS
+        Arc::strong_count(&self.0) > 1
+            || lock(&self.0.state).idle_intervals < DISCONNECT_AFTER_INTERVALS
     }
 
     pub(crate) async fn id_block(&self) -> tokio::sync::MutexGuard<'_, IdBlock> {
@@ -205,51 +218,31 @@ impl Database {
         self.0.home.epoch()
     }
 
-    /// Keeps a snapshot under a number that no transaction has.
-    pub(crate) fn pin(&self, place: Place, snapshot: u64) -> u64 {
-        let mut state = lock(&self.0.state);
-        let number = next_number();
-        state.open.insert(number, (place, snapshot));
-        number
+    /// Ends a transaction in these stores.
+    pub(crate) async fn release_all(&self, stores: Vec<(Place, Position)>) -> Result<()> {
+        self.release_since(stores, 0).await
     }
 
-    pub(crate) fn move_pin(&self, pin: u64, transaction: u64) {
-        let open = &mut lock(&self.0.state).open;
-        let snapshot = open.remove(&pin).unwrap_or_default();
-        open.entry(transaction)
-            .and_modify(|pinned| *pinned = snapshot);
-    }
-
-    pub(crate) fn unpin(&self, transaction: u64) {
-        lock(&self.0.state)
-            .open
-            .entry(transaction)
-            .and_modify(|(_, pinned)| *pinned = 0);
-    }
-
-    pub(crate) fn end(&self, transaction: u64) {
-        lock(&self.0.state).open.remove(&transaction);
-    }
-
-    /// Releases the locks taken since a savepoint, or all for zero.
-    pub(crate) async fn release(
+    /// Releases the locks taken since a savepoint. The request is never repeated, because the
+    /// first could arrive after the transaction has taken new locks.
+    pub(crate) async fn release_since(
         &self,
-        positions: Vec<(Place, Position)>,
+        stores: Vec<(Place, Position)>,
         savepoint: u64,
     ) -> Result<()> {
         let args = Args::default().number(savepoint);
-        let releases = positions
-            .into_iter()
-            .map(|(place, at)| self.call(place, "SQL.RELEASE", at, &args, Delivery::AtMostOnce));
-        futures::future::join_all(releases)
-            .await
-            .into_iter()
-            .try_for_each(|released| released.map(drop))
+        let releases = stores.into_iter().map(|(place, position)| {
+            self.call(place, "SQL.RELEASE", position, &args, Delivery::AtMostOnce)
+        });
+        // Every store is asked, even if another fails.
+        for reply in futures::future::join_all(releases).await {
+            reply?;
+        }
+        Ok(())
     }
 
-    /// Sends a command. A new snapshot of the home store stays pinned until the transaction's next
-    /// one.
-    /// An immediate request that would have to wait is repeated where it can.
+    /// Sends a command, and repeats it for as long as the store has to put it off. A new snapshot
+    /// of the home store stays pinned until the transaction's next one.
     pub(crate) async fn call(
         &self,
         place: Place,
@@ -258,16 +251,15 @@ impl Database {
         args: &Args,
         delivery: Delivery,
     ) -> Result<Response> {
-        let (store, mut request) = (
-            self.store(place),
-            Request {
-                command,
-                client: self.0.client,
-                position,
-                args,
-                delivery,
-            },
-        );
+        let store = self.store(place);
+        let mut request = Request {
+            command,
+            client: self.0.client,
+            position,
+            args,
+            delivery,
+        };
+        // An older engine does not know `TRY`.
         if !self.is_level_4() {
             request.allow_waiting();
         }
@@ -279,46 +271,27 @@ impl Database {
                     }
                     return Ok(response);
                 }
+                // It would have held up the shared connection, so it moves to one that can wait.
                 Ok(None) if request.delivery == Delivery::Immediate => request.allow_waiting(),
+                // It has been blocked for a whole interval. A store sees only the deadlocks among
+                // its own locks.
                 Ok(None) if self.is_distributed() => {
                     Box::pin(self.check_deadlock(self.id(position.transaction))).await?
                 }
                 Ok(None) => {}
                 Err(error) if error.code == NO_CLOCK => Box::pin(self.start_clock()).await?,
                 Err(error) if error.code == PENDING => {
-                    let pending = Pending::parse(&error)?;
-                    // With a new timestamp each time, a read could meet one commit after another.
-                    if pending.snapshot >= TIMESTAMP_MIN && command != "SQL.LOCK" {
-                        request.position.snapshot = pending.snapshot;
+                    let blocked = Blocked::parse(&error)?;
+                    // With a new timestamp each time, a read could meet one commit after another. A
+                    // lock request needs the newest data, so an older snapshot would not help it.
+                    if blocked.snapshot >= TIMESTAMP_MIN && command != "SQL.LOCK" {
+                        request.position.snapshot = blocked.snapshot;
                         self.note_snapshot(request.position);
                     }
-                    Box::pin(self.wait_for(place, &pending)).await?;
+                    Box::pin(self.wait_for(place, &blocked.by)).await?;
                 }
                 Err(error) => return Err(error),
             }
-        }
-    }
-
-    fn note_snapshot(
-        &self,
-        Position {
-            transaction,
-            snapshot,
-            ..
-        }: Position,
-    ) {
-        let pin = |(_, pinned): &mut (Place, u64)| {
-            // A validation in several calls names revisions, while other stores still need the
-            // timestamp.
-            *pinned = if snapshot < TIMESTAMP_MIN && *pinned >= TIMESTAMP_MIN {
-                *pinned
-            } else {
-                snapshot
-            };
-        };
-        lock(&self.0.state).open.entry(transaction).and_modify(pin);
-        if snapshot >= TIMESTAMP_MIN {
-            self.note_distributed();
         }
     }
 

@@ -1,5 +1,12 @@
 //! Byte-level transactions on the engine's versioned store. The engine's half is `services/sql`;
 //! see `docs/internals/sql.md`.
+//!
+//! | Topic | Start at |
+//! | --- | --- |
+//! | Snapshots, statements and buffered writes | `transaction.rs` |
+//! | Locks | `transaction/locks.rs` |
+//! | Commits in one store or several | `transaction/commit.rs` |
+//! | Commits whose coordinator has crashed | `database/resolution.rs` |
 
 mod control;
 mod database;

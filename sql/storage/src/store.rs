@@ -1,4 +1,4 @@
-//! Sends commands to one store, and remembers what its replies said about its epoch and its WAL.
+//! Sends commands to one store, and remembers what its replies show about its epoch and its WAL.
 
 use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply};
@@ -36,7 +36,7 @@ impl TransactionId {
     }
 }
 
-/// What a request says about its transaction. Zero means none yet.
+/// What a request states about its transaction. Zero means none yet.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Position {
     pub(crate) transaction: u64,
@@ -77,14 +77,23 @@ pub(crate) struct Store {
     pub(crate) link: Link,
     /// Belongs to the renewal thread.
     pub(crate) renewal_link: Link,
-    /// The transactions whose decisions this store no longer has to keep.
-    pub(crate) applied: Mutex<Vec<TransactionId>>,
+    /// The commits that all their stores have applied. The next sweep deletes their decisions from
+    /// this store, their primary.
+    pub(crate) finished_commits: Mutex<Vec<TransactionId>>,
     /// Where it was last found, and when.
     pub(crate) worker: Mutex<Option<(tokio::time::Instant, Worker)>>,
-    /// The last known epoch, and the newest revision known to be durable in it.
-    known: Mutex<(u64, u64)>,
+    known: Mutex<KnownState>,
     /// Shared by the stores of a database, and set when a reply has another epoch.
     has_new_epoch: Arc<AtomicBool>,
+}
+
+/// What the last reply has shown.
+#[derive(Default)]
+struct KnownState {
+    epoch: u64,
+    /// The newest revision that is known to be durable. Each request names it, and its reply waits
+    /// for the WAL only if it shows something newer.
+    durable_revision: u64,
 }
 
 impl Store {
@@ -98,7 +107,7 @@ impl Store {
             name,
             link,
             renewal_link,
-            applied: Mutex::default(),
+            finished_commits: Mutex::default(),
             worker: Mutex::default(),
             known: Mutex::default(),
             has_new_epoch: has_new_epoch.clone(),
@@ -106,7 +115,7 @@ impl Store {
     }
 
     pub(crate) fn epoch(&self) -> u64 {
-        lock(&self.known).0
+        lock(&self.known).epoch
     }
 
     /// `None` means that the request has to wait, or is still blocked.
@@ -114,20 +123,17 @@ impl Store {
         let Request {
             command,
             client,
-            position: at,
+            position,
             args,
             delivery,
         } = request;
-        let header = [
-            client,
-            at.transaction,
-            at.epoch,
-            at.snapshot,
-            lock(&self.known).1,
-        ];
-        let header = header
-            .into_iter()
-            .fold(Args::of(&[command, &self.name]), Args::number);
+        let durable_revision = lock(&self.known).durable_revision;
+        let header = Args::of(&[command, &self.name])
+            .number(client)
+            .number(position.transaction)
+            .number(position.epoch)
+            .number(position.snapshot)
+            .number(durable_revision);
         let header = match delivery {
             Delivery::Immediate => header.arg("TRY"),
             _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
@@ -135,32 +141,32 @@ impl Store {
         };
         link.call(&[header.append(args).request()], delivery)
             .await?
-            .optional(|reply| {
-                let [epoch, snapshot, durable, catalog_version, result] = reply.fields()?;
-                let (position, mut known) = (
-                    Position {
-                        epoch: epoch.unsigned()?,
-                        snapshot: snapshot.unsigned()?,
-                        ..at
-                    },
-                    lock(&self.known),
-                );
-                if known.0 != position.epoch {
-                    self.has_new_epoch.store(true, Ordering::Relaxed);
-                }
-                *known = (
-                    position.epoch,
-                    durable.unsigned()?.max(if known.0 == position.epoch {
-                        known.1
-                    } else {
-                        0
-                    }),
-                );
-                Ok(Response {
-                    position,
-                    catalog_version: catalog_version.unsigned()?,
-                    result,
-                })
-            })
+            .optional(|reply| self.read_response(position.transaction, reply))
+    }
+
+    fn read_response(&self, transaction: u64, reply: Reply) -> Result<Response> {
+        let [epoch, snapshot, durable_revision, catalog_version, result] = reply.fields()?;
+        let position = Position {
+            transaction,
+            epoch: epoch.unsigned()?,
+            snapshot: snapshot.unsigned()?,
+        };
+        let durable_revision = durable_revision.unsigned()?;
+
+        let mut known = lock(&self.known);
+        if known.epoch == position.epoch {
+            // Replies arrive in any order, and one that did not wait for the WAL has zero.
+            known.durable_revision = known.durable_revision.max(durable_revision);
+        } else {
+            // A new leader may reuse revision numbers, so what was known no longer applies.
+            self.has_new_epoch.store(true, Ordering::Relaxed);
+            known.epoch = position.epoch;
+            known.durable_revision = durable_revision;
+        }
+        Ok(Response {
+            position,
+            catalog_version: catalog_version.unsigned()?,
+            result,
+        })
     }
 }

@@ -1,26 +1,33 @@
-//! A transaction's state, statements and writes. Every future may be dropped, except that of
-//! [`Transaction::commit`].
+//! A transaction's state, statements and writes.
+//!
+//! Writes stay in this process until the [`commit`]. A store knows a transaction only by its
+//! [`locks`], and its snapshot only from the process's lease. Every future may be dropped, except
+//! that of [`Transaction::commit`].
+//!
+//! A statement is planned with a cached catalog, and [names](Transaction::expect_catalog) its
+//! version. Every reply has the version in the snapshot, and the request fails if they differ. The
+//! caller then [undoes](Transaction::undo_statement) the statement and plans it again.
 
 mod changes;
 mod commit;
 mod locks;
 mod nested;
+mod own_writes;
 mod reader;
 mod reads;
+mod requests;
+mod savepoints;
 mod sequences;
-mod stores;
 
 pub use changes::RangeVersion;
-pub use commit::Savepoint;
 pub use locks::{LockMode, LockWait, Locked, LockedRow};
 pub use nested::Nested;
 pub(crate) use reads::unpack;
 pub use reads::{Scan, ScanOptions, View};
+pub use savepoints::Savepoint;
 pub use sequences::SequenceOptions;
 
-use crate::link::Delivery;
 use crate::range::ReadSet;
-use crate::resp::{Args, Reply};
 use crate::store::{Position, TIMESTAMP_MIN};
 use crate::write_buffer::{Operation, WriteBuffer};
 use crate::{Database, KeyRange, Place, SortedRows, lock};
@@ -82,8 +89,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     isolation: Isolation,
+    /// With the ID of the process, it identifies the transaction in all stores.
     number: u64,
-    /// A timestamp, a revision of the home store, or zero.
+    /// A timestamp, a revision of the home store, or zero before the first request.
     snapshot: u64,
     home: Branch,
     others: BTreeMap<Place, Branch>,
@@ -96,18 +104,24 @@ struct State {
     is_reader: bool,
     /// As of the last snapshot.
     catalog_version: Option<u64>,
+    /// The version with which the statement was planned.
     expected_catalog: Option<u64>,
     writes: WriteBuffer,
+    /// What a serializable commit must find unchanged.
     reads: ReadSet,
+    /// See [`Transaction::assume_empty`].
     empty_ranges: Vec<KeyRange>,
+    /// The number of the newest savepoint.
     savepoints: u64,
     lock_timeout: Option<Duration>,
+    /// The [guards](Transaction::guard) that the next lock request must carry.
     pending_guards: Vec<(Place, Bytes)>,
     /// Each with the savepoint after which it was taken.
     held_guards: BTreeMap<Bytes, u64>,
-    /// Such a request may still arrive and release locks that were taken after it, so the
-    /// transaction must not write.
+    /// Rollbacks to a savepoint that got no reply. Such a request may still arrive and release
+    /// locks that were taken after it, so the transaction must not commit writes.
     unanswered_releases: u32,
+    /// The commit must wait until the sequence values are durable.
     used_sequence: bool,
     /// See [`Transaction::allow_non_atomic_commit`].
     allows_non_atomic_commit: bool,
@@ -117,13 +131,15 @@ struct State {
 /// What a transaction has in one store.
 #[derive(Default)]
 struct Branch {
+    /// Identifies the lock table that has answered so far, or is zero. A request that names an
+    /// older one fails, because its locks are gone and its snapshot may mean something else.
     epoch: u64,
-    /// The store may know the transaction, so it must be told of its end.
+    /// The store may know the transaction, so it must learn of its end.
     needs_release: bool,
     /// The store has granted locks, so the transaction must fail if the store forgets it.
     is_registered: bool,
-    /// Some of them are not guards. A guard matters only beside writes, which check their own
-    /// store.
+    /// Some of them are not guards, so a commit must confirm them. A guard matters only beside
+    /// writes, which check their own store.
     has_locks: bool,
 }
 
@@ -241,10 +257,12 @@ impl Transaction {
     pub fn start_statement(&self) {
         let mut state = self.state();
         state.writes.publish();
-        (state.expected_catalog, state.is_point_access) = (None, false);
+        state.expected_catalog = None;
+        state.is_point_access = false;
         if state.isolation == Isolation::ReadCommitted {
             state.snapshot = 0;
-            // A transaction that has only read can continue after a failover.
+            // Forgetting an epoch lets a transaction continue after a failover. That is safe where
+            // it has only read, because it has no lock or sequence value to lose.
             state.others.retain(|_, branch| branch.needs_release);
             if !state.home.is_registered && !state.used_sequence {
                 state.home.epoch = 0;
@@ -257,7 +275,8 @@ impl Transaction {
     pub fn release_snapshot(&self) {
         let mut state = self.state();
         if state.isolation == Isolation::ReadCommitted {
-            (state.snapshot, state.expected_catalog) = (0, None);
+            state.snapshot = 0;
+            state.expected_catalog = None;
             self.0.database.unpin(state.number);
         }
     }
@@ -279,7 +298,9 @@ impl Transaction {
         self.take_guards().await?;
         let needs_check = {
             let state = self.state();
-            state.expected_catalog.is_some() && !(state.is_point_access && state.is_catalog_checked)
+            // A point access has no snapshot, but any store's reply can confirm its catalog.
+            let is_confirmed = state.is_point_access && state.is_catalog_checked;
+            state.expected_catalog.is_some() && !is_confirmed
         };
         if needs_check {
             self.take_snapshot().await?;
@@ -291,7 +312,8 @@ impl Transaction {
     /// has this catalog version.
     pub fn expect_catalog(&self, version: u64) {
         let mut state = self.state();
-        (state.expected_catalog, state.is_catalog_checked) = (Some(version), false);
+        state.expected_catalog = Some(version);
+        state.is_catalog_checked = false;
     }
 
     /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED
@@ -394,126 +416,44 @@ impl Transaction {
         self.state().keys.read += keys as u64;
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.0.state)
+    /// Changes when the engine restarts or fails over. It is known once the transaction has a
+    /// snapshot.
+    #[doc(hidden)]
+    pub fn epoch(&self) -> u64 {
+        self.state().home.epoch
     }
 
-    async fn take_snapshot(&self) -> Result<()> {
-        if self.state().snapshot == 0 {
-            Box::pin(self.request_home(
-                "SQL.GET",
-                &Args::default().flag(false),
-                Delivery::Immediate,
-            ))
-            .await?;
-        }
-        Ok(())
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0.state)
     }
 
     fn position_in(&self, place: Place) -> Position {
         self.state().position_in(place)
     }
 
-    /// How many of the first keys can share a request, and their store.
-    fn next_batch<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> (usize, Place) {
-        let database = &self.0.database;
-        let place = keys
-            .next()
-            .map_or(Place::HOME, |key| database.place_of(key));
-        (
-            1 + keys
-                .take(BATCH_KEYS_MAX - 1)
-                .take_while(|key| database.place_of(key) == place)
-                .count(),
-            place,
-        )
-    }
-
-    /// Sends a command at the snapshot, which it takes if there is none.
-    async fn request(
-        &self,
-        place: Place,
-        command: &str,
-        args: &Args,
-        delivery: Delivery,
-    ) -> Result<Reply> {
-        if place == Place::HOME {
-            return self.request_home(command, args, delivery).await;
-        }
-        let is_point_access = self.state().is_point_access;
-        Box::pin(self.request_other(place, command, args, delivery, !is_point_access)).await
-    }
-
-    async fn request_other(
-        &self,
-        place: Place,
-        command: &str,
-        args: &Args,
-        delivery: Delivery,
-        needs_snapshot: bool,
-    ) -> Result<Reply> {
-        if needs_snapshot || self.state().expected_catalog.is_none() {
-            self.take_snapshot().await?;
-        }
-        let position = self.open_state()?.position_in(place);
-        let response = self
-            .0
-            .database
-            .call(place, command, position, args, delivery)
-            .await?;
-        let mut state = self.open_state()?;
-        state.branch(place).epoch = response.position.epoch;
-        if state.snapshot == 0 && position.snapshot == 0 {
-            (state.catalog_version, state.is_catalog_checked) =
-                (Some(response.catalog_version), true);
-        }
-        state.check_catalog().map(|()| response.result)
-    }
-
-    async fn request_home(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
-        let needs_snapshot = self.state().snapshot == 0;
-        let _taking_snapshot = if needs_snapshot {
-            Some(self.0.taking_snapshot.lock().await)
-        } else {
-            None
-        };
-        let position = self.open_state()?.position_in(Place::HOME);
-        let response =
-            Box::pin(
-                self.0
-                    .database
-                    .call(Place::HOME, command, position, args, delivery),
-            )
-            .await?;
-        let mut state = self.open_state()?;
-        // A late reply to a task of an earlier statement must not bring its snapshot back.
-        if state.snapshot == position.snapshot {
-            (state.home.epoch, state.snapshot) =
-                (response.position.epoch, response.position.snapshot);
-            state.catalog_version = Some(response.catalog_version);
-        }
-        state.check_catalog().map(|()| response.result)
-    }
-
     fn open_state(&self) -> Result<MutexGuard<'_, State>> {
-        Some(self.state())
-            .filter(|state| !state.is_finished)
-            .ok_or_else(|| Error::internal("the transaction has ended"))
+        let state = self.state();
+        if state.is_finished {
+            return Err(Error::internal("the transaction has ended"));
+        }
+        Ok(state)
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
         let state = lock(&self.state);
-        if !state.is_finished {
-            self.database.end(state.number);
-            let positions = state.unreleased();
-            if !positions.is_empty()
-                && let Ok(runtime) = tokio::runtime::Handle::try_current()
-            {
-                let database = self.database.clone();
-                runtime.spawn(async move { database.release(positions, 0).await });
-            }
+        if state.is_finished {
+            return;
+        }
+        self.database.end(state.number);
+        let unreleased = state.unreleased();
+        // Without a runtime, the next lease renewal releases the locks.
+        if !unreleased.is_empty()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let database = self.database.clone();
+            runtime.spawn(async move { database.release_all(unreleased).await });
         }
     }
 }

@@ -1,4 +1,8 @@
 //! Finds deadlocks that span stores. Each store finds its own.
+//!
+//! A blocked lock request returns every [`BLOCK_MS`]. Its transaction then collects the wait edges
+//! of all stores, and fails if it is the youngest member of a cycle. Every member applies the same
+//! rule, so exactly one of them fails, whichever processes they belong to.
 
 use super::Database;
 use crate::Place;
@@ -21,84 +25,115 @@ type Edges = BTreeSet<(TransactionId, TransactionId)>;
 #[derive(Default)]
 pub(super) struct WaitGraph {
     edges: Edges,
-    collected: Option<Instant>,
+    collected_at: Option<Instant>,
 }
 
 impl Database {
     /// Fails if the transaction is the youngest member of a cycle.
     pub(super) async fn check_deadlock(&self, id: TransactionId) -> Result<()> {
         let mut graph = self.0.waits.lock().await;
-        if graph
-            .collected
-            .is_none_or(|collected| collected.elapsed() > GRAPH_LIFETIME)
-        {
-            *graph = WaitGraph {
-                edges: self.collect_waits().await,
-                collected: Some(Instant::now()),
-            };
+        let is_stale = graph
+            .collected_at
+            .is_none_or(|time| time.elapsed() > GRAPH_LIFETIME);
+        if is_stale {
+            graph.edges = self.collect_waits().await;
+            graph.collected_at = Some(Instant::now());
         }
-        if is_victim(&graph.edges, id) {
-            // The stores reply at different times. Edges that two passes have seen existed
-            // together.
-            graph.edges = &graph.edges & &self.collect_waits().await;
-            if is_victim(&graph.edges, id) {
-                graph.edges.retain(|(waiter, _)| *waiter != id);
-                return Err(Error::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected"));
-            }
+        if !is_victim(&graph.edges, id) {
+            return Ok(());
         }
-        Ok(())
+
+        // The stores reply at different times, so one pass can show a cycle that never existed.
+        // Edges that two passes have seen existed together.
+        let second_pass = self.collect_waits().await;
+        graph.edges = &graph.edges & &second_pass;
+        if !is_victim(&graph.edges, id) {
+            return Ok(());
+        }
+
+        // This wait ends now, so it must not make another waiter of the process a victim.
+        graph.edges.retain(|(waiter, _)| *waiter != id);
+        Err(Error::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected"))
     }
 
+    /// A store that fails is left out. Missing edges only postpone the detection.
     async fn collect_waits(&self) -> Edges {
-        let replies = join_all(
-            self.known_places()
-                .into_iter()
-                .map(|place| timeout(GRAPH_LIFETIME, self.waits_in(place))),
-        )
-        .await;
-        replies.into_iter().flatten().flatten().flatten().collect()
+        let places = self.known_places().into_iter();
+        let requests = places.map(|place| timeout(GRAPH_LIFETIME, self.waits_in(place)));
+        let mut edges = Edges::new();
+        for reply in join_all(requests).await {
+            if let Ok(Ok(of_store)) = reply {
+                edges.extend(of_store);
+            }
+        }
+        edges
     }
 
     async fn waits_in(&self, place: Place) -> Result<Edges> {
-        let (store, position, args) = (self.store(place), Position::default(), &Args::default());
+        let store = self.store(place);
         let request = Request {
             command: "SQL.WAITS",
             client: self.0.client,
-            position,
-            args,
+            position: Position::default(),
+            args: &Args::default(),
             delivery: Delivery::Exclusive,
         };
+        let mut edges = Edges::new();
         let Some(response) = store.send(&store.link, request).await? else {
-            return Ok(Edges::new());
+            return Ok(edges);
         };
-        let edges = response.result.list()?.into_iter().map(|edge| {
-            let [client, number, other_client, other_number] = edge.fields()?;
-            Ok((
-                TransactionId::parse(client, number)?,
-                TransactionId::parse(other_client, other_number)?,
-            ))
-        });
-        edges.collect()
+        for edge in response.result.list()? {
+            let [waiter_client, waiter_number, holder_client, holder_number] = edge.fields()?;
+            let waiter = TransactionId::parse(waiter_client, waiter_number)?;
+            let holder = TransactionId::parse(holder_client, holder_number)?;
+            edges.insert((waiter, holder));
+        }
+        Ok(edges)
     }
 }
 
+/// Whether `id` waits for itself through transactions that are all older.
 fn is_victim(edges: &Edges, id: TransactionId) -> bool {
-    let (mut unvisited, mut reached) = (vec![id], BTreeSet::new());
+    const OLDEST: TransactionId = TransactionId {
+        number: 0,
+        client: 0,
+    };
+    let mut unvisited = vec![id];
+    let mut reached = BTreeSet::new();
     while let Some(waiter) = unvisited.pop() {
-        let older = edges.range(
-            (
-                waiter,
-                TransactionId {
-                    number: 0,
-                    client: 0,
-                },
-            )..=(waiter, id),
-        );
-        unvisited.extend(
-            older
-                .map(|(_, other)| *other)
-                .filter(|other| reached.insert(*other)),
-        );
+        for &(_, holder) in edges.range((waiter, OLDEST)..=(waiter, id)) {
+            if reached.insert(holder) {
+                unvisited.push(holder);
+            }
+        }
     }
     reached.contains(&id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn victims(waits: &[(u64, u64)]) -> Vec<u64> {
+        let id = |number| TransactionId { number, client: 1 };
+        let edges: Edges = waits
+            .iter()
+            .map(|&(waiter, holder)| (id(waiter), id(holder)))
+            .collect();
+        (1..10)
+            .filter(|number| is_victim(&edges, id(*number)))
+            .collect()
+    }
+
+    #[test]
+    fn only_the_youngest_member_of_each_cycle_fails() {
+        assert_eq!(victims(&[(1, 3), (3, 2), (2, 1)]), [3]);
+        assert_eq!(victims(&[(1, 2), (2, 1), (4, 5), (5, 4)]), [2, 5]);
+    }
+
+    #[test]
+    fn a_waiter_outside_a_cycle_does_not_fail() {
+        assert!(victims(&[(3, 2), (2, 1)]).is_empty());
+        assert_eq!(victims(&[(9, 1), (1, 2), (2, 1)]), [2]);
+    }
 }

@@ -1,10 +1,10 @@
-//! The stores of a distributed database, and the timestamps that they share.
+//! The stores of a distributed database.
 
-use super::resolution::{keep_sweeping, parse_place};
+use super::sweep::keep_sweeping;
 use super::{Database, leases};
 use crate::link::Delivery;
-use crate::resp::Args;
-use crate::store::{Position, Request, Store};
+use crate::resp::{Args, Reply, malformed};
+use crate::store::{Position, Store};
 use crate::{Place, Worker, lock};
 use sql_types::Result;
 use std::sync::Arc;
@@ -79,8 +79,14 @@ impl Database {
             .flag()
     }
 
-    /// Also makes everything durable that the home store has logged in the position's epoch.
-    pub(crate) async fn add_place_at(&self, position: Position, place: Place) -> Result<()> {
+    /// Waits until a quorum has everything that the home store has logged, at every durability
+    /// level. Fails if the position's epoch has ended, because some of that may then be lost.
+    pub(crate) async fn make_home_durable(&self, position: Position) -> Result<()> {
+        // Adding a store has that effect, and adding the home store has no other.
+        self.add_place_at(position, Place::HOME).await
+    }
+
+    async fn add_place_at(&self, position: Position, place: Place) -> Result<()> {
         Box::pin(self.call(
             Place::HOME,
             "SQL.STORES",
@@ -139,16 +145,18 @@ impl Database {
 
     pub(crate) fn note_distributed(&self) {
         if !self.is_distributed() && !self.0.is_distributed.swap(true, Ordering::Relaxed) {
+            // The process may not have learned the level yet, which several stores imply.
             self.0.level.fetch_max(4, Ordering::Relaxed);
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), Place::HOME));
         }
     }
 
+    /// The first use of a store starts its background tasks.
     pub(crate) fn store(&self, place: Place) -> Arc<Store> {
         let open = || {
             self.0
                 .renewals
-                .spawn(leases::keep(Arc::downgrade(&self.0), place));
+                .spawn(leases::keep_renewing(Arc::downgrade(&self.0), place));
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), place));
             Arc::new(Store::new(
                 &self.0.config,
@@ -165,44 +173,9 @@ impl Database {
                 .clone()
         }
     }
+}
 
-    /// A timestamp above all that were issued before the call.
-    pub(crate) async fn timestamp(&self) -> Result<u64> {
-        self.call(
-            Place::HOME,
-            "SQL.CLOCK",
-            Position::default(),
-            &Args::of(&["NEXT"]),
-            Delivery::Immediate,
-        )
-        .await?
-        .result
-        .unsigned()
-    }
-
-    /// Does nothing if the leader changes in between, which the caller's next request shows.
-    pub(super) async fn start_clock(&self) -> Result<()> {
-        let (home, position, args) = (&self.0.home, Position::default(), &Args::of(&["RESERVE"]));
-        let request = Request {
-            command: "SQL.CLOCK",
-            client: self.0.client,
-            position,
-            args,
-            delivery: Delivery::Exclusive,
-        };
-        if let Some(reserved) = home.send(&home.link, request).await? {
-            let args = &Args::of(&["START"]).number(reserved.result.unsigned()?);
-            _ = home
-                .send(
-                    &home.link,
-                    Request {
-                        position: reserved.position,
-                        args,
-                        ..request
-                    },
-                )
-                .await;
-        }
-        Ok(())
-    }
+pub(super) fn parse_place(reply: Reply) -> Result<Place> {
+    let number = u16::try_from(reply.unsigned()?).map_err(|_| malformed())?;
+    Ok(Place(number))
 }

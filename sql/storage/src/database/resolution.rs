@@ -1,62 +1,63 @@
-//! Ends two-phase commits. Any process can do that for any transaction, so none depends on its
-//! coordinator.
+//! Ends two-phase commits whose coordinator has not.
+//!
+//! A store that has logged a prepared transaction is *in doubt* until it learns the outcome, which
+//! only the primary knows. Stores do not call each other, so a SQL process *resolves* the
+//! transaction: it asks the primary with `SQL.RESOLVE`, and passes the answer on with `SQL.FINISH`.
+//!
+//! Any process may do that for any transaction, any number of times. One does when the transaction
+//! blocks its request, or when its [sweep](super::sweep) finds it. What it does depends on the
+//! time since the prepare:
+//!
+//! | Age | Action |
+//! | --- | --- |
+//! | Below [`COORDINATOR_GRACE_MS`] | None. The coordinator is probably still at work |
+//! | Below [`DECISION_TIMEOUT_MS`] | Pass on the outcome, if the primary has one |
+//! | Older | Make the primary abort the transaction if it is undecided, and pass on the outcome |
+//!
+//! These times affect only how long readers wait. Aborting too early is safe, because the primary
+//! then refuses the coordinator's decision. `transaction/commit/two_phase.rs` has examples.
 
-use super::{Database, IDLE_INTERVALS, Shared, leases};
+use super::Database;
 use crate::link::{Delivery, PENDING};
 use crate::resp::{Args, Reply, malformed};
 use crate::store::{BLOCK_MS, Position, Request, TransactionId};
-use crate::transaction::BATCH_KEYS_MAX;
 use crate::{Place, lock};
 use futures::future::join_all;
 use sql_types::{Error, Result};
-use std::sync::Weak;
 
-/// A transaction that has been prepared for this long without a decision is aborted.
+/// One blocked request's wait.
+const COORDINATOR_GRACE_MS: u64 = BLOCK_MS;
 const DECISION_TIMEOUT_MS: u64 = 5000;
 
-/// A commit that is in the way of a request.
-pub(super) struct Pending {
+/// How a two-phase commit has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Committed { timestamp: u64 },
+    Aborted,
+}
+
+/// A commit that a store has not applied yet.
+pub(super) struct PendingCommit {
+    pub(super) id: TransactionId,
+    pub(super) primary: Place,
+    /// Zero if the store knows the outcome, and only needs time to apply it.
+    pub(super) age_ms: u64,
+}
+
+/// The error with which a store refuses a request that overlaps a pending commit.
+pub(super) struct Blocked {
     /// The snapshot of that request.
     pub(super) snapshot: u64,
-    id: TransactionId,
-    primary: Place,
-    age_ms: u64,
-}
-
-impl Pending {
-    pub(super) fn parse(error: &Error) -> Result<Pending> {
-        let fields = Vec::from_iter(
-            error
-                .message
-                .split(' ')
-                .map_while(|field| field.parse::<u64>().ok()),
-        );
-        let [snapshot, client, number, primary, age_ms] = fields[..] else {
-            return Err(malformed());
-        };
-        Ok(Pending {
-            snapshot,
-            id: TransactionId { client, number },
-            primary: Place(primary as u16),
-            age_ms,
-        })
-    }
-}
-
-pub(super) fn parse_place(reply: Reply) -> Result<Place> {
-    reply
-        .unsigned()?
-        .try_into()
-        .map(Place)
-        .map_err(|_| malformed())
+    pub(super) by: PendingCommit,
 }
 
 impl Database {
-    /// Returns when the commit has ended, or after a while.
-    pub(super) async fn wait_for(&self, place: Place, pending: &Pending) -> Result<()> {
-        self.resolve_if_old(place, pending).await?;
+    /// Returns when a store has ended the commit, or after [`BLOCK_MS`]. The caller then repeats
+    /// its request, and comes back with a higher age if that is still blocked.
+    pub(super) async fn wait_for(&self, place: Place, commit: &PendingCommit) -> Result<()> {
+        self.resolve_if_old(place, commit).await?;
         match self
-            .call_for(pending.id, place, "SQL.SYNC", &Args::default())
+            .call_for(commit.id, place, "SQL.SYNC", &Args::default())
             .await
         {
             Err(error) if error.code != PENDING => Err(error),
@@ -64,63 +65,77 @@ impl Database {
         }
     }
 
-    async fn resolve_if_old(
-        &self,
-        place: Place,
-        &Pending {
-            id,
-            primary,
-            age_ms,
-            ..
-        }: &Pending,
-    ) -> Result<()> {
-        if age_ms >= BLOCK_MS
-            && let Some(outcome) = self
-                .outcome(id, primary, age_ms >= DECISION_TIMEOUT_MS)
-                .await?
-        {
-            self.call_for(id, place, "SQL.FINISH", &Args::default().number(outcome))
+    /// Gives one store the outcome. The primary's decision stays, because other stores may still be
+    /// in doubt.
+    pub(super) async fn resolve_if_old(&self, place: Place, commit: &PendingCommit) -> Result<()> {
+        if commit.age_ms < COORDINATOR_GRACE_MS {
+            return Ok(());
+        }
+        let outcome = if commit.age_ms < DECISION_TIMEOUT_MS {
+            self.outcome(commit.id, commit.primary).await?
+        } else {
+            self.outcome_or_abort(commit.id, commit.primary).await?
+        };
+        if let Some(outcome) = outcome {
+            self.call_for(commit.id, place, "SQL.FINISH", &outcome.to_args())
                 .await?;
         }
         Ok(())
     }
 
-    /// The commit timestamp, or zero for an abort. With `force`, an undecided transaction is
-    /// aborted.
-    pub(crate) async fn outcome(
+    /// `None` if the transaction is undecided and still has its locks at the primary.
+    pub(super) async fn outcome(
         &self,
         id: TransactionId,
         primary: Place,
-        force: bool,
-    ) -> Result<Option<u64>> {
-        self.call_for(id, primary, "SQL.RESOLVE", &Args::default().flag(force))
-            .await?
-            .optional(Reply::unsigned)
+    ) -> Result<Option<Outcome>> {
+        self.ask_primary(id, primary, false).await
     }
 
-    /// Gives all prepared stores the outcome. The primary keeps its decision until they have all
-    /// confirmed it.
+    /// Like [`Database::outcome`], but the primary aborts an undecided transaction first.
+    pub(crate) async fn outcome_or_abort(
+        &self,
+        id: TransactionId,
+        primary: Place,
+    ) -> Result<Option<Outcome>> {
+        self.ask_primary(id, primary, true).await
+    }
+
+    /// The primary answers only when a quorum has its log, so no leader change can revert the
+    /// outcome.
+    async fn ask_primary(
+        &self,
+        id: TransactionId,
+        primary: Place,
+        aborts_undecided: bool,
+    ) -> Result<Option<Outcome>> {
+        let args = Args::default().flag(aborts_undecided);
+        let reply = self.call_for(id, primary, "SQL.RESOLVE", &args).await?;
+        reply.optional(Outcome::parse)
+    }
+
+    /// Gives all written stores the outcome.
     pub(crate) async fn finish(
         &self,
         id: TransactionId,
         primary: Place,
         places: &[Place],
-        outcome: u64,
+        outcome: Outcome,
     ) {
-        let args = Args::default().number(outcome);
-        if join_all(
-            places
-                .iter()
-                .map(|place| self.call_for(id, *place, "SQL.FINISH", &args)),
-        )
-        .await
-        .iter()
-        .all(Result::is_ok)
-        {
-            lock(&self.store(primary).applied).push(id);
+        let args = outcome.to_args();
+        let requests = places
+            .iter()
+            .map(|place| self.call_for(id, *place, "SQL.FINISH", &args));
+        let replies = join_all(requests).await;
+        // The decision must stay until every store has durably applied it, or one that is still in
+        // doubt would take the commit for an abort. After a failure, a sweep tries again.
+        if replies.iter().all(Result::is_ok) {
+            lock(&self.store(primary).finished_commits).push(id);
         }
     }
 
+    /// Sends a command in the name of any process's transaction. It names no epoch, because these
+    /// commands concern logged state, which every leader has.
     pub(super) async fn call_for(
         &self,
         id: TransactionId,
@@ -128,115 +143,64 @@ impl Database {
         command: &str,
         args: &Args,
     ) -> Result<Reply> {
-        let (store, position) = (
-            self.store(place),
-            Position {
-                transaction: id.number,
-                ..Position::default()
-            },
-        );
+        let store = self.store(place);
+        // It is the only one that blocks, which it must not do on a shared connection.
         let delivery = if command == "SQL.SYNC" {
             Delivery::Exclusive
         } else {
             Delivery::Pipelined
         };
-        let response = store
-            .send(
-                &store.link,
-                Request {
-                    command,
-                    client: id.client,
-                    position,
-                    args,
-                    delivery,
-                },
-            )
-            .await?;
+        let position = Position {
+            transaction: id.number,
+            ..Position::default()
+        };
+        let request = Request {
+            command,
+            client: id.client,
+            position,
+            args,
+            delivery,
+        };
+        let response = store.send(&store.link, request).await?;
         Ok(response.map_or(Reply::Null, |response| response.result))
-    }
-
-    async fn sweep(&self, place: Place) -> Result<()> {
-        if place == Place::HOME {
-            // A snapshot needs a lease even in the stores that it has not read yet.
-            self.places()
-                .await?
-                .into_iter()
-                .for_each(|other| _ = self.store(other));
-        }
-        let (applied, mut reply) = (
-            std::mem::take(&mut *lock(&self.store(place).applied)),
-            Reply::Null,
-        );
-        for batch in applied
-            .chunks(BATCH_KEYS_MAX)
-            .chain(applied.is_empty().then_some(&[][..]))
-        {
-            let args = batch.iter().fold(Args::default(), |args, id| {
-                args.number(id.client).number(id.number)
-            });
-            reply = self.call_for(self.id(0), place, "SQL.SWEEP", &args).await?;
-        }
-        let [in_doubt, abandoned] = reply.fields()?;
-        let resolved = join_all(
-            in_doubt
-                .list()?
-                .into_iter()
-                .map(|item| self.resolve_listed(place, item)),
-        )
-        .await;
-        let finished = join_all(
-            abandoned
-                .list()?
-                .into_iter()
-                .map(|item| self.finish_listed(place, item)),
-        )
-        .await;
-        resolved.into_iter().chain(finished).collect()
-    }
-
-    async fn resolve_listed(&self, place: Place, item: Reply) -> Result<()> {
-        let [client, number, primary, age_ms] = item.fields()?;
-        let (id, primary) = (TransactionId::parse(client, number)?, parse_place(primary)?);
-        self.resolve_if_old(
-            place,
-            &Pending {
-                snapshot: 0,
-                id,
-                primary,
-                age_ms: age_ms.unsigned()?,
-            },
-        )
-        .await
-    }
-
-    async fn finish_listed(&self, primary: Place, item: Reply) -> Result<()> {
-        let [client, number, places] = item.fields()?;
-        let (id, places) = (
-            TransactionId::parse(client, number)?,
-            places
-                .list()?
-                .into_iter()
-                .map(parse_place)
-                .collect::<Result<Vec<_>>>()?,
-        );
-        if let Some(outcome) = self.outcome(id, primary, false).await? {
-            self.finish(id, primary, &places, outcome).await;
-        }
-        Ok(())
     }
 }
 
-/// While the database is in use, ends the commits that no request has met, and deletes old
-/// decisions.
-pub(super) async fn keep_sweeping(shared: Weak<Shared>, place: Place) {
-    loop {
-        tokio::time::sleep(leases::INTERVAL).await;
-        let Some(database) = shared.upgrade().map(Database) else {
-            return;
+impl Outcome {
+    /// Stands for an abort where a commit has its timestamp.
+    const NO_TIMESTAMP: u64 = 0;
+
+    fn parse(reply: Reply) -> Result<Outcome> {
+        Ok(match reply.unsigned()? {
+            Outcome::NO_TIMESTAMP => Outcome::Aborted,
+            timestamp => Outcome::Committed { timestamp },
+        })
+    }
+
+    fn to_args(self) -> Args {
+        Args::default().number(match self {
+            Outcome::Committed { timestamp } => timestamp,
+            Outcome::Aborted => Outcome::NO_TIMESTAMP,
+        })
+    }
+}
+
+impl Blocked {
+    /// Reads `snapshot client transaction primary age`.
+    pub(super) fn parse(error: &Error) -> Result<Blocked> {
+        let numbers = error
+            .message
+            .split(' ')
+            .map_while(|field| field.parse::<u64>().ok());
+        let fields = Vec::from_iter(numbers);
+        let [snapshot, client, number, primary, age_ms] = fields[..] else {
+            return Err(malformed());
         };
-        let is_in_use = lock(&database.0.state).idle_intervals < IDLE_INTERVALS / 2;
-        if is_in_use && let Err(error) = database.sweep(place).await {
-            tracing::debug!(%error, "cannot finish the two-phase commits of a store");
-        }
+        let by = PendingCommit {
+            id: TransactionId { client, number },
+            primary: Place(primary as u16),
+            age_ms,
+        };
+        Ok(Blocked { snapshot, by })
     }
 }

@@ -6,7 +6,7 @@
 //! so checks repeat until one finds all counts equal and at rest.
 
 use super::Database;
-use super::resolution::parse_place;
+use super::places::parse_place;
 use crate::resp::{Args, Reply};
 use crate::{Place, lock};
 use futures::future::try_join_all;
@@ -49,8 +49,11 @@ pub(super) struct SplitMonitor {
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Counts {
+    /// The commits with the other store that this one has decided as their primary.
     decided: u64,
+    /// Those that it has applied, with the other as their primary.
     applied: u64,
+    /// Those that it has only prepared.
     in_doubt: u64,
 }
 
@@ -69,6 +72,7 @@ impl Database {
         let has_new_epoch = take_flag(&monitor.has_new_epoch);
         if has_new_epoch || take_flag(&monitor.is_recheck_due) {
             let check = tokio::spawn(self.clone().check_splits());
+            // Only a new epoch can bring a new loss, of which this statement should warn.
             if has_new_epoch {
                 _ = Box::pin(tokio::time::timeout(CHECK_WAIT, check)).await;
             }
@@ -82,17 +86,19 @@ impl Database {
         let _checking = self.0.splits.checking.lock().await;
         let (splits, _) = self.find_splits().await?;
         for split in &splits {
-            let (decided, applied) = if split.is_lost_in_primary {
-                (split.transactions, 0)
+            // Raising the count of the store that has lost them makes both sides agree again.
+            let mut missing = Counts::default();
+            if split.is_lost_in_primary {
+                missing.decided = split.transactions;
             } else {
-                (0, split.transactions)
-            };
+                missing.applied = split.transactions;
+            }
             // A request that is repeated after a lost reply adds too much, which the next check
             // reports.
             let args = Args::of(&["LEDGER"])
                 .number(split.kept_in.0)
-                .number(decided)
-                .number(applied);
+                .number(missing.decided)
+                .number(missing.applied);
             self.call_for(self.id(0), split.lost_in, "SQL.SWEEP", &args)
                 .await?;
         }
@@ -123,7 +129,7 @@ impl Database {
         }
     }
 
-    /// Commits in progress can hide some or all of a loss. So a finding is replaced only if further
+    /// Commits in progress can hide some or all of a loss. So a report is replaced only if further
     /// stores are affected, and withdrawn only by a check at rest.
     fn publish(&self, splits: Vec<Split>, is_settled: bool) {
         let mut found = lock(&self.0.splits.found);

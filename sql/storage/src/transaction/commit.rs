@@ -1,71 +1,48 @@
-//! Savepoints, commit and rollback.
+//! Ends a transaction, and chooses the protocol by which it commits.
+//!
+//! Until now its writes were only buffered in this process, and the stores know nothing but its
+//! locks. A commit divides the writes among their stores, [sends ahead](staging) what does not fit
+//! in one request, and then runs one of two protocols:
+//!
+//! | The writes, row locks and serializable reads are in | Protocol |
+//! | --- | --- |
+//! | One store | [`one_phase`]: one request validates and writes |
+//! | Several stores | [`two_phase`]: prepare, take a timestamp, validate, decide, apply |
+//!
+//! Neither depends on a clock. The request that commits also checks that the transaction is still
+//! in its store's lock table. So a transaction that has lost its locks, to a failover or an expired
+//! lease, is aborted.
+
+mod one_phase;
+mod staging;
+mod two_phase;
 
 use super::Transaction;
-use crate::Place;
-use crate::link::{Delivery, serialization_failure};
+use super::savepoints::locks_in_doubt;
+use crate::link::Delivery;
 use crate::resp::Args;
 use crate::store::Position;
-use crate::write_buffer::{CommitHook, Mark, Operation, WriteBuffer};
+use crate::write_buffer::{CommitHook, Operation, WriteBuffer};
+use crate::{KeyRange, Place};
+use futures::future::try_join_all;
 use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
 /// Without a leader a rollback does not wait longer, because the lease releases its locks anyway.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a commit that waits in its hook looks for a cancellation.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Fails if the commit is cancelled.
-pub(super) type Check<'a> = &'a (dyn Fn() -> Result<()> + Sync);
+type CancelCheck<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
-/// A point to roll back to, any number of times.
-#[derive(Clone, Copy, Debug)]
-pub struct Savepoint {
-    number: u64,
-    writes: Mark,
-}
+/// The stores that must confirm the transaction's locks, each with the ranges in it that must be
+/// unchanged since the snapshot.
+type Dependencies = BTreeMap<Place, Vec<KeyRange>>;
 
 impl Transaction {
-    /// Publishes the writes so far and marks this point.
-    pub fn savepoint(&self) -> Savepoint {
-        let mut state = self.state();
-        state.savepoints += 1;
-        Savepoint {
-            number: state.savepoints,
-            writes: state.writes.savepoint(),
-        }
-    }
-
-    /// Discards the later writes and releases the later locks.
-    pub async fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
-        self.state().writes.roll_back(savepoint.writes);
-        self.state().forget_checks();
-        self.release_since(savepoint.number).await
-    }
-
-    pub(super) async fn release_since(&self, savepoint: u64) -> Result<()> {
-        let positions = {
-            let mut state = self.state();
-            state.held_guards.retain(|_, taken| *taken < savepoint);
-            let positions = state.unreleased();
-            if positions.is_empty() {
-                return Ok(());
-            }
-            state.unanswered_releases += 1;
-            positions
-        };
-        let released = self.0.database.release(positions, savepoint).await;
-        released.map_err(|error| {
-            if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN {
-                locks_in_doubt()
-            } else {
-                error
-            }
-        })?;
-        self.state().unanswered_releases -= 1;
-        Ok(())
-    }
-
     /// Commits atomically. The transaction ends even on failure, unless
     /// [`Transaction::finish_statement`] fails.
     /// With SQLSTATE 08007 the outcome is unknown; any other error means that nothing was written.
@@ -85,16 +62,48 @@ impl Transaction {
             self.rollback().await;
             return Err(error);
         }
+
         let writes = take(&mut self.open_state()?.writes);
         let result = if !writes.is_empty() {
-            Box::pin(self.write(writes, check)).await
+            Box::pin(self.commit_writes(writes, check)).await
         } else if self.state().used_sequence {
+            // Sequence values were returned before they were durable.
             self.sync(Place::HOME, self.position_in(Place::HOME)).await
         } else {
+            // A read-only transaction is serialized at its snapshot, and needs no validation.
             Ok(())
         };
+
+        // After a success, this only releases the locks in the stores that were not written.
         self.rollback().await;
         result
+    }
+
+    /// Ends the transaction and releases its locks.
+    ///
+    /// A store that has logged a prepared part keeps that and its locks until it learns the
+    /// outcome. This is therefore safe after a commit whose outcome is unknown.
+    pub async fn rollback(&self) {
+        let unreleased = {
+            let mut state = self.state();
+            state.writes = WriteBuffer::default();
+            self.0.database.end(state.number);
+            if state.is_finished {
+                return;
+            }
+            state.is_finished = true;
+            state.unreleased()
+        };
+        if unreleased.is_empty() {
+            return;
+        }
+        // If this fails, the next lease renewal omits the transaction, which releases it too.
+        let database = &self.0.database;
+        _ = Box::pin(tokio::time::timeout(
+            RELEASE_TIMEOUT,
+            database.release_all(unreleased),
+        ))
+        .await;
     }
 
     /// Like [`Transaction::change_catalog`]. The commit first runs `hook`, which may read, lock and
@@ -107,54 +116,209 @@ impl Transaction {
             .change_schema(Operation::BeforeCommit(hook));
     }
 
-    async fn run_hook(&self, hook: CommitHook, check: Check<'_>) -> Result<()> {
+    async fn run_hook(&self, hook: CommitHook, check: CancelCheck<'_>) -> Result<()> {
         let mut running = hook(self);
         loop {
-            match tokio::time::timeout(CHECK_INTERVAL, &mut running).await {
+            match tokio::time::timeout(CANCEL_CHECK_INTERVAL, &mut running).await {
                 Ok(result) => return result,
-                Err(_) => check()?,
+                Err(_elapsed) => check()?,
             }
         }
     }
 
-    /// Ends the transaction and releases its locks.
-    pub async fn rollback(&self) {
-        let positions = {
-            let mut state = self.state();
-            state.writes = WriteBuffer::default();
-            self.0.database.end(state.number);
-            if std::mem::replace(&mut state.is_finished, true) {
-                Vec::new()
-            } else {
-                state.unreleased()
-            }
+    async fn commit_writes(&self, mut writes: WriteBuffer, check: CancelCheck<'_>) -> Result<()> {
+        // Such a release may have arrived late, and freed locks that protect these writes.
+        if self.state().unanswered_releases > 0 {
+            return Err(locks_in_doubt());
+        }
+        writes.compose_moves();
+        let database = &self.0.database;
+        let reads = self.state().reads.take();
+        let frees_memory = writes.frees_memory();
+
+        // A new catalog version goes to every store. The list cannot be outdated: the caller's
+        // locks keep other catalog changes from committing, so none can bring another into use.
+        let catalog_places = if writes.changes_catalog() {
+            Box::pin(database.places()).await?
+        } else {
+            Vec::new()
         };
-        if !positions.is_empty() {
-            _ = Box::pin(tokio::time::timeout(
-                RELEASE_TIMEOUT,
-                self.0.database.release(positions, 0),
-            ))
-            .await;
+        // This comes after the listing, which may be the first to show a second store.
+        if database.is_distributed() {
+            let writes = writes.split(&catalog_places);
+            return Box::pin(self.commit_distributed(writes, reads, frees_memory, check)).await;
+        }
+
+        // Only validation needs the snapshot, which may expire while the commit waits for a large
+        // one.
+        if reads.is_empty() {
+            self.state().snapshot = 0;
+        }
+        let staged = self
+            .stage(Place::HOME, writes, &reads, frees_memory, check)
+            .await?;
+        self.commit_in_one_phase(staged, &reads).await
+    }
+
+    /// Commits in a database of several stores, of which the transaction may have used only one.
+    async fn commit_distributed(
+        &self,
+        writes: BTreeMap<Place, WriteBuffer>,
+        reads: Vec<KeyRange>,
+        frees_memory: bool,
+        check: CancelCheck<'_>,
+    ) -> Result<()> {
+        self.require_atomicity(&writes).await?;
+        let database = &self.0.database;
+        let mut dependencies = self.dependencies(&writes, &reads);
+
+        // Sequences are in the home store's WAL. A commit that is logged there follows them, but
+        // one that is logged elsewhere could survive a crash that hands out its values again.
+        if self.state().used_sequence && !writes.contains_key(&Place::HOME) {
+            database
+                .make_home_durable(self.position_in(Place::HOME))
+                .await?;
+        }
+
+        let staging = writes.into_iter().map(|(place, writes)| async move {
+            self.register(place, writes.changes_catalog()).await?;
+            // With timestamps, a large commit does not have to hold the tables that it has read.
+            self.stage(place, writes, &[], frees_memory, check).await
+        });
+        let mut staged = try_join_all(staging).await?;
+
+        // The level is read once, because all stores must count the commit or none.
+        if staged.len() > 1 && database.is_level_6() {
+            for part in &mut staged {
+                part.count_in_ledger();
+            }
+        }
+
+        if let [only] = &staged[..]
+            && dependencies.keys().all(|place| *place == only.place)
+        {
+            let reads = dependencies.remove(&only.place).unwrap_or_default();
+            return self.commit_in_one_phase(staged.remove(0), &reads).await;
+        }
+        Box::pin(self.commit_in_two_phases(&staged, &dependencies)).await
+    }
+
+    fn dependencies(
+        &self,
+        writes: &BTreeMap<Place, WriteBuffer>,
+        reads: &[KeyRange],
+    ) -> Dependencies {
+        let mut dependencies = if reads.is_empty() {
+            Dependencies::new()
+        } else {
+            // The transaction cannot have read a store that this process has never used.
+            reads_by_store(reads, &self.0.database.known_places())
+        };
+        for place in self.state().places(|branch| branch.has_locks) {
+            // A written store confirms its locks when it prepares or commits.
+            if !writes.contains_key(&place) {
+                dependencies.entry(place).or_default();
+            }
+        }
+        dependencies
+    }
+
+    /// Two-phase commit needs a WAL, because it relies on each store remembering what it has
+    /// acknowledged.
+    async fn require_atomicity(&self, writes: &BTreeMap<Place, WriteBuffer>) -> Result<()> {
+        let changed_stores = writes.values().filter(|own| own.changes_data()).count();
+        let needs_wal = changed_stores > 1 && !self.state().allows_non_atomic_commit;
+        if !needs_wal || !self.0.database.has_only_snapshots().await? {
+            return Ok(());
+        }
+        let message = format!(
+            "a transaction that changes {changed_stores} stores cannot commit atomically at \
+             durability none"
+        );
+        let detail = "Snapshots save each store at another moment, so a crash could keep only part \
+            of the transaction.";
+        let hint = "Choose another durability level, or go ahead with SET \
+            corewheel.allow_non_atomic_commits = on.";
+        let error = Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        Err(error.with_detail(detail).with_hint(hint))
+    }
+
+    /// Sends a request that validates reads, until it has checked all changes since the snapshot.
+    ///
+    /// A store checks a bounded number per call. If more are left it changes nothing, and replies
+    /// with the revision up to which the reads are valid. The next call continues from there.
+    async fn call_until_validated(
+        &self,
+        place: Place,
+        command: &str,
+        args: &Args,
+        delivery: Delivery,
+    ) -> Result<()> {
+        const COMPLETE: u64 = 0;
+        let database = &self.0.database;
+        let mut position = self.position_in(place);
+        loop {
+            let response = database
+                .call(place, command, position, args, delivery)
+                .await?;
+            match response.result.unsigned()? {
+                COMPLETE => return Ok(()),
+                valid_through => position.snapshot = valid_through,
+            }
         }
     }
 
-    pub(super) async fn sync(&self, place: Place, position: Position) -> Result<()> {
+    /// Waits until a store has applied this transaction, and has made its log durable.
+    async fn sync(&self, place: Place, position: Position) -> Result<()> {
+        // The request reads nothing, so an expired snapshot must not fail it.
         let position = Position {
             snapshot: 0,
             ..position
         };
-        Box::pin(self.0.database.call(
-            place,
-            "SQL.SYNC",
-            position,
-            &Args::default(),
-            Delivery::Exclusive,
-        ))
-        .await
-        .map(drop)
+        let database = &self.0.database;
+        let args = Args::default();
+        Box::pin(database.call(place, "SQL.SYNC", position, &args, Delivery::Exclusive)).await?;
+        Ok(())
     }
 }
 
-pub(super) fn locks_in_doubt() -> Error {
-    serialization_failure("a rollback to a savepoint was interrupted")
+/// Gives each range to all `places` that it may touch. Merging the ranges of a large read set can
+/// make one span several stores.
+fn reads_by_store(reads: &[KeyRange], places: &[Place]) -> Dependencies {
+    let mut by_store = Dependencies::new();
+    for range in reads {
+        let spanned = Place::of(&range.start)..=Place::of(range.last_table());
+        for place in places.iter().filter(|place| spanned.contains(*place)) {
+            by_store.entry(*place).or_default().push(range.clone());
+        }
+    }
+    by_store
+}
+
+fn with_reads(mut args: Args, reads: &[KeyRange]) -> Args {
+    for range in reads {
+        args = args.arg("READ").arg(&range.start).arg(&range.end);
+    }
+    args
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table_in(place: Place) -> KeyRange {
+        KeyRange::prefix(&place.storage(100).to_be_bytes())
+    }
+
+    #[test]
+    fn a_read_is_validated_in_every_store_that_it_spans() {
+        let places = [Place::HOME, Place(1), Place(2), Place(3)];
+        let merged = KeyRange {
+            start: table_in(Place(1)).start,
+            end: table_in(Place(2)).end,
+        };
+        let by_store = reads_by_store(&[table_in(Place::HOME), merged], &places);
+        let counts = Vec::from_iter(by_store.iter().map(|(place, reads)| (*place, reads.len())));
+        assert_eq!(counts, [(Place::HOME, 1), (Place(1), 1), (Place(2), 1)]);
+    }
 }

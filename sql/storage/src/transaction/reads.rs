@@ -112,6 +112,35 @@ impl Transaction {
         Ok(values)
     }
 
+    /// Like [`Transaction::get`], without the transaction's own writes. A serializable commit does
+    /// not depend on these keys.
+    #[doc(hidden)]
+    pub async fn get_committed(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
+        self.count_reads(keys.len());
+        let mut values = Vec::with_capacity(keys.len());
+        while values.len() < keys.len() {
+            let (count, place) = self.next_batch(keys[values.len()..].iter());
+            let batch = keys[values.len()..].iter().take(count);
+            let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, key| {
+                args.arg(key)
+            });
+            for value in self
+                .request(place, "SQL.GET", &args, Delivery::Pipelined)
+                .await?
+                .list()?
+            {
+                values.push(value.optional(Reply::bytes)?);
+            }
+        }
+        Ok(values)
+    }
+
+    /// Whether a serializable transaction depends on the key's value in its snapshot.
+    #[doc(hidden)]
+    pub fn has_read(&self, key: &[u8]) -> bool {
+        self.state().reads.contains(key)
+    }
+
     /// Makes a serializable commit depend on a key whose value the caller has cached.
     pub fn note_read(&self, key: impl FnOnce() -> Bytes) {
         self.state()

@@ -71,7 +71,7 @@ impl Transaction {
             let reserver = database.begin(Isolation::ReadCommitted);
             let reserved = reserver.reserve_ids(count).await?;
             database
-                .add_place_at(reserver.position_in(Place::HOME), Place::HOME)
+                .make_home_durable(reserver.position_in(Place::HOME))
                 .await?;
             *block = IdBlock {
                 is_durable: true,

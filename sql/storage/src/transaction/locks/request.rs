@@ -1,0 +1,240 @@
+//! The request `SQL.LOCK`. The store's side is `services/sql/src/locks.rs`.
+//!
+//! A transaction's first lock request to a store *registers* it in that store's lock table. Each
+//! later one states that the transaction is registered, and fails if the store has forgotten it.
+
+use super::{LockMode, LockWait, Locked};
+use crate::link::Delivery;
+use crate::resp::{Args, Reply};
+use crate::transaction::PIPELINED_KEYS_MAX;
+use crate::write_buffer::check_key;
+use crate::{Place, Transaction};
+use bytes::Bytes;
+use sql_types::{Error, Result, sqlstate};
+
+/// What the store locks for a key, and what it does about a conflict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Policy {
+    /// The key, which need not exist.
+    Key(LockWait),
+    /// The same, after any wait, and without its value in the reply.
+    Guard,
+    /// The row that has the key in the snapshot, wherever it is now.
+    Row(LockWait),
+    /// The key if it is free.
+    NewKey,
+    /// Many packed keys, or none of them if their span is not vacant.
+    Run,
+}
+
+/// One item of a request.
+pub(super) struct KeyLock<'a> {
+    pub(super) mode: LockMode,
+    pub(super) policy: Policy,
+    pub(super) key: &'a Bytes,
+}
+
+/// The store's reply to one item.
+#[derive(Clone, Default)]
+pub(super) struct KeyReply {
+    pub(super) locked: Locked,
+    /// Set if the row has left its key. It is empty if the store does not know where the row went.
+    pub(super) new_key: Option<Bytes>,
+}
+
+impl Transaction {
+    /// Locks keys in the given order, after the pending guards. `request` gives the mode and policy
+    /// for the key at each position.
+    pub(super) async fn request_locks(
+        &self,
+        keys: &[Bytes],
+        request: &(dyn Fn(usize) -> (LockMode, Policy) + Sync),
+    ) -> Result<Vec<KeyReply>> {
+        keys.iter().try_for_each(|key| check_key(key))?;
+        let _locking = self.0.locking.lock().await;
+
+        let guards = self.state().pending_guards.clone();
+        // No other transaction can know of a range that this one has created, so its keys need no
+        // lock. They get the default reply: absent and unchanged.
+        let contended: Vec<usize> = (0..keys.len())
+            .filter(|index| !self.state().is_known_empty(&keys[*index]))
+            .collect();
+
+        // Guards come first, so that no row is locked while the request waits for its table.
+        let mirrors = Vec::from_iter(guards.iter().map(|(place, key)| place.mirror(key)));
+        let mut wanted = Vec::from_iter(mirrors.iter().map(KeyLock::guard));
+        wanted.extend(contended.iter().map(|&index| {
+            let (mode, policy) = request(index);
+            let key = &keys[index];
+            KeyLock { mode, policy, key }
+        }));
+        self.count_reads(contended.len());
+
+        // A store ends a reply early if the values are large, and the rest is then sent again.
+        let mut replies = Vec::with_capacity(wanted.len());
+        while replies.len() < wanted.len() {
+            let remaining = &wanted[replies.len()..];
+            let (count, place) = self.next_batch(remaining.iter().map(|lock| lock.key));
+            replies.extend(self.lock_batch(place, &remaining[..count]).await?);
+        }
+
+        let mut replies = replies.into_iter().map(KeyReply::parse);
+        let mut state = self.state();
+        for ((_, key), reply) in guards.into_iter().zip(&mut replies) {
+            state.accept_guard(key, &reply?)?;
+        }
+        let mut results = vec![KeyReply::default(); keys.len()];
+        for (index, reply) in contended.into_iter().zip(replies) {
+            results[index] = reply?;
+        }
+        Ok(results)
+    }
+
+    /// Sends one request, and returns the replies for at least the first key.
+    pub(super) async fn lock_batch(
+        &self,
+        place: Place,
+        wanted: &[KeyLock<'_>],
+    ) -> Result<Vec<Reply>> {
+        debug_assert!(self.is_waiting_for_lock(), "the caller holds `locking`");
+        let has_only_guards = wanted.iter().all(|lock| lock.policy == Policy::Guard);
+        let args = {
+            let mut state = self.state();
+            let savepoint = state.savepoints;
+            let branch = state.branch(place);
+            // Set before the request, which may be granted even if it is cancelled or times out.
+            branch.needs_release = true;
+            branch.has_locks |= !has_only_guards;
+            let header = Args::of(&[]).flag(branch.is_registered).number(savepoint);
+            wanted
+                .iter()
+                .fold(header, |args, lock| lock.append_to(args))
+        };
+        let delivery = if wanted.len() <= PIPELINED_KEYS_MAX {
+            Delivery::Immediate
+        } else {
+            Delivery::Exclusive
+        };
+
+        let send = || async {
+            // The snapshot must not be older than the wait for a table. The home store takes it
+            // after that wait, but for another store it would be taken before.
+            if has_only_guards && place != Place::HOME {
+                let needs_snapshot = false;
+                let request =
+                    self.request_other(place, "SQL.LOCK", &args, delivery, needs_snapshot);
+                return Box::pin(request).await;
+            }
+            self.request(place, "SQL.LOCK", &args, delivery).await
+        };
+        let timeout = self.state().lock_timeout;
+        let reply = match timeout {
+            // Dropping the request closes its connection, which ends its wait in the store.
+            Some(timeout) => Box::pin(tokio::time::timeout(timeout, send()))
+                .await
+                .map_err(|_elapsed| lock_timeout())??,
+            None => send().await?,
+        };
+        self.state().branch(place).is_registered = true;
+        reply.list()
+    }
+
+    /// Enters a store's lock table, as a commit in a distributed database requires.
+    ///
+    /// It locks the key of the catalog version. That waits for a prepared catalog change, so a
+    /// transaction that `changes_catalog` sends it even if it is registered: each store must apply
+    /// the versions in order.
+    pub(in crate::transaction) async fn register(
+        &self,
+        place: Place,
+        changes_catalog: bool,
+    ) -> Result<()> {
+        const BEFORE_ALL_SAVEPOINTS: u64 = 0;
+        let is_registered = self.state().branch(place).is_registered;
+        if is_registered && !changes_catalog {
+            return Ok(());
+        }
+        self.state().branch(place).needs_release = true;
+
+        let catalog_version_key = Bytes::new();
+        let header = Args::default()
+            .flag(is_registered)
+            .number(BEFORE_ALL_SAVEPOINTS);
+        let args = KeyLock::guard(&catalog_version_key).append_to(header);
+        let database = &self.0.database;
+        let position = self.position_in(place);
+        let response =
+            Box::pin(database.call(place, "SQL.LOCK", position, &args, Delivery::Immediate))
+                .await?;
+
+        let mut state = self.state();
+        let branch = state.branch(place);
+        branch.is_registered = true;
+        branch.epoch = response.position.epoch;
+        Ok(())
+    }
+}
+
+impl<'a> KeyLock<'a> {
+    fn guard(key: &'a Bytes) -> Self {
+        Self {
+            mode: LockMode::KeyShare,
+            policy: Policy::Guard,
+            key,
+        }
+    }
+
+    fn append_to(&self, args: Args) -> Args {
+        let mode = match self.mode {
+            LockMode::KeyShare => "KEYSHARE",
+            LockMode::Share => "SHARE",
+            LockMode::NoKeyUpdate => "NOKEYUPDATE",
+            LockMode::Update => "UPDATE",
+        };
+        let policy = match self.policy {
+            Policy::Key(LockWait::Block) => "WAIT",
+            Policy::Key(LockWait::NoWait) => "NOWAIT",
+            Policy::Key(LockWait::SkipLocked) => "SKIP",
+            Policy::Guard => "GUARD",
+            Policy::Row(LockWait::Block) => "ROWWAIT",
+            Policy::Row(LockWait::NoWait) => "ROWNOWAIT",
+            Policy::Row(LockWait::SkipLocked) => "ROWSKIP",
+            Policy::NewKey => "NEW",
+            Policy::Run => "RUN",
+        };
+        args.arg(mode).arg(policy).arg(self.key)
+    }
+}
+
+impl KeyReply {
+    /// Reads `[value, changed]`, `[value, changed, new key]`, or null for a skipped key.
+    fn parse(reply: Reply) -> Result<KeyReply> {
+        const REQUIRED_FIELDS: usize = 2;
+        let Some(mut fields) = reply.optional(Reply::list)? else {
+            let locked = Locked {
+                skipped: true,
+                ..Locked::default()
+            };
+            return Ok(KeyReply {
+                locked,
+                new_key: None,
+            });
+        };
+        let optional_field = fields.drain(fields.len().min(REQUIRED_FIELDS)..).next();
+        let new_key = optional_field.map(Reply::bytes).transpose()?;
+        let [value, changed] = Reply::Array(fields).fields()?;
+        let locked = Locked {
+            value: value.optional(Reply::bytes)?,
+            changed: changed.flag()?,
+            skipped: false,
+        };
+        Ok(KeyReply { locked, new_key })
+    }
+}
+
+fn lock_timeout() -> Error {
+    Error::new(
+        sqlstate::LOCK_NOT_AVAILABLE,
+        "canceling statement due to lock timeout",
+    )
+}
