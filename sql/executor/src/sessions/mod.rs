@@ -3,6 +3,7 @@
 //! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement
 //! early.
 
+mod commit;
 mod instance;
 mod maintainer;
 mod parsing;

@@ -50,6 +50,7 @@ impl Session {
         Ok(outcome)
     }
 
+    /// Makes attempts until one needs no [restart](crate::evaluation::restart).
     async fn run_until_done(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
         let interrupt = self.scope.interrupt.clone();
         let locate = |error| sql_syntax::locate(error, &source.text.sql);
@@ -58,6 +59,7 @@ impl Session {
         loop {
             let result = match &source.statement {
                 Statement::Empty => return Ok(Outcome::Empty),
+                // It may end the transaction, which no restart could undo.
                 Statement::Transaction(control) => {
                     return Box::pin(self.control_transaction(control)).await;
                 }
@@ -103,6 +105,7 @@ impl Session {
             return Err(error);
         }
         self.scope.transaction.undo_statement();
+        // At READ COMMITTED this gives up the snapshot, so loading the catalog takes a new one.
         self.scope.transaction.start_statement();
         self.refresh_catalog().await
     }

@@ -96,23 +96,19 @@ impl Session {
             variables.writing.clear();
             saved
         };
-        let mut restarts = 0..RESTARTS_MAX;
+        let interrupt = self.scope.interrupt.clone();
+        let mut restarts = 0;
         let result = loop {
             self.scope.transaction.start_statement();
-            match self
-                .scope
-                .interrupt
-                .clone()
-                .run(Box::pin(ddl::execute(&mut self.scope, &statement, "DROP")))
-                .await
-            {
-                Err(error)
-                    if restarts.next().is_some() && self.scope.should_restart(&error).await =>
-                {
-                    self.scope.transaction.undo_statement()
-                }
-                result => break result.map(drop),
+            let attempt = Box::pin(ddl::execute(&mut self.scope, &statement, "DROP"));
+            let Err(error) = interrupt.run(attempt).await else {
+                break Ok(());
+            };
+            if restarts == RESTARTS_MAX || !self.scope.should_restart(&error).await {
+                break Err(error);
             }
+            self.scope.transaction.undo_statement();
+            restarts += 1;
         };
         session.variables().notices.truncate(notices);
         session.variables().settings = settings;

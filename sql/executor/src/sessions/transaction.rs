@@ -14,7 +14,6 @@ use crate::evaluation::{Context, Scope};
 use crate::foundation::lock;
 use crate::foundation::offload::{block_on, leave_io_thread};
 use crate::statements::ddl;
-use crate::statements::dml::verify_deferred;
 use crate::statements::outcome::Outcome;
 use crate::statements::routines::Control;
 use crate::syntax::{Statement, TransactionControl};
@@ -335,94 +334,27 @@ impl Session {
         Ok(if commit { "COMMIT" } else { "ROLLBACK" })
     }
 
-    async fn commit(&mut self) -> Result<()> {
-        let result = self.verify_and_commit().await;
-        match result {
-            Ok(()) => self.end_transaction().await,
-            Err(_) => Box::pin(self.close()).await,
-        }
-        result
-    }
-
-    async fn verify_and_commit(&mut self) -> Result<()> {
-        if self.scope.transaction.is_large() {
-            leave_io_thread().await;
-        }
-        self.finish_deferred_work().await?;
-        if self.scope.session.temporary_schema.get().is_some() {
-            Box::pin(self.apply_commit_actions()).await?;
-        }
-        let signals = std::mem::take(&mut self.scope.session.variables().signals);
-        let channels = if signals.is_empty() {
-            None
-        } else {
-            Some(
-                self.scope
-                    .interrupt
-                    .run(Box::pin(self.environment().write_signals(&signals)))
-                    .await?,
-            )
-        };
-        if self.scope.session.settings().allows_non_atomic_commits {
-            self.scope.transaction.allow_non_atomic_commit();
-        }
-        self.scope
-            .transaction
-            .commit_unless(&|| self.scope.interrupt.check_cancelled())
-            .await?;
-        if let Some(channels) = channels {
-            Box::pin(self.scope.session.listen_on(channels)).await;
-        }
-        Ok(())
-    }
-
-    /// Runs the deferred checks and completes the cursors `WITH HOLD`, whose side effects can defer
-    /// further checks.
-    async fn finish_deferred_work(&mut self) -> Result<()> {
-        loop {
-            let has_checks = !self.scope.session.variables().deferred.is_empty();
-            if has_checks {
-                leave_io_thread().await;
-                self.scope.transaction.start_statement();
-                self.scope
-                    .session
-                    .variables()
-                    .deferred
-                    .set_timing(None, false);
-                self.scope
-                    .interrupt
-                    .run(Box::pin(verify_deferred(&self.environment())))
-                    .await?;
-            }
-            self.adopt_changes();
-            let Some(cursor) = self.scope.session.variables().cursors.next_incomplete() else {
-                return Ok(());
-            };
-            leave_io_thread().await;
-            self.scope.transaction.start_statement();
-            self.scope
-                .interrupt
-                .run(Box::pin(self.scope.complete_cursor(&cursor)))
-                .await?;
-        }
-    }
-
     /// Lets a procedure or `DO` block end the transaction, unless that belongs to a block or to
     /// several statements.
     pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
         (self.status() == Status::Idle && !self.in_batch).then_some(self)
     }
 
-    async fn end_transaction(&mut self) {
-        (self.open, self.scope.catalog) = (None, self.scope.catalog.committed().clone());
+    /// Resets what lasts for one transaction, after a commit or a rollback.
+    pub(super) async fn end_transaction(&mut self) {
+        self.open = None;
+        // After committed DDL this is outdated, which the next statement notices like any other
+        // session.
+        self.scope.catalog = self.scope.catalog.committed().clone();
         let session = &self.scope.session;
         let released = {
             let mut variables = session.variables();
             variables.cursors.end_transaction();
             variables.settings.end_transaction();
-            (variables.deferred, variables.transaction_id) = Default::default();
+            variables.deferred = Default::default();
+            variables.transaction_id = None;
             variables.mode_limits = ModeLimits::default();
-            variables.locks.of_transaction.clear();
+            variables.locks.end_transaction();
             variables.lasting_changes.clear();
             variables.locks.take_released()
         };
@@ -435,6 +367,7 @@ impl Session {
 
     fn restore(&mut self, checkpoint: Checkpoint) {
         self.scope.session.variables().restore(checkpoint.variables);
+        // Without DDL of its own, the session keeps its catalog, which may be newer.
         if !Arc::ptr_eq(&self.scope.catalog, self.scope.catalog.committed()) {
             self.scope.catalog = checkpoint.catalog;
         }

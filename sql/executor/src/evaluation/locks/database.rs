@@ -4,8 +4,12 @@
 //! `DROP DATABASE` takes it exclusively. `FORCE` does not wait for it, and a failover or an expired
 //! lease loses it. So the process also checks each second that the database exists, ends its
 //! sessions if it does not, and takes the lock again.
+//!
+//! For example, node A has a session when the leader changes, and node B drops the database before
+//! A has its lock back. A's next check finds no record and disconnects the session. Until then the
+//! session can use only the dropped store, because a new database of that name gets another.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use sql_planner::schema::{Database, Oid};
@@ -23,7 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Dropping it releases the lock.
 pub(crate) struct DatabaseLock {
     database: Database,
-    holder: std::sync::Mutex<Transaction>,
+    /// A transaction in the list of databases that does nothing but hold the lock.
+    holder: Mutex<Transaction>,
 }
 
 impl DatabaseLock {
@@ -36,22 +41,27 @@ impl DatabaseLock {
         if database.oid == DEFAULT_DATABASE_OID {
             return Ok(None);
         }
-        let mut shared = open.lock.lock().await;
-        if let Some(held) = shared.upgrade() {
+        // Held across the requests, so that sessions that connect together send them only once.
+        let mut current = open.lock.lock().await;
+        if let Some(held) = current.upgrade() {
             return Ok(Some(held));
         }
+
         let holder = instance.directory();
-        hold(&holder, database.oid).await?;
+        lock_shared(&holder, database.oid).await?;
         // The lock may have waited for `DROP DATABASE`.
         if !instance.exists(&database).await? {
             return Err(unknown_database(&database.name));
         }
         let held = Arc::new(Self {
             database,
-            holder: holder.into(),
+            holder: Mutex::new(holder),
         });
-        *shared = Arc::downgrade(&held);
-        tokio::spawn(watch(Arc::downgrade(instance), Arc::downgrade(&held)));
+        *current = Arc::downgrade(&held);
+        tokio::spawn(keep_renewing(
+            Arc::downgrade(instance),
+            Arc::downgrade(&held),
+        ));
         Ok(Some(held))
     }
 
@@ -60,12 +70,13 @@ impl DatabaseLock {
             instance.end_sessions(self.database.oid);
             return Ok(());
         }
-        // Asking for a lock that it has shows whether the transaction is still known.
+        // Asking for a lock that it has shows whether the store still knows the transaction. One
+        // that the store has forgotten can never lock again, so it is replaced.
         let holder = lock(&self.holder).clone();
-        if hold(&holder, self.database.oid).await.is_err() {
-            let successor = instance.directory();
-            hold(&successor, self.database.oid).await?;
-            *lock(&self.holder) = successor;
+        if lock_shared(&holder, self.database.oid).await.is_err() {
+            let replacement = instance.directory();
+            lock_shared(&replacement, self.database.oid).await?;
+            *lock(&self.holder) = replacement;
         }
         Ok(())
     }
@@ -79,32 +90,15 @@ pub(crate) async fn exclude_sessions(
     timeout: Duration,
 ) -> Result<bool> {
     transaction.set_lock_timeout(Some(timeout));
-    match transaction
-        .lock_keys(
-            &[layout::catalog_key(record::SESSIONS, database)],
-            LockMode::Update,
-            LockWait::Block,
-        )
-        .await
-    {
+    match lock_sessions_key(transaction, database, LockMode::Update).await {
+        Ok(()) => Ok(true),
         Err(error) if error.code == sqlstate::LOCK_NOT_AVAILABLE => Ok(false),
-        locked => locked.map(|_| true),
+        Err(error) => Err(error),
     }
 }
 
-async fn hold(holder: &Transaction, database: Oid) -> Result<()> {
-    holder
-        .lock_keys(
-            &[layout::catalog_key(record::SESSIONS, database)],
-            LockMode::KeyShare,
-            LockWait::Block,
-        )
-        .await?;
-    holder.release_snapshot();
-    Ok(())
-}
-
-async fn watch(instance: Weak<Instance>, held: Weak<DatabaseLock>) {
+/// Runs until the process has no session in the database.
+async fn keep_renewing(instance: Weak<Instance>, held: Weak<DatabaseLock>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some((instance, held)) = instance.upgrade().zip(held.upgrade()) else {
@@ -113,4 +107,17 @@ async fn watch(instance: Weak<Instance>, held: Weak<DatabaseLock>) {
         // Without a leader nothing can be dropped either, and the next attempt follows.
         _ = held.renew(&instance).await;
     }
+}
+
+async fn lock_shared(holder: &Transaction, database: Oid) -> Result<()> {
+    lock_sessions_key(holder, database, LockMode::KeyShare).await?;
+    // The request took a snapshot, which would stop compaction for as long as the lock is held.
+    holder.release_snapshot();
+    Ok(())
+}
+
+async fn lock_sessions_key(transaction: &Transaction, database: Oid, mode: LockMode) -> Result<()> {
+    let key = layout::catalog_key(record::SESSIONS, database);
+    transaction.lock_keys(&[key], mode, LockWait::Block).await?;
+    Ok(())
 }

@@ -1,4 +1,16 @@
-//! Locking the rows that a statement found in its snapshot, and finding their newest versions.
+//! Locks the rows that a statement has found in its snapshot, and finds their newest versions.
+//!
+//! At READ COMMITTED, another transaction may have changed such a row in between. As in PostgreSQL,
+//! the statement then *rechecks* its filter on the newest version. For example:
+//!
+//! 1. Session A runs `UPDATE jobs SET worker = 'a' WHERE worker IS NULL`, and finds row 7.
+//! 2. Session B has already locked row 7, so A's lock request waits.
+//! 3. B sets `worker = 'b'` and commits. A gets the lock, together with B's version.
+//! 4. That version fails the filter, so A leaves the row alone. It keeps the lock.
+//!
+//! If B had changed the primary key, the store would have followed the row to its new key. Where it
+//! cannot, the statement [restarts](crate::evaluation::restart). At the higher isolation levels,
+//! `sql_storage` fails step 3 instead.
 
 use std::sync::Arc;
 
@@ -18,9 +30,14 @@ use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::SHORT_READ_BYTES;
 use crate::foundation::{Row, layout};
 
-pub(crate) type Request = (LockMode, LockWait);
+/// How to lock rows.
+#[derive(Clone, Copy)]
+pub(crate) struct LockRequest {
+    mode: LockMode,
+    wait: LockWait,
+}
 
-/// What became of a row.
+/// The newest version of a row that a statement has tried to lock.
 pub enum Fate {
     /// It is as the snapshot has it.
     Unchanged,
@@ -30,179 +47,27 @@ pub enum Fate {
     Absent,
 }
 
-pub(crate) fn request(strength: LockStrength, wait: sql_planner::LockWait) -> Request {
-    let mode = match strength {
-        LockStrength::KeyShare => LockMode::KeyShare,
-        LockStrength::Share => LockMode::Share,
-        LockStrength::NoKeyUpdate => LockMode::NoKeyUpdate,
-        LockStrength::Update => LockMode::Update,
-    };
-    let wait = match wait {
-        sql_planner::LockWait::Block => LockWait::Block,
-        sql_planner::LockWait::SkipLocked => LockWait::SkipLocked,
-        sql_planner::LockWait::NoWait => LockWait::NoWait,
-    };
-    (mode, wait)
-}
-
-fn storage_key(value: &Datum) -> Result<Bytes> {
-    match value {
-        Datum::Bytea(key) => Ok(Bytes::copy_from_slice(key)),
-        _ => Err(Error::unsupported(
-            "locking the nullable side of an outer join",
-        )),
-    }
-}
-
-impl Context {
-    /// A row of the table or of one of its partitions. `None` if it has moved to another.
-    fn decode(&self, table: &Table, row: &LockedRow) -> Result<Option<Row>> {
-        if row.key.starts_with(&table.storage.to_be_bytes()) {
-            return layout::decode_row(table, &row.key, &row.value, |_| true).map(Some);
-        }
-        let holder = self.catalog().table_of_row(&row.key).filter(|holder| {
-            self.catalog()
-                .objects()
-                .ancestors(holder.oid)
-                .any(|oid| oid == table.oid)
-        });
-        holder
-            .map(|holder| {
-                Ok(convert(
-                    layout::decode_row(holder, &row.key, &row.value, |_| true)?,
-                    holder,
-                    table,
-                ))
-            })
-            .transpose()
+impl LockRequest {
+    /// For DML, which always waits.
+    pub(crate) fn blocking(mode: LockMode) -> Self {
+        let wait = LockWait::Block;
+        Self { mode, wait }
     }
 
-    /// `None` for a row that is gone, skipped, or already changed by another part of the statement.
-    async fn follow(
-        &self,
-        keys: &[Bytes],
-        (mode, wait): Request,
-    ) -> Result<Vec<Option<LockedRow>>> {
-        let rows = match self.fetcher() {
-            None => self.transaction().follow_rows(keys, mode, wait).await?,
-            Some(fetcher) => {
-                let nested = fetcher.transaction().nest_at(self.transaction());
-                let rows = Box::pin(fetcher.transaction().follow_rows(keys, mode, wait)).await?;
-                nested.finish();
-                rows
-            }
+    /// For a clause such as `FOR SHARE NOWAIT`.
+    pub(crate) fn of_clause(strength: LockStrength, wait: sql_planner::LockWait) -> Self {
+        let mode = match strength {
+            LockStrength::KeyShare => LockMode::KeyShare,
+            LockStrength::Share => LockMode::Share,
+            LockStrength::NoKeyUpdate => LockMode::NoKeyUpdate,
+            LockStrength::Update => LockMode::Update,
         };
-        // A row may have moved to another primary key, where only a new snapshot finds it.
-        let rows = rows.ok_or_else(restart)?;
-        if rows
-            .iter()
-            .flatten()
-            .map(|row| row.value.len())
-            .sum::<usize>()
-            > SHORT_READ_BYTES
-        {
-            leave_io_thread().await;
-        }
-        Ok(rows
-            .into_iter()
-            .map(|row| row.filter(|row| !self.has_written(&row.key)))
-            .collect())
-    }
-
-    /// Whether the transaction has changed a row since the query began. As in PostgreSQL, a locking
-    /// clause leaves such a row out.
-    pub(crate) fn is_superseded(&self, key: &[u8]) -> bool {
-        match self.fetcher() {
-            Some(fetcher) => {
-                fetcher.transaction().own_write(key) != self.transaction().own_write(key)
-            }
-            None => self.is_on_demand() && self.transaction().is_pending(key),
-        }
-    }
-
-    /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an
-    /// error on unchanged: if a row has changed, it makes the session run the statement again.
-    pub async fn lock_rows(&self, keys: &[Datum], lock: RowLock) -> Result<Vec<bool>> {
-        let keys = keys.iter().map(storage_key).collect::<Result<Vec<_>>>()?;
-        let rows = self
-            .follow(
-                &keys,
-                request(
-                    if lock.exclusive {
-                        LockStrength::Update
-                    } else {
-                        LockStrength::Share
-                    },
-                    lock.wait,
-                ),
-            )
-            .await?;
-        if rows.iter().flatten().any(|row| row.changed) {
-            Err(restart())
-        } else {
-            Ok(rows.iter().map(Option::is_some).collect())
-        }
-    }
-
-    /// Locks one row by storage key. The caller must pass an error on unchanged.
-    #[doc(hidden)]
-    pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
-        let keys = [storage_key(key)?];
-        if self.is_superseded(&keys[0]) {
-            return Ok(Fate::Absent);
-        }
-        self.guard_holders(&lock.scan.table, &keys);
-        Ok(
-            match self
-                .follow(&keys, request(lock.strength, lock.wait))
-                .await?
-                .pop()
-                .flatten()
-            {
-                Some(row) if row.changed => self
-                    .decode(&lock.scan.table, &row)?
-                    .map_or(Fate::Absent, Fate::Changed),
-                Some(_) => Fate::Unchanged,
-                None => Fate::Absent,
-            },
-        )
-    }
-}
-
-impl AccessPath {
-    /// Locks and reads the row in one round trip, if the filter only names its key. At higher
-    /// isolation levels the snapshot decides whether there is a row to lock, so this returns
-    /// `None`.
-    pub(crate) async fn lock_directly(
-        self: &Arc<Self>,
-        context: &Context,
-        request: Request,
-    ) -> Result<Option<Vec<Row>>> {
-        if context.transaction().isolation() != Isolation::ReadCommitted
-            || context.compound.get().is_some()
-        {
-            return Ok(None);
-        }
-        let Some(path) = self.point_lookup(context).await? else {
-            return Ok(None);
+        let wait = match wait {
+            sql_planner::LockWait::Block => LockWait::Block,
+            sql_planner::LockWait::SkipLocked => LockWait::SkipLocked,
+            sql_planner::LockWait::NoWait => LockWait::NoWait,
         };
-        if !Arc::ptr_eq(&path, self) {
-            context.guard_through(self.table(), path.table());
-        }
-        let Keys::Points(keys) = path.keys(context).await? else {
-            return Ok(None);
-        };
-        let rows = context.follow(&keys, request).await?;
-        let found = keys
-            .iter()
-            .zip(&rows)
-            .filter_map(|(key, row)| row.as_ref().filter(|row| row.key == key));
-        let rows = found
-            .filter_map(|row| context.decode(self.table(), row).transpose())
-            .collect::<Result<Vec<_>>>()?;
-        context.count_rows(&**self, Stage::Partition(path.table().oid), rows.len());
-        context.count_rows(&**self, Stage::Scan, rows.len());
-        Ok(Some(rows))
+        Self { mode, wait }
     }
 }
 
@@ -213,30 +78,189 @@ pub(crate) async fn lock_and_recheck(
     table: &Table,
     filter: Option<&Expr>,
     candidates: Vec<Row>,
-    request: Request,
+    request: LockRequest,
 ) -> Result<Vec<Row>> {
-    let keys = candidates
-        .iter()
-        .map(|row| layout::row_key(table, row))
-        .collect::<Result<Vec<_>>>()?;
-    context.guard_holders(table, &keys);
+    let keys = candidates.iter().map(|row| layout::row_key(table, row));
+    let keys = keys.collect::<Result<Vec<_>>>()?;
+    context.guard_partitions_of(table, &keys);
+    let newest = context.lock_newest(&keys, request).await?;
+
     let mut rows = Vec::with_capacity(keys.len());
-    for (candidate, locked) in candidates
-        .into_iter()
-        .zip(context.follow(&keys, request).await?)
-    {
+    for (candidate, locked) in candidates.into_iter().zip(newest) {
         let Some(locked) = locked else { continue };
-        if request.0 == LockMode::KeyShare && !locked.changed {
+        // This lock lets others change everything but the key. As in PostgreSQL, the statement
+        // then keeps the version of its snapshot.
+        if request.mode == LockMode::KeyShare && !locked.changed {
             rows.push(candidate);
             continue;
         }
-        let Some(mut row) = context.decode(table, &locked)? else {
+        // Even an unchanged row is decoded again, because the scan may have left out columns.
+        let Some(mut row) = context.decode_locked(table, &locked)? else {
             continue;
         };
-        row.extend(candidate.into_iter().skip(row.len()));
+        let joined_values = candidate.into_iter().skip(row.len());
+        row.extend(joined_values);
         if !locked.changed || context.passes(filter, &row).await? {
             rows.push(row);
         }
     }
     Ok(rows)
+}
+
+impl AccessPath {
+    /// Locks and reads the row in one round trip, if the filter only names its key. Returns `None`
+    /// if the caller must scan and call [`lock_and_recheck`] instead.
+    pub(crate) async fn lock_directly(
+        self: &Arc<Self>,
+        context: &Context,
+        request: LockRequest,
+    ) -> Result<Option<Vec<Row>>> {
+        // At the higher levels, the snapshot decides whether there is a row to lock. The parts of a
+        // compound statement must all read that snapshot too.
+        let is_read_committed = context.transaction().isolation() == Isolation::ReadCommitted;
+        if !is_read_committed || context.compound.get().is_some() {
+            return Ok(None);
+        }
+        let Some(path) = self.point_lookup(context).await? else {
+            return Ok(None);
+        };
+        let is_in_partition = !Arc::ptr_eq(&path, self);
+        if is_in_partition {
+            context.guard_through(self.table(), path.table());
+        }
+        let Keys::Points(keys) = path.keys(context).await? else {
+            return Ok(None);
+        };
+
+        let newest = context.lock_newest(&keys, request).await?;
+        let mut rows = Vec::new();
+        for (key, locked) in keys.iter().zip(&newest) {
+            // The filter names only the key, so this comparison is the whole recheck.
+            if let Some(locked) = locked
+                && locked.key == key
+                && let Some(row) = context.decode_locked(self.table(), locked)?
+            {
+                rows.push(row);
+            }
+        }
+        context.count_rows(&**self, Stage::Partition(path.table().oid), rows.len());
+        context.count_rows(&**self, Stage::Scan, rows.len());
+        Ok(Some(rows))
+    }
+}
+
+impl Context {
+    /// Locks one row by storage key. The caller must pass an error on unchanged.
+    #[doc(hidden)]
+    pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
+        let keys = [storage_key(key)?];
+        if self.is_superseded(&keys[0]) {
+            return Ok(Fate::Absent);
+        }
+        let table = &lock.scan.table;
+        self.guard_partitions_of(table, &keys);
+        let request = LockRequest::of_clause(lock.strength, lock.wait);
+        let Some(locked) = self.lock_newest(&keys, request).await?.pop().flatten() else {
+            return Ok(Fate::Absent);
+        };
+        if !locked.changed {
+            return Ok(Fate::Unchanged);
+        }
+        let newest = self.decode_locked(table, &locked)?;
+        Ok(newest.map_or(Fate::Absent, Fate::Changed))
+    }
+
+    /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an
+    /// error on unchanged: if a row has changed, it makes the session run the statement again.
+    pub async fn lock_rows(&self, keys: &[Datum], lock: RowLock) -> Result<Vec<bool>> {
+        let keys = keys.iter().map(storage_key).collect::<Result<Vec<_>>>()?;
+        let strength = if lock.exclusive {
+            LockStrength::Update
+        } else {
+            LockStrength::Share
+        };
+        let request = LockRequest::of_clause(strength, lock.wait);
+        let rows = self.lock_newest(&keys, request).await?;
+        // The result has no place for a newer version, so the caller cannot recheck one.
+        if rows.iter().flatten().any(|row| row.changed) {
+            return Err(restart());
+        }
+        Ok(rows.iter().map(Option::is_some).collect())
+    }
+
+    /// Whether the transaction has changed a row since the query began. As in PostgreSQL, a locking
+    /// clause leaves such a row out.
+    pub(crate) fn is_superseded(&self, key: &[u8]) -> bool {
+        match self.fetcher() {
+            // A suspended query has a copy of the writes from before it began.
+            Some(fetcher) => {
+                fetcher.transaction().own_write(key) != self.transaction().own_write(key)
+            }
+            // Only a statement that runs on demand writes while its query is still being read.
+            None => self.is_on_demand() && self.transaction().is_pending(key),
+        }
+    }
+
+    /// Returns one item for each key. It is `None` for a row that is gone, skipped, or already
+    /// changed by another part of the statement.
+    async fn lock_newest(
+        &self,
+        keys: &[Bytes],
+        LockRequest { mode, wait }: LockRequest,
+    ) -> Result<Vec<Option<LockedRow>>> {
+        let rows = match self.fetcher() {
+            None => self.transaction().follow_rows(keys, mode, wait).await?,
+            // A suspended query reads through a transaction that never commits. Its locks must
+            // belong to the session's, which names the rows by the query's snapshot.
+            Some(fetcher) => {
+                let nested = fetcher.transaction().nest_at(self.transaction());
+                let rows = Box::pin(fetcher.transaction().follow_rows(keys, mode, wait)).await?;
+                nested.finish();
+                rows
+            }
+        };
+        // A row may have moved to another primary key, where only a new snapshot finds it.
+        let mut rows = rows.ok_or_else(restart)?;
+
+        let bytes: usize = rows.iter().flatten().map(|row| row.value.len()).sum();
+        if bytes > SHORT_READ_BYTES {
+            leave_io_thread().await;
+        }
+        for row in &mut rows {
+            if row.as_ref().is_some_and(|row| self.has_written(&row.key)) {
+                *row = None;
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Returns a row in the column order of `table`. `None` if it has moved to a table that is
+    /// neither that nor one of its partitions.
+    fn decode_locked(&self, table: &Table, row: &LockedRow) -> Result<Option<Row>> {
+        if row.key.starts_with(&table.storage.to_be_bytes()) {
+            return layout::decode_row(table, &row.key, &row.value, |_| true).map(Some);
+        }
+        let catalog = self.catalog();
+        let Some(partition) = catalog.table_of_row(&row.key) else {
+            return Ok(None);
+        };
+        if !catalog
+            .objects()
+            .ancestors(partition.oid)
+            .any(|oid| oid == table.oid)
+        {
+            return Ok(None);
+        }
+        let values = layout::decode_row(partition, &row.key, &row.value, |_| true)?;
+        Ok(Some(convert(values, partition, table)))
+    }
+}
+
+fn storage_key(value: &Datum) -> Result<Bytes> {
+    match value {
+        Datum::Bytea(key) => Ok(Bytes::copy_from_slice(key)),
+        _ => Err(Error::unsupported(
+            "locking the nullable side of an outer join",
+        )),
+    }
 }

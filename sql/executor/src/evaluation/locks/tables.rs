@@ -1,7 +1,11 @@
-//! Table locks.
+//! Table locks, which are locks on the key of a table's catalog record.
 //!
-//! A writer guards a table in one store that it uses anyway. DDL locks it in the home store and in
-//! those of all its partitions.
+//! A writer takes a *guard*: a shared lock that conflicts only with DDL and `LOCK TABLE`. A reader
+//! takes none, because its snapshot has the table as it was.
+//!
+//! In a database of several stores, the key has a *mirror* in each. A writer guards the table in
+//! one store that it uses anyway, so a transaction within one partition stays within one store. DDL
+//! locks the table in the home store and in those of all its partitions, and so meets every guard.
 
 use bytes::Bytes;
 use sql_planner::schema::{Oid, Privilege, Table};
@@ -13,10 +17,23 @@ use crate::evaluation::{Context, Scope};
 use crate::foundation::layout::{self, record};
 use crate::syntax::{Name, ObjectKind};
 
+/// Any of these allows `LOCK TABLE` in a mode that does not block writers.
+const WEAK_LOCK_PRIVILEGES: &[Privilege] = &[
+    Privilege::Select,
+    Privilege::Insert,
+    Privilege::Update,
+    Privilege::Delete,
+    Privilege::Truncate,
+];
+/// The same for the other modes.
+const STRONG_LOCK_PRIVILEGES: &[Privilege] =
+    &[Privilege::Update, Privilege::Delete, Privilege::Truncate];
+
 impl Context {
     /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next
     /// request.
     pub(crate) fn guard(&self, relation: Oid) {
+        // A suspended query's own transaction ends with its cursor, which would be too early.
         if let Some(fetcher) = self.fetcher() {
             return fetcher.guard(relation);
         }
@@ -25,44 +42,52 @@ impl Context {
         } else {
             Place::HOME
         };
-        self.transaction()
-            .guard_in(place, layout::catalog_key(record::TABLE, relation));
+        self.guard_in(place, relation);
     }
 
     /// Guards the partitions that have these rows, before those are locked. A split would otherwise
     /// make them look deleted.
-    pub(crate) fn guard_holders(&self, table: &Table, keys: &[Bytes]) {
-        let others = keys
-            .chunk_by(|a, b| a.first_chunk::<4>() == b.first_chunk())
-            .filter(|run| !run[0].starts_with(&table.storage.to_be_bytes()));
-        others
-            .filter_map(|run| self.catalog().table_of_row(&run[0]))
-            .for_each(|holder| self.guard(holder.oid));
+    pub(crate) fn guard_partitions_of(&self, table: &Table, keys: &[Bytes]) {
+        let own_prefix = table.storage.to_be_bytes();
+        let has_same_table =
+            |a: &Bytes, b: &Bytes| a.first_chunk::<{ layout::PREFIX_BYTES }>() == b.first_chunk();
+        for run in keys.chunk_by(has_same_table) {
+            // The statement has guarded the table itself when it was authorized.
+            if !run[0].starts_with(&own_prefix)
+                && let Some(partition) = self.catalog().table_of_row(&run[0])
+            {
+                self.guard(partition.oid);
+            }
+        }
     }
 
     /// Guards the target of a statement and the table that has the row, in the store of that row.
     pub(crate) fn guard_through(&self, target: &Table, holder: &Table) {
-        for oid in [target.oid]
-            .into_iter()
-            .chain((holder.oid != target.oid).then_some(holder.oid))
-        {
-            self.transaction().guard_in(
-                Place::of_storage(holder.storage),
-                layout::catalog_key(record::TABLE, oid),
-            );
+        let place = Place::of_storage(holder.storage);
+        self.guard_in(place, target.oid);
+        if holder.oid != target.oid {
+            self.guard_in(place, holder.oid);
         }
+    }
+
+    fn guard_in(&self, place: Place, relation: Oid) {
+        let key = layout::catalog_key(record::TABLE, relation);
+        self.transaction().guard_in(place, key);
     }
 }
 
 impl Scope {
+    /// Runs `LOCK TABLE`, which includes the partitions.
     pub(crate) async fn lock_tables(
         &self,
         names: &[Name],
         mode: LockMode,
         wait: LockWait,
     ) -> Result<()> {
-        // The transaction's snapshot is taken after the wait.
-        let (context, mut keys) = (self.with_latest_catalog().await?.context(), Vec::new());
+        // This leaves the transaction without a snapshot, which it takes after the wait.
+        let context = self.with_latest_catalog().await?.context();
+        let catalog = context.catalog();
+        let mut keys = Vec::new();
         for name in names {
             let table = context.require_relation(name)?;
             ensure!(
@@ -70,41 +95,26 @@ impl Scope {
                 FEATURE_NOT_SUPPORTED,
                 "LOCK TABLE on \"{name}\", which is not a table, is not supported"
             );
-            let privileges = [
-                Privilege::Select,
-                Privilege::Insert,
-                Privilege::Update,
-                Privilege::Delete,
-                Privilege::Truncate,
-            ];
-            context.require_privilege(
-                &table,
-                if mode == LockMode::KeyShare {
-                    &privileges
-                } else {
-                    &privileges[2..]
-                },
-            )?;
-            if mode != LockMode::KeyShare {
+            if mode == LockMode::KeyShare {
+                context.require_privilege(&table, WEAK_LOCK_PRIVILEGES)?;
+            } else {
+                context.require_privilege(&table, STRONG_LOCK_PRIVILEGES)?;
                 context.require_writable("LOCK TABLE")?;
             }
-            keys.extend(
-                context
-                    .catalog()
-                    .family(table.oid)
-                    .into_iter()
-                    .flat_map(|oid| context.catalog().lock_keys(oid)),
-            );
+            for member in catalog.family(table.oid) {
+                keys.extend(catalog.lock_keys(member));
+            }
         }
+
         let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
-        let mut records = keys
-            .iter()
-            .zip(locked)
-            .filter(|(key, _)| key.starts_with(&layout::CATALOG.to_be_bytes()));
-        if records.any(|(_, record)| record.value.is_none()) {
-            Err(restart())
-        } else {
-            Ok(())
+        for (key, locked) in keys.iter().zip(locked) {
+            // A mirror never has a value. A missing record was dropped during the wait, and its
+            // name may now mean another table.
+            let is_record = key.starts_with(&layout::CATALOG.to_be_bytes());
+            if is_record && locked.value.is_none() {
+                return Err(restart());
+            }
         }
+        Ok(())
     }
 }

@@ -19,7 +19,7 @@ use super::scan::{BATCH_ROWS, Cursor};
 use super::table_scan::Scan;
 use crate::catalog::Catalog;
 use crate::evaluation::explain::{Estimate, PlanNode, Stage, sort_key_text};
-use crate::evaluation::locks::rows::{Request, lock_and_recheck, request};
+use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::{Context, Rows};
 use crate::foundation::short::are_short;
 use crate::foundation::{Row, layout};
@@ -36,7 +36,7 @@ pub(crate) enum Attempt<'a, T> {
 pub(crate) struct Select {
     query: SimpleSelect,
     path: Option<Arc<AccessPath>>,
-    lock: Option<Request>,
+    lock: Option<LockRequest>,
     effects: SideEffects,
     /// The only aggregate is `min` or `max`, and the path yields that value first.
     reads_extreme: bool,
@@ -55,7 +55,7 @@ impl Select {
                 None
             }
         });
-        let lock = locks.map(|lock| request(lock.strength, lock.wait));
+        let lock = locks.map(|lock| LockRequest::of_clause(lock.strength, lock.wait));
         let effects = whole.plan.side_effects();
         let Some(table) = &query.table else {
             return Ok(Self {

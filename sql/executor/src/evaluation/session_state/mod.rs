@@ -166,7 +166,7 @@ impl Variables {
             deferred: self.deferred.mark(),
             cursors: self.cursors.mark(),
             signals: self.signals.len(),
-            locks: self.locks.of_transaction.len(),
+            locks: self.locks.mark(),
             changed_catalog: self.changed_catalog.clone(),
         }
     }
@@ -177,7 +177,7 @@ impl Variables {
         self.deferred.restore(mark.deferred);
         self.cursors.close_since(mark.cursors);
         self.signals.truncate(mark.signals);
-        self.locks.of_transaction.truncate(mark.locks);
+        self.locks.roll_back_to(mark.locks);
     }
 }
 

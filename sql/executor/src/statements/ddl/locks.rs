@@ -4,6 +4,11 @@
 //! lock on what they depend on. It works on the catalog of its snapshot, so at its end it checks
 //! that nothing relevant was committed since. If something was, it runs again, and the locks that
 //! it still holds keep that from repeating.
+//!
+//! For example, one session creates a view on a table while another drops that table. If the view
+//! is first, `DROP` waits for its shared lock, then finds a new dependent of the table, runs again,
+//! and fails as it would have later. If `DROP` is first, `CREATE VIEW` waits, then finds that an
+//! object that it uses has changed, runs again, and reports that the table does not exist.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -16,15 +21,57 @@ use sql_types::Result;
 use super::Editor;
 use crate::catalog::{self, Catalog, stored};
 use crate::evaluation::restart::restart;
-use crate::foundation::layout::{self, FIRST_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, record};
+use crate::foundation::layout::{self, FIRST_FORMAT, record};
 
 /// What a statement has locked.
 #[derive(Default)]
 pub(super) struct Footprint {
+    /// The definitions that it has locked exclusively.
     pub(super) changed: HashSet<Oid>,
+    /// Those on which it has a shared lock.
     used: HashSet<Oid>,
+    /// The keys of the names that it takes.
     names: HashSet<Bytes>,
-    has_second_format: bool,
+    pub(super) has_second_format: bool,
+}
+
+impl Footprint {
+    /// Whether the statement would have acted differently if it had seen the concurrent changes
+    /// from `old` to `new`.
+    fn conflicts(&self, old: &Catalog, new: &Catalog) -> bool {
+        if new.version == old.version {
+            return false;
+        }
+        // Both versions count, because a dropped definition is only in the old one.
+        new.differences(old)
+            .into_iter()
+            .any(|oid| self.touches(oid, new, old) || self.touches(oid, old, new))
+    }
+
+    /// Whether a definition, as `catalog` has it, is one that the statement has locked, has a name
+    /// that it takes, or depends on something that it changes.
+    fn touches(&self, oid: Oid, catalog: &Catalog, other: &Catalog) -> bool {
+        let is_locked = self.changed.contains(&oid) || self.used.contains(&oid);
+        let is_taken = |name: Bytes| self.names.contains(&name);
+        let any_changed = |oids: BTreeSet<Oid>| oids.iter().any(|oid| self.changed.contains(oid));
+        if let Some(schema) = catalog.schema_by_oid(oid) {
+            // A database's first DDL stores the schema `public` without changing it.
+            let differs = !other.has_schema_like(schema);
+            if differs && (is_locked || is_taken(layout::name_key("", &schema.name))) {
+                return true;
+            }
+        }
+        if let Some(object) = catalog.objects().get(oid)
+            && (is_locked
+                || object_name_key(object).is_some_and(is_taken)
+                || any_changed(object_dependencies(catalog, object)))
+        {
+            return true;
+        }
+        catalog.table(oid).is_some_and(|table| {
+            is_locked || name_keys(table).any(is_taken) || any_changed(dependencies(catalog, table))
+        })
+    }
 }
 
 /// The relations and the schema that must outlive a relation.
@@ -55,13 +102,9 @@ fn object_dependencies(catalog: &Catalog, object: &Object) -> BTreeSet<Oid> {
             .into_iter()
             .chain(catalog.schema(&object.schema).map(|schema| schema.oid)),
     );
-    oids.extend(
-        if let Definition::DefaultGrants(_, schema) = object.definition {
-            schema
-        } else {
-            None
-        },
-    );
+    if let Definition::DefaultGrants(_, Some(schema)) = object.definition {
+        oids.insert(schema);
+    }
     let roles = object
         .grants
         .keys()
@@ -99,7 +142,9 @@ impl Editor {
     /// Older releases lock the format record exclusively for all DDL, and notice concurrent DDL by
     /// its being rewritten.
     pub(super) async fn begin(&mut self) -> Result<()> {
-        let (catalog, key) = (self.catalog(), layout::catalog_key(record::FORMAT, 0));
+        let catalog = self.catalog();
+        let key = layout::catalog_key(record::FORMAT, 0);
+        // A database's first DDL also stores the built-in schema, which only one may do.
         let mode = if catalog.is_stored() {
             LockMode::KeyShare
         } else {
@@ -117,43 +162,6 @@ impl Editor {
         catalog::announce_change(self.transaction());
         self.transaction()
             .put(key, layout::encode_record(&FIRST_FORMAT)?)
-    }
-
-    /// Marks the database as one that older releases cannot open.
-    pub(super) async fn use_second_format(&mut self) -> Result<()> {
-        if std::mem::replace(&mut self.footprint.has_second_format, true) {
-            return Ok(());
-        }
-        let session = self.context.session();
-        Box::pin(session.instance.storage.check_feature_level()).await?;
-        ensure!(
-            session.database.store.is_level_4(),
-            OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "this definition needs SQL storage format {FORMAT_VERSION}, which is available once \
-             every node is upgraded"
-        );
-        self.transaction().put(
-            layout::catalog_key(record::FORMAT, 1),
-            layout::encode_record(&FORMAT_VERSION)?,
-        )
-    }
-
-    /// Release 0.2.0 would ignore the fields of this format, and drop them when it rewrites a
-    /// record.
-    pub(super) async fn use_fourth_format(&self, feature: &str) -> Result<()> {
-        Box::pin(
-            self.context
-                .session()
-                .instance
-                .storage
-                .check_feature_level(),
-        )
-        .await?;
-        self.context.require_level_6(feature)?;
-        self.transaction().put(
-            layout::catalog_key(record::FORMAT, 3),
-            layout::encode_record(&FOURTH_FORMAT)?,
-        )
     }
 
     /// Like [`Self::lock_definition`], for any other object.
@@ -210,80 +218,43 @@ impl Editor {
     /// Takes every lock that saving this version of a relation needs.
     pub(super) async fn lock_definition(&mut self, table: &Table) -> Result<()> {
         let catalog = self.catalog();
-        let old = catalog.table(table.oid);
         self.lock(table.oid).await?;
-        for key in name_keys(table)
-            .filter(|key| {
-                !old.iter()
-                    .flat_map(|old| name_keys(old))
-                    .any(|known| known == key)
-            })
-            .collect::<Vec<_>>()
-        {
+
+        // What the stored version already has needs no lock. Other DDL sees that version, and has
+        // to lock the relation in order to take one of its names or drop what it depends on.
+        let mut new_names = Vec::from_iter(name_keys(table));
+        let mut new_dependencies = dependencies(&catalog, table);
+        if let Some(old) = catalog.table(table.oid) {
+            new_names.retain(|key| !name_keys(old).any(|known| known == key));
+            new_dependencies = &new_dependencies - &dependencies(&catalog, old);
+        }
+        for key in new_names {
             self.lock_name(key).await?;
         }
-        for oid in &dependencies(&catalog, table)
-            - &old
-                .map(|old| dependencies(&catalog, old))
-                .unwrap_or_default()
-        {
+        for oid in new_dependencies {
             self.depend_on(oid).await?;
         }
         Ok(())
     }
 
     /// Fails if a transaction that committed after the snapshot changed what this statement relies
-    /// on.
+    /// on. It runs when the statement has all its locks, so no such change can follow.
     pub(super) async fn verify(&self) -> Result<()> {
-        let (session, own) = (self.context.session(), self.catalog());
-        let (
-            old,
-            Footprint {
-                changed,
-                used,
-                names,
-                ..
-            },
-        ) = (own.committed(), &self.footprint);
+        let session = self.context.session();
+        let own = self.catalog();
+        // A transaction of its own sees the newest catalog, whatever this one's snapshot is.
         let lookup = session.database.store.begin(Isolation::ReadCommitted);
-        let new = Box::pin(session.instance.catalog(&session.database, &lookup)).await?;
-        let is_locked = |oid| changed.contains(&oid) || used.contains(&oid);
-        let conflicts = |oid: Oid, before: &Catalog, after: &Catalog| {
-            after
-                .schema_by_oid(oid)
-                .filter(|schema| !before.has_schema_like(schema))
-                .is_some_and(|schema| {
-                    is_locked(oid) || names.contains(&layout::name_key("", &schema.name))
-                })
-                || after.objects().get(oid).is_some_and(|object| {
-                    is_locked(oid)
-                        || object_name_key(object).is_some_and(|key| names.contains(&key))
-                        || object_dependencies(after, object)
-                            .iter()
-                            .any(|oid| changed.contains(oid))
-                })
-                || after.table(oid).is_some_and(|table| {
-                    is_locked(oid)
-                        || name_keys(table).any(|key| names.contains(&key))
-                        || dependencies(after, table)
-                            .iter()
-                            .any(|oid| changed.contains(oid))
-                })
-        };
-        if new.version == old.version
-            || !new
-                .differences(old)
-                .into_iter()
-                .any(|oid| conflicts(oid, old, &new) || conflicts(oid, &new, old))
-        {
-            Ok(())
-        } else if self.transaction().isolation() == Isolation::ReadCommitted {
-            Err(restart())
-        } else {
-            bail!(
-                SERIALIZATION_FAILURE,
-                "could not serialize access: another transaction changed the same definitions"
-            )
+        let newest = Box::pin(session.instance.catalog(&session.database, &lookup)).await?;
+        if !self.footprint.conflicts(own.committed(), &newest) {
+            return Ok(());
         }
+        // Only at this level does another attempt get a new snapshot.
+        if self.transaction().isolation() == Isolation::ReadCommitted {
+            return Err(restart());
+        }
+        bail!(
+            SERIALIZATION_FAILURE,
+            "could not serialize access: another transaction changed the same definitions"
+        )
     }
 }

@@ -13,6 +13,7 @@ mod default_grants;
 mod dependents;
 mod domains;
 mod drop;
+mod format;
 mod grants;
 mod indexes;
 mod like;
@@ -43,6 +44,7 @@ pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
 use crate::catalog::Catalog;
 use crate::evaluation::databases::next_oid;
+use crate::evaluation::restart::may_depend_on_catalog;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::layout::{self, record};
 use crate::foundation::names::{NAME_BYTES_MAX, TEMPORARY_SCHEMA, is_temporary_schema};
@@ -77,11 +79,7 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
         )));
     }
     // A failure, too, may be due to a definition that has changed since the snapshot.
-    if result
-        .as_ref()
-        .err()
-        .is_none_or(|error| !matches!(&error.code[..2], "08" | "40" | "57"))
-    {
+    if result.as_ref().err().is_none_or(may_depend_on_catalog) {
         editor.verify().await?;
     }
     result.inspect(|_| scope.catalog = editor.catalog())

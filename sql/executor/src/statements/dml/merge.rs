@@ -14,7 +14,7 @@ use super::{Returning, Target, assign, assigned_columns};
 use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::evaluation::locks::rows::lock_and_recheck;
+use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::foundation::{Row, layout};
 use crate::statements::plan::Input;
@@ -125,7 +125,7 @@ impl Merge {
             table,
             Some(&self.merge.condition),
             vec![row.clone()],
-            (mode, LockWait::Block),
+            LockRequest::blocking(mode),
         )
         .await?
         .pop() else {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use sql_planner::effects::RowCheck;
 use sql_planner::objects::Event;
 use sql_planner::{Assignment, Expr};
-use sql_storage::{LockMode, LockWait, View};
+use sql_storage::{LockMode, View};
 use sql_types::Result;
 
 use super::{Handoff, Returning, Target, assign, assigned_columns};
 use crate::catalog::Catalog;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
-use crate::evaluation::locks::rows::lock_and_recheck;
+use crate::evaluation::locks::rows::{LockRequest, lock_and_recheck};
 use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::scan::Cursor;
@@ -149,7 +149,7 @@ impl Modify {
             && self.rules.triggers.is_empty()
             && !self.rules.is_row_wise
             && let Some(rows) = path
-                .lock_directly(context, (self.lock_mode(), LockWait::Block))
+                .lock_directly(context, LockRequest::blocking(self.lock_mode()))
                 .await?
         {
             self.change(context, rows, &mut target, &mut returning)
@@ -210,7 +210,7 @@ impl Modify {
                 table,
                 self.filter.as_ref(),
                 batch,
-                (self.lock_mode(), LockWait::Block),
+                LockRequest::blocking(self.lock_mode()),
             )
             .await?;
             self.change(context, locked, target, returning).await?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use sql_planner::Budget;
 use sql_planner::binder::bind_type;
 use sql_planner::objects::{Language, Routine};
-use sql_storage::is_stale_catalog;
 use sql_types::{CastContext, Datum, Error, NO_TYPMOD, Result, Type, can_cast, sqlstate};
 
 use super::frame::{Frame, convert};
@@ -15,7 +14,7 @@ use super::program::{
 };
 use super::runner::{Consumer, Executed};
 use super::{Control, mismatch};
-use crate::evaluation::restart::is_restart;
+use crate::evaluation::restart::asks_for_restart;
 use crate::evaluation::{Context, Scope};
 use crate::foundation::{Field, Row, lock};
 use crate::syntax::{Destination, Statement};
@@ -426,8 +425,7 @@ impl<'a> Interpreter<'a> {
             }
             Err(error) => error,
         };
-        let is_fatal = is_restart(&error)
-            || is_stale_catalog(&error)
+        let is_fatal = asks_for_restart(&error)
             || error.code.starts_with("08")
             || error.code == sqlstate::ADMIN_SHUTDOWN;
         let catches = |code: &&str| match *code {

@@ -264,47 +264,51 @@ impl Interpreter<'_> {
         {
             return super::run_block(&context, body, self.control()).map(|()| Executed::default());
         }
-        let (session, mut restarts) = (context.session(), 0..RESTARTS_MAX);
-        let (start, writing) = {
-            let mut variables = session.variables();
-            variables.mode_limits.note_statement(&sql.statement);
-            (RestartPoint::new(&variables), variables.writing.len())
-        };
+        let session = context.session();
+        session
+            .variables()
+            .mode_limits
+            .note_statement(&sql.statement);
+        let start = RestartPoint::new(&session.variables());
+        let outer_writes = session.variables().writing.len();
         let mut scope = context.scope.clone();
+        let mut restarts = 0;
         let (executed, call) = loop {
+            // Dropping this discards the attempt's writes. A routine that cannot write runs on the
+            // caller's snapshot, so only the caller can be restarted.
             let nested = self.can_write.then(|| context.transaction().nest(true));
+            // Its result is `None` if the statement must run again.
             let attempt = async {
-                if restarts.start > 0 {
+                if restarts > 0 {
                     scope.refresh_catalog().await?;
                 }
-                let result = self.attempt(&mut scope, sql, values, consumer).await;
-                if result.is_err() && !start.is_reachable(&session.variables()) {
-                    return result.map(Some).map_err(without_restart);
+                let error = match self.attempt(&mut scope, sql, values, consumer).await {
+                    Ok(done) => return Ok(Some(done)),
+                    Err(error) => error,
+                };
+                if !start.is_reachable(&session.variables()) {
+                    return Err(without_restart(error));
                 }
-                match result {
-                    Err(error)
-                        if self.can_write
-                            && restarts.next().is_some()
-                            && scope.should_restart(&error).await =>
-                    {
-                        Ok(None)
-                    }
-                    result => result.map(Some),
+                let may_restart = self.can_write && restarts < RESTARTS_MAX;
+                if may_restart && scope.should_restart(&error).await {
+                    return Ok(None);
                 }
+                Err(error)
             };
             let result = context.wait(attempt);
-            session.variables().writing.truncate(writing);
-            match result? {
-                Some((mut executed, call)) => {
-                    if matches!(consumer, Consumer::Loop(_)) && executed.rest.is_some() {
-                        executed.running = nested;
-                    } else {
-                        nested.into_iter().for_each(Nested::finish);
-                    }
-                    break (executed, call);
-                }
-                None => start.restore(&mut session.variables()),
+            session.variables().writing.truncate(outer_writes);
+            let Some((mut executed, call)) = result? else {
+                start.restore(&mut session.variables());
+                restarts += 1;
+                continue;
+            };
+            if matches!(consumer, Consumer::Loop(_)) && executed.rest.is_some() {
+                // The query goes on while the loop's body runs, so its statement stays open.
+                executed.running = nested;
+            } else if let Some(nested) = nested {
+                nested.finish();
             }
+            break (executed, call);
         };
         self.adopt(scope, sql, &context)?;
         match call {

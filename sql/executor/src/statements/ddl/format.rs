@@ -1,0 +1,45 @@
+//! Raises the storage format of a database, when DDL first stores something that needs it.
+
+use sql_types::Result;
+
+use super::Editor;
+use crate::foundation::layout::{self, FORMAT_VERSION, FOURTH_FORMAT, record};
+
+impl Editor {
+    /// Marks the database as one that older releases cannot open.
+    pub(super) async fn use_second_format(&mut self) -> Result<()> {
+        if std::mem::replace(&mut self.footprint.has_second_format, true) {
+            return Ok(());
+        }
+        let session = self.context.session();
+        Box::pin(session.instance.storage.check_feature_level()).await?;
+        ensure!(
+            session.database.store.is_level_4(),
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "this definition needs SQL storage format {FORMAT_VERSION}, which is available once \
+             every node is upgraded"
+        );
+        self.transaction().put(
+            layout::catalog_key(record::FORMAT, 1),
+            layout::encode_record(&FORMAT_VERSION)?,
+        )
+    }
+
+    /// Release 0.2.0 would ignore the fields of this format, and drop them when it rewrites a
+    /// record.
+    pub(super) async fn use_fourth_format(&self, feature: &str) -> Result<()> {
+        Box::pin(
+            self.context
+                .session()
+                .instance
+                .storage
+                .check_feature_level(),
+        )
+        .await?;
+        self.context.require_level_6(feature)?;
+        self.transaction().put(
+            layout::catalog_key(record::FORMAT, 3),
+            layout::encode_record(&FOURTH_FORMAT)?,
+        )
+    }
+}
