@@ -2,76 +2,37 @@
 
 use crate::{Error, Stream};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use wire::{Extent, Value, put_request};
+use wire::reader::{ReadError, Reader};
+use wire::{Value, put_request};
 use zeroize::Zeroizing;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Default reply limit: twice the largest string.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// The first byte of a TLS alert record.
-const TLS_ALERT: u8 = 0x15;
 
 /// Reads one reply at a time and consumes nothing beyond it, so other data (an RDB transfer) may
 /// follow on the same input.
 ///
 /// Memory grows with the bytes received, never with a declared length.
 #[derive(Debug)]
-pub struct ReplyReader {
-    /// The part of the current reply that has already been consumed.
-    partial: Vec<u8>,
-    extent: Extent,
-    bytes_max: usize,
-}
+pub struct ReplyReader(Reader);
 
 impl ReplyReader {
     /// Creates a reader that rejects replies larger than `bytes_max`.
     pub fn new(bytes_max: usize) -> ReplyReader {
-        ReplyReader {
-            partial: Vec::new(),
-            extent: Extent::default(),
-            bytes_max,
-        }
+        ReplyReader(Reader::new(bytes_max))
     }
 
     /// Reads the next reply. After [`Error::Timeout`], another call resumes where this one stopped.
     pub fn read(&mut self, input: &mut impl BufRead) -> Result<Value, Error> {
-        loop {
-            let chunk = match input.fill_buf() {
-                Ok([]) => return Err(Error::Closed),
-                Ok([TLS_ALERT, ..]) if self.partial.is_empty() => return Err(Error::TlsRequired),
-                Ok(chunk) => chunk,
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(error.into()),
-            };
-            // A reply that lies within one chunk is parsed in place.
-            let consumed = self.partial.len();
-            if consumed > 0 {
-                self.partial.extend_from_slice(chunk);
-            }
-            let bytes = if consumed > 0 {
-                &self.partial[..]
-            } else {
-                chunk
-            };
-            let length = self.extent.find(bytes)?;
-            let end = length.unwrap_or(bytes.len());
-            if end > self.bytes_max {
-                return Err(Error::ReplyTooLarge(self.bytes_max));
-            }
-            if length.is_some()
-                && let Some((reply, _)) = Value::take(bytes)?
-            {
-                input.consume(end - consumed);
-                *self = ReplyReader::new(self.bytes_max);
-                return Ok(reply);
-            }
-            if consumed == 0 {
-                self.partial.extend_from_slice(chunk);
-            }
-            let count = chunk.len();
-            input.consume(count);
-        }
+        self.0.read(input).map_err(|error| match error {
+            ReadError::Closed => Error::Closed,
+            ReadError::TlsAlert => Error::TlsRequired,
+            ReadError::Garbled(garbled) => Error::Protocol(garbled),
+            ReadError::TooLarge(bytes_max) => Error::ReplyTooLarge(bytes_max),
+            ReadError::Io(error) => error.into(),
+        })
     }
 }
 
@@ -177,7 +138,7 @@ impl Connection {
 
     /// Returns the stream, or `None` if unread data would be lost.
     pub fn into_stream(self) -> Option<Stream> {
-        (self.input.buffer().is_empty() && self.reader.partial.is_empty())
+        (self.input.buffer().is_empty() && !self.reader.0.is_within_reply())
             .then(|| self.input.into_inner())
     }
 }

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
+use wire::error::{Redirect, split_address};
 
 /// A server's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,16 +39,26 @@ impl Endpoint {
     /// Parses the address in a `MOVED` or `ASK` reply from this server. An empty host means the
     /// same host.
     pub fn redirected(&self, address: &str) -> Option<Endpoint> {
-        let (host, port) = address.rsplit_once(':')?;
+        let (host, port) = split_address(address)?;
+        Some(self.at(host, port))
+    }
+
+    /// The destination of a redirect from this server.
+    #[doc(hidden)]
+    pub fn follow(&self, redirect: &Redirect<'_>) -> Endpoint {
+        self.at(redirect.host, redirect.port)
+    }
+
+    fn at(&self, host: &str, port: u16) -> Endpoint {
         let host = match (host, self) {
             ("", Endpoint::Tcp { host, .. }) => host,
             ("", Endpoint::Unix(_)) => "127.0.0.1",
             (host, _) => host.trim_matches(['[', ']']),
         };
-        Some(Endpoint::Tcp {
+        Endpoint::Tcp {
             host: host.to_owned(),
-            port: port.parse().ok()?,
-        })
+            port,
+        }
     }
 }
 

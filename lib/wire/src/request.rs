@@ -5,9 +5,9 @@
 //! Its behavior and error messages match Redis, even for malformed input.
 
 use crate::number;
+use crate::reply::{Proto, Reply};
 use memchr::{memchr, memchr2};
 use std::borrow::Cow;
-use std::io::Write;
 
 /// The location of one argument, relative to the start of its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -653,11 +653,10 @@ fn single_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
 
 /// Encodes `words` as a RESP request and appends it to `out`.
 pub fn put_request(out: &mut Vec<u8>, words: &[&[u8]]) {
-    let _ = write!(out, "*{}\r\n", words.len());
+    let mut request = Reply::new(out, Proto::Resp2);
+    request.array(words.len());
     for word in words {
-        let _ = write!(out, "${}\r\n", word.len());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
+        request.bulk(word);
     }
 }
 

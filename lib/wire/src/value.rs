@@ -1,13 +1,19 @@
-//! Client-side reply parsing, and formatting of replies as one line of text.
+//! Parsing of replies into owned values, and formatting of replies as one line of text.
 
+use crate::frame::{self, Aggregate, Fault, Frame, Header, Limits, Scanned, Stop};
 use std::fmt;
 
 /// The maximum nesting depth of aggregates. A `KV.TXN` reply needs two levels for each of its 16,
 /// and `EXEC` and its entries add a few.
 const DEPTH_MAX: usize = 128;
-/// The maximum length of a number, error or status line. `MONITOR` sends a whole request as one
-/// status.
-const LINE_BYTES_MAX: usize = 64 << 20;
+const LIMITS: Limits = Limits {
+    // `MONITOR` sends a whole request as one status.
+    line_bytes_max: 64 << 20,
+    // Nothing is allocated before it has arrived, and readers limit the size of a whole reply.
+    length_max: usize::MAX,
+};
+/// How much of a malformed reply its error shows.
+const QUOTED_BYTES_MAX: usize = 64;
 /// The maximum number of elements to preallocate for an aggregate.
 const PREALLOCATED_PARTS_MAX: usize = 1024;
 
@@ -85,71 +91,49 @@ impl Extent {
     /// # Errors
     /// If the reply is malformed.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, Garbled> {
+        outcome(self.advance(bytes))
+    }
+
+    /// Checks only what it needs to find the end, so that a caller can skip an invalid reply.
+    fn advance<'a>(&mut self, bytes: &'a [u8]) -> Result<usize, Stop<'a>> {
         while self.remaining > 0 {
-            let Some((kind, line, next)) = line_at(bytes, self.at)? else {
-                return Ok(None);
-            };
-            let mut end = next;
+            let (Header { kind, text }, mut end) = Header::read(bytes, self.at, &LIMITS)?;
+            let length = || frame::length(text, &LIMITS);
             let mut parts = 0;
             match kind {
                 b'$' | b'=' | b'!' => {
-                    if let Some(length) = length_of(line)? {
-                        end = next
-                            .checked_add(length)
-                            .and_then(|end| end.checked_add(2))
-                            .ok_or_else(|| garbled(line))?;
+                    if let Some(length) = length()? {
+                        end = end.saturating_add(length).saturating_add(2);
                     }
                 }
-                b'*' | b'~' | b'>' => parts = length_of(line)?.unwrap_or(0) as u64,
-                b'%' => parts = 2 * length_of(line)?.unwrap_or(0) as u64,
+                b'*' | b'~' | b'>' => parts = length()?.unwrap_or(0) as u64,
+                b'%' => parts = 2 * length()?.unwrap_or(0) as u64,
                 // The attribute map is followed by the value that it annotates.
-                b'|' => parts = 2 * length_of(line)?.unwrap_or(0) as u64 + 1,
+                b'|' => parts = 2 * length()?.unwrap_or(0) as u64 + 1,
                 _ => {}
             }
             if end > bytes.len() {
-                return Ok(None);
+                return Err(Stop::Incomplete { bytes_min: end });
             }
             self.at = end;
             self.remaining = (self.remaining - 1)
                 .checked_add(parts)
-                .ok_or_else(|| garbled(line))?;
+                .ok_or(Stop::Invalid(Fault::Length, text))?;
         }
-        Ok(Some(self.at))
+        Ok(self.at)
     }
 }
 
-/// A protocol line: its type byte, its content, and the offset of the next line.
-type Line<'a> = (u8, &'a [u8], usize);
-
-/// The line that begins at `at`.
-fn line_at(bytes: &[u8], at: usize) -> Result<Option<Line<'_>>, Garbled> {
-    let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) else {
-        return Ok(None);
-    };
-    match memchr::memchr(b'\n', &rest[..rest.len().min(LINE_BYTES_MAX)]) {
-        Some(end) if end > 1 && rest[end - 1] == b'\r' => {
-            Ok(Some((rest[0], &rest[1..end - 1], at + end + 1)))
+/// Maps incomplete input to `None`.
+fn outcome<T>(result: Result<T, Stop<'_>>) -> Result<Option<T>, Garbled> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(Stop::Incomplete { .. }) => Ok(None),
+        Err(Stop::Invalid(_, bytes)) => {
+            let quoted = &bytes[..bytes.len().min(QUOTED_BYTES_MAX)];
+            Err(Garbled(quoted.escape_ascii().to_string()))
         }
-        Some(end) => Err(garbled(&rest[..end])),
-        None if rest.len() >= LINE_BYTES_MAX => Err(garbled(rest)),
-        None => Ok(None),
     }
-}
-
-/// Parses a length. `None` for -1, which denotes null.
-fn length_of(line: &[u8]) -> Result<Option<usize>, Garbled> {
-    let number = std::str::from_utf8(line)
-        .ok()
-        .and_then(|text| text.parse::<i64>().ok());
-    match number {
-        Some(-1) => Ok(None),
-        Some(length) => usize::try_from(length).map(Some).map_err(|_| garbled(line)),
-        None => Err(garbled(line)),
-    }
-}
-
-fn garbled(bytes: &[u8]) -> Garbled {
-    Garbled(bytes[..bytes.len().min(64)].escape_ascii().to_string())
 }
 
 impl Value {
@@ -160,80 +144,46 @@ impl Value {
     /// # Errors
     /// If the reply is malformed.
     pub fn take(bytes: &[u8]) -> Result<Option<(Value, usize)>, Garbled> {
-        Value::take_within(bytes, 0, DEPTH_MAX)
+        outcome(Value::read(bytes, 0, DEPTH_MAX))
     }
 
-    fn take_within(
-        bytes: &[u8],
-        at: usize,
-        depth: usize,
-    ) -> Result<Option<(Value, usize)>, Garbled> {
-        let Some((kind, line, mut at)) = line_at(bytes, at)? else {
-            return Ok(None);
-        };
-        let text = || String::from_utf8_lossy(line).into_owned();
-        let value = match kind {
-            b'+' => Value::Status(text()),
-            b'-' => Value::Error(text()),
-            b':' => Value::Integer(
-                std::str::from_utf8(line)
-                    .ok()
-                    .and_then(|text| text.parse().ok())
-                    .ok_or_else(|| garbled(line))?,
-            ),
-            b',' => Value::Double(text()),
-            b'(' => Value::BigNumber(text()),
-            b'#' => Value::Boolean(line == b"t"),
-            b'_' => Value::Null,
-            b'$' | b'=' | b'!' => match length_of(line)? {
-                None => Value::NullBulk,
-                Some(length) => {
-                    let Some(body) = bytes.get(at..).and_then(|rest| rest.get(..length)) else {
-                        return Ok(None);
-                    };
-                    let Some(end) = bytes.get(at + length..at + length + 2) else {
-                        return Ok(None);
-                    };
-                    if end != b"\r\n" {
-                        return Err(garbled(end));
-                    }
-                    at += length + 2;
-                    match kind {
-                        b'$' => Value::Bulk(body.to_vec()),
-                        b'=' => Value::Verbatim(body.to_vec()),
-                        _ => Value::Error(String::from_utf8_lossy(body).into_owned()),
-                    }
-                }
-            },
-            b'*' | b'~' | b'>' | b'%' | b'|' if depth > 0 => {
-                let Some(count) = length_of(line)? else {
-                    return Ok(Some((Value::NullArray, at)));
-                };
-                let count = if matches!(kind, b'%' | b'|') {
-                    count.checked_mul(2).ok_or_else(|| garbled(line))?
-                } else {
-                    count
-                };
+    fn read(bytes: &[u8], at: usize, depth_left: usize) -> Scanned<'_, Value> {
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (frame, mut end) = Frame::read(bytes, at, &LIMITS)?;
+        let value = match frame {
+            Frame::Status(status) => Value::Status(text(status)),
+            Frame::Error(error) => Value::Error(text(error)),
+            Frame::Integer(number) => Value::Integer(number),
+            Frame::Bulk(content) => Value::Bulk(content.to_vec()),
+            Frame::Verbatim(content) => Value::Verbatim(content.to_vec()),
+            Frame::NullBulk => Value::NullBulk,
+            Frame::NullArray => Value::NullArray,
+            Frame::Null => Value::Null,
+            Frame::Double(number) => Value::Double(text(number)),
+            Frame::Boolean(value) => Value::Boolean(value),
+            Frame::BigNumber(number) => Value::BigNumber(text(number)),
+            Frame::Aggregate(..) if depth_left == 0 => {
+                let header = &bytes[at..end - 2];
+                return Err(Stop::Invalid(Fault::Length, header));
+            }
+            Frame::Aggregate(aggregate, count) => {
                 // The declared count is untrusted, so the vector grows as elements are parsed.
                 let mut parts = Vec::with_capacity(count.min(PREALLOCATED_PARTS_MAX));
                 for _ in 0..count {
-                    let Some((part, end)) = Value::take_within(bytes, at, depth - 1)? else {
-                        return Ok(None);
-                    };
+                    let (part, next) = Value::read(bytes, end, depth_left - 1)?;
                     parts.push(part);
-                    at = end;
+                    end = next;
                 }
-                match kind {
-                    b'*' => Value::Array(parts),
-                    b'~' => Value::Set(parts),
-                    b'>' => Value::Push(parts),
-                    b'%' => Value::Map(parts),
-                    _ => return Value::take_within(bytes, at, depth - 1),
+                match aggregate {
+                    Aggregate::Array => Value::Array(parts),
+                    Aggregate::Set => Value::Set(parts),
+                    Aggregate::Push => Value::Push(parts),
+                    Aggregate::Map => Value::Map(parts),
+                    Aggregate::Attribute => return Value::read(bytes, end, depth_left - 1),
                 }
             }
-            _ => return Err(garbled(&[&[kind], line].concat())),
         };
-        Ok(Some((value, at)))
+        Ok((value, end))
     }
 
     /// The text of a bulk string, status, error or verbatim string.
@@ -376,7 +326,9 @@ mod tests {
                 && Extent::default().find(b"+OK\n").is_err()
         );
         assert!(
-            Extent::default().find(&vec![b'+'; LINE_BYTES_MAX]).is_err(),
+            Extent::default()
+                .find(&vec![b'+'; LIMITS.line_bytes_max])
+                .is_err(),
             "an unterminated line must be rejected"
         );
     }
