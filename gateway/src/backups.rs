@@ -15,6 +15,7 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use utoipa::ToSchema;
+use wire::Code;
 
 /// Timeout for listing a store.
 const LIST_WITHIN: Duration = Duration::from_secs(30);
@@ -219,7 +220,9 @@ async fn back_up_cluster(pool: &Pool, caller: &Caller) -> Result<String, BackupE
         .and_then(answer::text)
     {
         Ok(json) => json,
-        Err(error) if error.code() == "NOPERM" => return Err(BackupError::Denied(error)),
+        Err(error) if error.server_code() == Code::NoPerm => {
+            return Err(BackupError::Denied(error));
+        }
         Err(error) => return Err(BackupError::Failed(error.to_string())),
     };
     let created: Created = serde_json::from_str(&json)

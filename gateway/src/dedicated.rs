@@ -12,7 +12,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
-use wire::Value;
+use wire::{ServerError, Value};
 
 /// Maximum idle connections kept for reuse.
 const IDLE_MAX: usize = 64;
@@ -42,7 +42,7 @@ impl Dedicated {
         // The server closes the connection after this error.
         let is_closed = matches!(
             replies.as_deref(),
-            Ok([.., Value::Error(why)]) if why.starts_with("ERR Protocol error")
+            Ok([.., Value::Error(why)]) if matches!(ServerError::parse(why), ServerError::Protocol { .. })
         );
         let mut idle = self.idle();
         if target.is_stale(&replies) {

@@ -7,7 +7,8 @@
 use crate::pool::PoolError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use wire::Value;
+use wire::error::cause;
+use wire::{Code, Value};
 
 /// How long a call waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -83,7 +84,9 @@ fn may_repeat(result: &Replies) -> bool {
         Err(PoolError::Refused(error)) => is_not_leader(error),
         Err(_) | Ok([]) => false,
         // Only `Pool::ask_as_one` sends transactions, and its call consists of exactly one.
-        Ok([.., Value::Error(error)]) if error.starts_with("EXECABORT") => is_from_follower(result),
+        Ok([.., Value::Error(error)]) if Code::of(error) == Code::ExecAbort => {
+            is_from_follower(result)
+        }
         Ok(replies) => replies.iter().all(is_follower_error),
     }
 }
@@ -94,16 +97,9 @@ fn is_follower_error(reply: &Value) -> bool {
 
 fn is_not_leader(error: &str) -> bool {
     matches!(
-        cause(error).split(' ').next(),
-        Some("READONLY" | "CLUSTERDOWN" | "LOADING")
+        Code::of(cause(error)),
+        Code::ReadOnly | Code::ClusterDown | Code::Loading
     )
-}
-
-/// The error itself, or the one for which `EXEC` was refused.
-pub(crate) fn cause(error: &str) -> &str {
-    error
-        .strip_prefix("EXECABORT Transaction discarded because of: ")
-        .unwrap_or(error)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 use tonic_health::pb::health_server::{Health, HealthServer};
+use wire::Code as ServerCode;
 
 /// Size limit for a request message.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -167,17 +168,7 @@ fn parse_timeout(word: &str) -> Option<Duration> {
 impl From<PoolError> for Status {
     fn from(error: PoolError) -> Status {
         let code = match &error {
-            PoolError::Refused(why) => match why.split(' ').next().unwrap_or_default() {
-                "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
-                "NOPERM" | "DENIED" => Code::PermissionDenied,
-                "WRONGTYPE" | "READONLY" => Code::FailedPrecondition,
-                "OOM" | "MISCONF" | "LIMIT" | "LOCKED" => Code::ResourceExhausted,
-                "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => {
-                    Code::Unavailable
-                }
-                "UNKNOWN" => Code::Unknown,
-                _ => Code::InvalidArgument,
-            },
+            PoolError::Refused(why) => status_code(ServerCode::of(why)),
             PoolError::Busy | PoolError::Away => Code::Unavailable,
             PoolError::Late => Code::DeadlineExceeded,
             // Not `Unavailable`: the command may have run, so a retry is unsafe.
@@ -186,6 +177,25 @@ impl From<PoolError> for Status {
             PoolError::Odd => Code::Internal,
         };
         Status::new(code, error.to_string())
+    }
+}
+
+fn status_code(code: ServerCode) -> Code {
+    match code {
+        ServerCode::NoAuth | ServerCode::WrongPass => Code::Unauthenticated,
+        ServerCode::NoPerm | ServerCode::Denied => Code::PermissionDenied,
+        ServerCode::WrongType | ServerCode::ReadOnly => Code::FailedPrecondition,
+        ServerCode::OutOfMemory | ServerCode::Misconf | ServerCode::Limit | ServerCode::Locked => {
+            Code::ResourceExhausted
+        }
+        ServerCode::Loading
+        | ServerCode::Busy
+        | ServerCode::MasterDown
+        | ServerCode::NoReplicas
+        | ServerCode::TryAgain
+        | ServerCode::ClusterDown => Code::Unavailable,
+        ServerCode::Unknown => Code::Unknown,
+        _ => Code::InvalidArgument,
     }
 }
 

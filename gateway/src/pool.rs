@@ -10,7 +10,7 @@ use crate::forward;
 use crate::queue::Queue;
 use crate::routing::{COORDINATION_STORE, MAP_TTL, PartitionMap, Router};
 use crate::tenants::{Resource, Tenants};
-use shards::share::{Limit, Permit, REFUSAL_PREFIX, Tenant};
+use shards::share::{Limit, Permit, Tenant};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use wire::slot::Slot;
-use wire::{Value, put_request};
+use wire::{Code, ServerError, Value, put_request};
 
 /// Calls on dedicated connections.
 const DEDICATED_CALLS: Limit = Limit::per_tenant(4096);
@@ -139,29 +139,40 @@ impl std::error::Error for PoolError {}
 impl PoolError {
     /// The first word of an error reply, such as `NOPERM`; empty for other errors.
     pub fn code(&self) -> &str {
-        if let PoolError::Refused(why) = self {
-            why.split(' ').next().unwrap_or_default()
-        } else {
-            ""
+        match self {
+            PoolError::Refused(why) => wire::error::split(why).0,
+            _ => "",
+        }
+    }
+
+    /// The code of an error reply; [`Code::Other`] for other errors.
+    pub(crate) fn server_code(&self) -> Code {
+        match self {
+            PoolError::Refused(why) => Code::of(why),
+            _ => Code::Other,
+        }
+    }
+
+    /// `None` unless this is an error reply.
+    pub(crate) fn server_error(&self) -> Option<ServerError<'_>> {
+        match self {
+            PoolError::Refused(why) => Some(ServerError::parse(why)),
+            _ => None,
         }
     }
 
     /// Whether the cause is temporary, so that an idempotent call is worth repeating.
     pub fn is_transient(&self) -> bool {
         match self {
-            PoolError::Refused(why) => {
-                matches!(
-                    why.split(' ').next(),
-                    Some(
-                        "LOADING"
-                            | "BUSY"
-                            | "MASTERDOWN"
-                            | "TRYAGAIN"
-                            | "CLUSTERDOWN"
-                            | "UNBLOCKED"
-                    )
-                )
-            }
+            PoolError::Refused(why) => matches!(
+                Code::of(why),
+                Code::Loading
+                    | Code::Busy
+                    | Code::MasterDown
+                    | Code::TryAgain
+                    | Code::ClusterDown
+                    | Code::Unblocked
+            ),
             PoolError::Busy | PoolError::Late | PoolError::Lost | PoolError::Away => true,
             PoolError::Large | PoolError::Odd => false,
         }
@@ -408,7 +419,9 @@ impl Pool {
             }
             Err(PoolError::Busy | PoolError::Late) => Err(PoolError::Busy),
             // Sending the call would count as a second failed login.
-            Err(error) if ["WRONGPASS", "LOCKED"].contains(&error.code()) => Err(error),
+            Err(error) if matches!(error.server_code(), Code::WrongPass | Code::Locked) => {
+                Err(error)
+            }
             // The server is unavailable, which the call will find out too, or it is a leader of an
             // earlier release.
             _ => Ok(Some(tenant)),
@@ -574,8 +587,8 @@ impl Pool {
             match reply {
                 // Other errors come from a leader of an earlier release, which does not know
                 // `GATEWAY RESERVE`.
-                Value::Error(why) if index == 0 || why.starts_with(REFUSAL_PREFIX) => {
-                    if why.starts_with("WRONGPASS") {
+                Value::Error(why) if index == 0 || is_share_used_up(&why) => {
+                    if Code::of(&why) == Code::WrongPass {
                         self.tenants().forget(&caller.proof);
                     }
                     return Err(PoolError::Refused(why));
@@ -694,6 +707,11 @@ impl Pool {
                 .await?,
         )
     }
+}
+
+/// Whether the server refused because the caller has used up its share of a resource.
+pub(crate) fn is_share_used_up(error: &str) -> bool {
+    matches!(ServerError::parse(error), ServerError::ShareUsedUp { .. })
 }
 
 /// The reply to a single request.

@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use wire::Value;
+use wire::error::cause;
 use wire::slot::{SLOT_COUNT, Slot};
+use wire::{Redirect, Value};
 
 /// How long the map is used without a redirect.
 pub(crate) const MAP_TTL: Duration = Duration::from_secs(1);
@@ -290,8 +291,6 @@ fn redirect(result: &Result<Value, PoolError>) -> Option<(Slot, String)> {
     let Ok(Value::Error(error)) = result else {
         return None;
     };
-    let (slot, address) = forward::cause(error)
-        .strip_prefix("MOVED ")?
-        .split_once(' ')?;
-    Some((Slot(slot.parse().ok()?), address.to_owned()))
+    let redirect = Redirect::parse_moved(cause(error))?;
+    Some((redirect.slot, redirect.address()))
 }

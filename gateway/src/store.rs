@@ -25,7 +25,7 @@ use reply::RangePage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use wire::Value;
+use wire::{Code, Value};
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -184,7 +184,8 @@ impl Store {
                 }
                 // Each attempt checks a further part of a large comparison.
                 Err(error)
-                    if error.code() == "INCOMPLETE" && Instant::now() < self.caller.until => {}
+                    if error.server_code() == Code::Incomplete
+                        && Instant::now() < self.caller.until => {}
                 Err(error) if self.may_retry(&error) => sleep(RETRY_DELAY).await,
                 result => return result,
             }

@@ -5,14 +5,15 @@
 //! been verified counts as its address.
 
 use crate::caller::{Caller, Proof};
-use crate::pool::PoolError;
+use crate::pool::{PoolError, is_share_used_up};
 use axum::extract::ConnectInfo;
 use axum::http::Extensions;
-use shards::share::{Limit, Permit, REFUSAL_PREFIX, Refusal, Shares, Tenant};
+use shards::share::{Limit, Permit, Refusal, Shares, Tenant};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use wire::Code;
 
 /// Remembered credentials. Beyond this, the less recently used half is forgotten.
 const IDENTITIES_MAX: usize = 32 * 1024;
@@ -158,7 +159,7 @@ impl PoolError {
     pub(crate) fn is_throttled(&self) -> bool {
         matches!(
             self,
-            PoolError::Refused(why) if self.code() == "LIMIT" && !why.starts_with(REFUSAL_PREFIX)
+            PoolError::Refused(why) if Code::of(why) == Code::Limit && !is_share_used_up(why)
         )
     }
 }

@@ -14,7 +14,7 @@ use shards::share::Tenant;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use wire::Value;
+use wire::{Code, Value};
 
 /// The pause at the namespace's rate limit, which delays RESP clients instead of refusing them.
 const THROTTLE_DELAY: Duration = Duration::from_millis(10);
@@ -134,7 +134,7 @@ impl Stores {
 /// The pool reports the loss of one of several groups as `UNKNOWN`.
 fn checked(reply: Value) -> Result<Value> {
     match reply {
-        Value::Error(error) if error.starts_with("UNKNOWN") => Err(PoolError::Lost),
+        Value::Error(error) if Code::of(&error) == Code::Unknown => Err(PoolError::Lost),
         Value::Error(error) => Err(PoolError::Refused(error)),
         reply => Ok(reply),
     }

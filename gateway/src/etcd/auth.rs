@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use std::net::SocketAddr;
 use tokio::time::Instant;
 use tonic::Status;
+use wire::Code;
 use zeroize::Zeroizing;
 
 const TOKEN_PREFIX: &str = "cwe_";
@@ -59,7 +60,7 @@ impl Authenticator {
     /// Authentication is enabled if a call without credentials is refused.
     pub(super) async fn status(&self, parts: &Parts) -> Result<pb::AuthStatusResponse, Error> {
         match self.pool.user_name(&caller_with(parts, Proof::None)?).await {
-            Err(error) if error.code() != "NOAUTH" => Err(error.into()),
+            Err(error) if error.server_code() != Code::NoAuth => Err(error.into()),
             outcome => Ok(pb::AuthStatusResponse {
                 header: None,
                 enabled: outcome.is_err(),
@@ -82,7 +83,7 @@ impl Authenticator {
         )?;
         // A call without commands only logs in.
         match self.pool.ask_all::<&str, [&str; 0]>(&caller, &[]).await {
-            Err(error) if error.code() == "WRONGPASS" => Err(Status::invalid_argument(
+            Err(error) if error.server_code() == Code::WrongPass => Err(Status::invalid_argument(
                 "etcdserver: authentication failed, invalid user ID or password",
             )
             .into()),

@@ -3,6 +3,7 @@
 use crate::pool::PoolError;
 use axum::http::StatusCode;
 use tonic::{Code, Status};
+use wire::Code as ServerCode;
 
 pub(super) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 pub(super) const NO_LEADER: &str = "etcdserver: no leader";
@@ -34,44 +35,52 @@ impl IntoStatus for Error {
 
 impl IntoStatus for PoolError {
     fn into_status(self) -> Status {
-        let (code, message) = match (self.code(), &self) {
-            ("COMPACTED", _) => (
+        let (code, message) = match (self.server_code(), &self) {
+            (ServerCode::Compacted, _) => (
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision has been compacted",
             ),
-            ("FUTUREREV", _) => (
+            (ServerCode::FutureRevision, _) => (
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision",
             ),
-            ("NOLEASE", _) => (Code::NotFound, "etcdserver: requested lease not found"),
-            ("LEASEEXISTS", _) => (Code::FailedPrecondition, "etcdserver: lease already exists"),
-            ("LEASETTL", _) => (Code::OutOfRange, "etcdserver: too large lease TTL"),
-            ("NOKEY", _) => (Code::InvalidArgument, "etcdserver: key not found"),
-            ("EMPTYKEY", _) => (Code::InvalidArgument, "etcdserver: key is not provided"),
-            ("VALUEPROVIDED", _) => (Code::InvalidArgument, "etcdserver: value is provided"),
-            ("LEASEPROVIDED", _) => (Code::InvalidArgument, "etcdserver: lease is provided"),
-            ("DUPLICATEKEY", _) => (
+            (ServerCode::NoLease, _) => (Code::NotFound, "etcdserver: requested lease not found"),
+            (ServerCode::LeaseExists, _) => {
+                (Code::FailedPrecondition, "etcdserver: lease already exists")
+            }
+            (ServerCode::LeaseTtl, _) => (Code::OutOfRange, "etcdserver: too large lease TTL"),
+            (ServerCode::NoKey, _) => (Code::InvalidArgument, "etcdserver: key not found"),
+            (ServerCode::EmptyKey, _) => (Code::InvalidArgument, "etcdserver: key is not provided"),
+            (ServerCode::ValueProvided, _) => {
+                (Code::InvalidArgument, "etcdserver: value is provided")
+            }
+            (ServerCode::LeaseProvided, _) => {
+                (Code::InvalidArgument, "etcdserver: lease is provided")
+            }
+            (ServerCode::DuplicateKey, _) => (
                 Code::InvalidArgument,
                 "etcdserver: duplicate key given in txn request",
             ),
-            ("TOOMANYOPS", _) => (
+            (ServerCode::TooManyOperations, _) => (
                 Code::InvalidArgument,
                 "etcdserver: too many operations in txn request",
             ),
-            ("IMPORTING", _) => (
+            (ServerCode::Importing, _) => (
                 Code::FailedPrecondition,
                 "the keys are read-only until `corewheel import` finishes",
             ),
-            ("NOAUTH", _) => (Code::InvalidArgument, "etcdserver: user name is empty"),
-            ("WRONGPASS", _) => (Code::Unauthenticated, INVALID_TOKEN),
-            ("NOPERM", _) => (Code::PermissionDenied, "etcdserver: permission denied"),
-            ("OOM" | "MISCONF", _) => (
+            (ServerCode::NoAuth, _) => (Code::InvalidArgument, "etcdserver: user name is empty"),
+            (ServerCode::WrongPass, _) => (Code::Unauthenticated, INVALID_TOKEN),
+            (ServerCode::NoPerm, _) => (Code::PermissionDenied, "etcdserver: permission denied"),
+            (ServerCode::OutOfMemory | ServerCode::Misconf, _) => (
                 Code::ResourceExhausted,
                 "etcdserver: mvcc: database space exceeded",
             ),
-            ("LIMIT", _) | (_, PoolError::Busy) => (Code::ResourceExhausted, TOO_MANY_REQUESTS),
-            ("CLUSTERDOWN", _) | (_, PoolError::Away) => (Code::Unavailable, NO_LEADER),
-            ("INCOMPLETE", _) | (_, PoolError::Late) => (Code::Unavailable, TIMED_OUT),
+            (ServerCode::Limit, _) | (_, PoolError::Busy) => {
+                (Code::ResourceExhausted, TOO_MANY_REQUESTS)
+            }
+            (ServerCode::ClusterDown, _) | (_, PoolError::Away) => (Code::Unavailable, NO_LEADER),
+            (ServerCode::Incomplete, _) | (_, PoolError::Late) => (Code::Unavailable, TIMED_OUT),
             (_, PoolError::Lost) => (
                 Code::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",

@@ -6,6 +6,7 @@ use crate::store::pb::{self, header};
 use crate::store::{Command, Store};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use wire::Code;
 
 /// etcd raises shorter TTLs to this, so that a lease outlasts an election.
 const TTL_SECONDS_MIN: i64 = 2;
@@ -85,7 +86,7 @@ async fn renew(
     {
         let ttl_ms;
         (revision, ttl_ms) = match result {
-            Err(error) if error.code() == "NOLEASE" => (revision, 0),
+            Err(error) if error.server_code() == Code::NoLease => (revision, 0),
             result => result?,
         };
         responses.push(pb::LeaseKeepAliveResponse {

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use wire::Code;
 
 /// How often an idle watcher with `progress_notify` is sent the current revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -164,7 +165,7 @@ impl Stream<'_> {
                     .await?;
                     continue;
                 }
-                Ok((id, Err(error), _)) if error.code() == "COMPACTED" => {
+                Ok((id, Err(error), _)) if error.server_code() == Code::Compacted => {
                     let revision = self.shared_revision(&mut known_revision).await?;
                     self.send(
                         revision,

@@ -12,7 +12,7 @@ use protobuf::{
     SetManyRequest, SetManyResponse, SetRequest, SetResponse,
 };
 use tonic::{Request, Response, Status};
-use wire::Value;
+use wire::{Code, Value};
 
 /// Code generated from `proto/kvstore.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
@@ -206,7 +206,7 @@ impl Store {
                         .map(|value| KeyValuePair { key, value }),
                 ),
                 // The key changed type after the scan.
-                Value::Error(why) if why.starts_with("WRONGTYPE") => {}
+                Value::Error(why) if Code::of(&why) == Code::WrongType => {}
                 other => refused(&other)?,
             }
         }

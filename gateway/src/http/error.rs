@@ -7,6 +7,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
+use wire::{Code, ServerError};
 
 /// Media type of an error response.
 pub(super) const PROBLEM: &str = "application/problem+json";
@@ -88,56 +89,46 @@ impl ApiError {
     }
 }
 
-/// Maps a RESP error prefix to an HTTP status.
-fn status_of(code: &str) -> StatusCode {
+/// Maps an error code to an HTTP status.
+fn status_of(code: Code) -> StatusCode {
     match code {
-        "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
-        "NOPERM" | "DENIED" => StatusCode::FORBIDDEN,
-        "LOCKED" => StatusCode::TOO_MANY_REQUESTS,
-        "WRONGTYPE" | "READONLY" => StatusCode::CONFLICT,
-        "LEASEEXISTS" | "BOUNDS" | "NOTELECTED" | "STALE" => StatusCode::CONFLICT,
-        "NOLEASE" | "NOKEY" | "NOJOB" => StatusCode::NOT_FOUND,
-        "MACHINE_NOT_FOUND" | "INSTANCE_NOT_FOUND" => StatusCode::NOT_FOUND,
-        "MACHINE_VERSION_EXISTS" | "MACHINE_VERSION_LIMIT_EXCEEDED" | "INSTANCE_EXISTS" => {
+        Code::NoAuth | Code::WrongPass => StatusCode::UNAUTHORIZED,
+        Code::NoPerm | Code::Denied => StatusCode::FORBIDDEN,
+        Code::Locked => StatusCode::TOO_MANY_REQUESTS,
+        Code::WrongType | Code::ReadOnly => StatusCode::CONFLICT,
+        Code::LeaseExists | Code::Bounds | Code::NotElected | Code::Stale => StatusCode::CONFLICT,
+        Code::NoLease | Code::NoKey | Code::NoJob => StatusCode::NOT_FOUND,
+        Code::MachineNotFound | Code::InstanceNotFound => StatusCode::NOT_FOUND,
+        Code::MachineVersionExists | Code::MachineVersionLimit | Code::InstanceExists => {
             StatusCode::CONFLICT
         }
-        "INVALID_TRANSITION" | "GUARD_FAILED" | "CONFLICT" => StatusCode::CONFLICT,
-        "TIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
-        "COMPACTED" => StatusCode::GONE,
-        "TOOLARGE" => StatusCode::PAYLOAD_TOO_LARGE,
-        "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,
-        "LIMIT" => StatusCode::TOO_MANY_REQUESTS,
-        "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
-        "UNKNOWN" => StatusCode::BAD_GATEWAY,
+        Code::InvalidTransition | Code::GuardFailed | Code::Conflict => StatusCode::CONFLICT,
+        Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        Code::Compacted => StatusCode::GONE,
+        Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        Code::OutOfMemory | Code::Misconf => StatusCode::INSUFFICIENT_STORAGE,
+        Code::Limit => StatusCode::TOO_MANY_REQUESTS,
+        Code::Loading
+        | Code::Busy
+        | Code::MasterDown
+        | Code::NoReplicas
+        | Code::TryAgain
+        | Code::ClusterDown => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown => StatusCode::BAD_GATEWAY,
         _ => StatusCode::BAD_REQUEST,
     }
 }
-
-/// As in Redis, these search errors have no code.
-const UNCODED: [&str; 8] = [
-    "Unknown index name",
-    "Unknown Index name",
-    "Index already",
-    "Alias already",
-    "Alias conflicts",
-    "Alias does not",
-    "Cursor not found",
-    "Cursor does not",
-];
 
 impl From<PoolError> for ApiError {
     fn from(error: PoolError) -> ApiError {
         let (status, code) = match &error {
             PoolError::Refused(why) => {
-                let (code, text) = why.split_once(' ').unwrap_or((why, why));
-                let (code, text) = if UNCODED.iter().any(|start| why.starts_with(start)) {
-                    ("ERR", &**why)
-                } else {
-                    (code, text)
+                let (code, text) = match ServerError::parse(why) {
+                    // As in Redis, these have no code.
+                    ServerError::Search(_) => ("ERR", why.as_str()),
+                    _ => wire::error::split(why),
                 };
-                return ApiError::new(status_of(code), &code.to_lowercase(), text);
+                return ApiError::new(status_of(Code::of(code)), &code.to_lowercase(), text);
             }
             PoolError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
             PoolError::Away => (StatusCode::SERVICE_UNAVAILABLE, "away"),

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use shards::share::Limit;
 use std::sync::OnceLock;
 use utoipa::ToSchema;
+use wire::Code;
 
 const NODES_MAX: usize = 50;
 const EDGES_MAX: usize = 100;
@@ -82,7 +83,7 @@ pub(super) async fn compute(
         .ask(&caller, &["PING"])
         .await
         .err()
-        .filter(|error| error.code() != "NOPERM")
+        .filter(|error| error.server_code() != Code::NoPerm)
     {
         return Err(error.into());
     }

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use utoipa::{IntoParams, ToSchema};
-use wire::Value;
+use wire::{Code, Value};
 
 /// Maximum and default value of `limit`.
 const KEYS_MAX: usize = 10_000;
@@ -52,7 +52,7 @@ pub(super) async fn read(
 ) -> Result<Response, ApiError> {
     let (reply, content_type) = match session.ask(&[&b"GET"[..], &key]).await {
         Err(PoolError::Refused(why))
-            if why.starts_with("WRONGTYPE") && is_document(&session, &key).await =>
+            if Code::of(&why) == Code::WrongType && is_document(&session, &key).await =>
         {
             (
                 session.ask(&[&b"JSON.GET"[..], &key]).await?,

@@ -19,7 +19,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
-use wire::Value;
+use wire::{Code, Value};
 
 /// Size limit for one request body.
 pub(super) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -60,7 +60,7 @@ impl Limiter {
         // Only authentication matters here. Permissions are checked when the command runs.
         if bytes > ANONYMOUS_BODY_BYTES_MAX
             && let Some(Value::Error(why)) = self.pool.ask_all(&caller, &[["PING"]]).await?.pop()
-            && why.starts_with("NOAUTH")
+            && Code::of(&why) == Code::NoAuth
         {
             return Err(PoolError::Refused(why).into());
         }

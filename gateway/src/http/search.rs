@@ -10,7 +10,8 @@ use axum::Json;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
-use wire::Value;
+use wire::error::SearchError;
+use wire::{ServerError, Value};
 
 /// The search indexes of a namespace.
 #[derive(Serialize, ToSchema)]
@@ -258,12 +259,10 @@ async fn ask(session: &Session, command: Command) -> Result<Value, ApiError> {
     session
         .ask_blocking(command.args())
         .await
-        .map_err(|error| match error {
-            PoolError::Refused(why)
-                if why.ends_with("no such index") || why == "Unknown index name" =>
-            {
-                ApiError::not_found("index")
-            }
-            error => error.into(),
+        .map_err(|error| match error.server_error() {
+            Some(
+                ServerError::NoSuchIndex { .. } | ServerError::Search(SearchError::UnknownIndex),
+            ) => ApiError::not_found("index"),
+            _ => error.into(),
         })
 }

@@ -6,6 +6,7 @@ use client::rcp::{FrameError, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
+use wire::{Code, ServerError};
 
 /// Requests sent to the engine together, so that they share an fsync. The largest replies to this
 /// many fit the pool's limit.
@@ -138,32 +139,45 @@ pub(super) fn response(id: Option<String>, outcome: Outcome) -> String {
 pub(super) fn describe(error: &PoolError) -> Json {
     let text = error.to_string();
     let (cause, message) = match error {
-        PoolError::Refused(_) => text.split_once(' ').unwrap_or((&text, &text)),
+        PoolError::Refused(_) => wire::error::split(&text),
         PoolError::Busy => ("LIMIT", text.as_str()),
         PoolError::Away => ("UNAVAILABLE", text.as_str()),
         PoolError::Late | PoolError::Lost | PoolError::Large | PoolError::Odd => {
             ("UNKNOWN", text.as_str())
         }
     };
-    let code = match cause {
-        _ if message.starts_with("atomic batch failed") => "BAD_REQUEST",
+    let is_batch = matches!(error.server_error(), Some(ServerError::BatchFailed { .. }));
+    let code = if is_batch {
         "BAD_REQUEST"
-        | "UNSUPPORTED_PROTOCOL"
-        | "AUTH_FAILED"
-        | "CONFLICT"
-        | "INVALID_TRANSITION"
-        | "GUARD_FAILED" => cause,
-        _ if cause.starts_with("MACHINE_") || cause.starts_with("INSTANCE_") => cause,
-        "ERR" | "TOOLARGE" => "BAD_REQUEST",
-        "NOAUTH" | "NOPERM" | "DENIED" => "UNAUTHORIZED",
-        "WRONGPASS" => "AUTH_FAILED",
-        "COMPACTED" => "NOT_FOUND",
-        "LIMIT" | "LOCKED" => "RATE_LIMITED",
-        "MISCONF" => "WAL_IO_ERROR",
-        _ => "INTERNAL_ERROR",
+    } else {
+        rcp_code(cause)
     };
     let retryable = matches!(code, "RATE_LIMITED" | "WAL_IO_ERROR" | "INTERNAL_ERROR");
     json!({"code": code, "message": message, "retryable": retryable, "details": {"cause": cause}})
+}
+
+fn rcp_code(code: &str) -> &str {
+    match Code::of(code) {
+        // State machines use rstmdb's codes.
+        Code::BadRequest
+        | Code::Conflict
+        | Code::InvalidTransition
+        | Code::GuardFailed
+        | Code::MachineNotFound
+        | Code::MachineVersionExists
+        | Code::MachineVersionLimit
+        | Code::InstanceNotFound
+        | Code::InstanceExists => code,
+        // So do the errors of an RCP session, which the gateway raises itself.
+        Code::Other if matches!(code, "UNSUPPORTED_PROTOCOL" | "AUTH_FAILED") => code,
+        Code::Generic | Code::TooLarge => "BAD_REQUEST",
+        Code::NoAuth | Code::NoPerm | Code::Denied => "UNAUTHORIZED",
+        Code::WrongPass => "AUTH_FAILED",
+        Code::Compacted => "NOT_FOUND",
+        Code::Limit | Code::Locked => "RATE_LIMITED",
+        Code::Misconf => "WAL_IO_ERROR",
+        _ => "INTERNAL_ERROR",
+    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use client::rcp::{FrameError, PAYLOAD_BYTES_MAX, VERSION};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use shards::share::Tenant;
-use wire::Value;
+use wire::{Code, Value};
 use zeroize::Zeroizing;
 
 const FEATURES: [&str; 4] = ["idempotency", "batch", "wal_read", "watch"];
@@ -213,7 +213,7 @@ impl Session {
             .ask(&self.caller.renewed(TIMEOUT), &["PING"])
             .await
         {
-            Err(PoolError::Refused(error)) if error.starts_with("NOPERM") => Ok(()),
+            Err(PoolError::Refused(error)) if Code::of(&error) == Code::NoPerm => Ok(()),
             reply => reply.map(drop),
         }
     }

@@ -5,11 +5,11 @@ use super::pb::range_request::{SortOrder, SortTarget};
 use super::pb::request_op::Request;
 use super::pb::response_op::Response;
 use super::reply::{self, RangePage};
-use super::{Command, FromReply, KeyRange, Store, command, compacted_revision, pb};
+use super::{Command, FromReply, KeyRange, Store, command, pb};
 use crate::pool::PoolError;
 use bytes::Bytes;
 use prost::Message;
-use wire::Value;
+use wire::{ServerError, Value};
 
 /// Size limit for a result that is assembled from several pages.
 const RESULT_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -120,8 +120,10 @@ impl Store {
         is_idempotent: bool,
         command: impl Fn(bool) -> Result<Command, PoolError>,
     ) -> Result<Value, PoolError> {
+        const PAGED_IS_UNKNOWN: ServerError<'_> =
+            ServerError::UnexpectedArgument { argument: "PAGED" };
         match self.send(command(true)?, is_idempotent).await {
-            Err(PoolError::Refused(error)) if error == "ERR unexpected argument 'PAGED'" => {
+            Err(error) if error.server_error() == Some(PAGED_IS_UNKNOWN) => {
                 self.send(command(false)?, is_idempotent).await
             }
             result => result,
@@ -261,10 +263,10 @@ impl Store {
         watch: &Command,
         error: PoolError,
     ) -> Result<Value, PoolError> {
-        let is_large = matches!(&error, PoolError::Refused(text) if text.ends_with("with AFTER"));
-        let Some(next) = compacted_revision(&error).filter(|_| is_large) else {
+        let Some(ServerError::RevisionTooLarge { next }) = error.server_error() else {
             return Err(error);
         };
+        let next = i64::try_from(next).map_err(|_| PoolError::Odd)?;
         let (mut events, mut cursor, mut allowance) =
             (Vec::new(), Bytes::new(), Allowance(RESULT_BYTES_MAX));
         loop {

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
+use wire::Code;
 
 /// Watchers in this process.
 const WATCHERS: Limit = Limit::per_tenant(100_000);
@@ -268,7 +269,7 @@ impl Watcher {
                 // accounts for those revisions.
                 Err(error)
                     if error.is_throttled()
-                        || (error.code() == "COMPACTED"
+                        || (error.server_code() == Code::Compacted
                             && matches!(buffered, Buffered::Nothing)) =>
                 {
                     sleep(RETRY_DELAY).await;
@@ -298,14 +299,7 @@ impl Drop for Feed {
 
 /// The oldest retained revision, if `error` reports a compaction.
 pub(crate) fn compacted_revision(error: &PoolError) -> Option<i64> {
-    let PoolError::Refused(text) = error else {
-        return None;
-    };
-    text.strip_prefix("COMPACTED ")?
-        .split(' ')
-        .next()?
-        .parse()
-        .ok()
+    error.server_error()?.next_revision()?.try_into().ok()
 }
 
 fn changes(range: &KeyRange, from: i64) -> Command {
@@ -371,7 +365,7 @@ mod tests {
                 .pool
                 .ask_blocking(&caller("a"), &["PING"])
                 .await
-                .is_err_and(|error| error.code() == "LIMIT")
+                .is_err_and(|error| error.server_code() == Code::Limit)
         );
         assert!(
             held[0].ask_blocking(&caller("a"), &["PING"]).await.is_ok()

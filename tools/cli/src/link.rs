@@ -7,7 +7,7 @@ use client::{Connection, Connector, Endpoint, Error};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use wire::Value;
+use wire::{Code, Value};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,8 +99,8 @@ impl Link {
         );
         args.extend([&b"SETNAME"[..], name.as_bytes()]);
         match self.call(&args)? {
-            Value::Error(text) if text.starts_with("NOAUTH") => return Ok(()),
-            Value::Error(text) if text.starts_with("WRONGPASS") => {
+            Value::Error(text) if Code::of(&text) == Code::NoAuth => return Ok(()),
+            Value::Error(text) if Code::of(&text) == Code::WrongPass => {
                 return Err(ToolError::Refused(text));
             }
             Value::Error(_) => {

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
+use wire::error::NodeError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -148,7 +149,7 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
             .ok_or(error)
     });
     let other = other.map_err(|error| match error {
-        ToolError::Refused(why) if why.ends_with("timed out") => {
+        ToolError::Refused(why) if NodeError::parse(&why) == Some(NodeError::TimedOut) => {
             ToolError::Refused(format!("{why}; is that its --peer-listen address?"))
         }
         error => error,
@@ -205,13 +206,10 @@ fn evicts(server: &mut FailoverLink, namespace: u32) -> Result<bool, ToolError> 
     let policy = reply::field(&options, "eviction")
         .and_then(reply::text)
         .unwrap_or_default();
-    if policy != "default" {
-        return Ok(policy != "noeviction");
-    }
-    let memory = reply::text(&server.call(&[b"INFO", b"memory"])?).unwrap_or_default();
-    Ok(!memory
-        .lines()
-        .any(|line| line == "maxmemory_policy:noeviction"))
+    wire::eviction::evicts(&policy, || {
+        let info = server.call(&[b"INFO", b"memory"])?;
+        Ok(reply::text(&info).unwrap_or_default())
+    })
 }
 
 fn unlink(region: &str, common: &Common) -> Result<u8, ToolError> {

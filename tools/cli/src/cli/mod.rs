@@ -32,14 +32,14 @@ use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
 use scan::Scan;
-use session::{Session, is_streaming, redirection};
+use session::{Session, is_streaming};
 use std::cell::RefCell;
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
-use wire::{REQUEST_BYTES_MAX, Value, split_words};
+use wire::{REQUEST_BYTES_MAX, Redirect, Value, split_words};
 
 /// Run commands from the command line, standard input or an interactive prompt.
 #[derive(Args)]
@@ -305,7 +305,7 @@ impl Client {
         let Value::Error(text) = &reply else {
             return Ok(true);
         };
-        if redirection(text).is_some() && !self.follows_redirects {
+        if Redirect::parse(text).is_some() && !self.follows_redirects {
             eprintln!("use `corewheel cli -c` to follow redirects");
         }
         Ok(false)

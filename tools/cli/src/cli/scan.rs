@@ -6,7 +6,7 @@ use crate::{ToolError, reply};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::{Value, put_request};
+use wire::{Code, Value, put_request};
 
 /// Parameters of a scan over the selected database.
 pub(super) struct Scan<'a> {
@@ -149,7 +149,7 @@ fn measure(
         .zip(typed)
     {
         // The key may have been replaced or deleted since TYPE.
-        if matches!(&reply, Value::Error(text) if text.starts_with("WRONGTYPE")) {
+        if matches!(&reply, Value::Error(text) if Code::of(&text) == Code::WrongType) {
             continue;
         }
         let Some(size) = reply::number(&reply::checked(reply)?).map(i64::unsigned_abs) else {

@@ -12,7 +12,7 @@ use crate::target::Login;
 use crate::{ToolError, reply};
 use client::Endpoint;
 use std::time::{Duration, Instant};
-use wire::Value;
+use wire::{Code, Redirect, Value};
 
 const NAME: &str = "corewheel-cli";
 /// Maximum redirects per request, in case nodes redirect to each other.
@@ -109,13 +109,11 @@ impl Session {
         let mut value = self.call_current_node(args)?;
         for _ in 0..REDIRECTIONS_MAX {
             let Value::Error(text) = &value else { break };
-            let Some((is_ask, to)) = redirection(text).filter(|_| self.follows_redirects) else {
+            let Some(redirect) = Redirect::parse(text).filter(|_| self.follows_redirects) else {
                 break;
             };
-            let Some(endpoint) = self.endpoint.redirected(to) else {
-                break;
-            };
-            value = if is_ask {
+            let endpoint = self.endpoint.follow(&redirect);
+            value = if redirect.is_ask {
                 // ASK applies to this request only: the slot has not moved yet.
                 let mut link = Link::connect(
                     &endpoint,
@@ -176,7 +174,7 @@ impl Session {
     /// Tracks the session state to restore after a reconnect.
     fn track_state(&mut self, args: &[Vec<u8>], reply: &Value) {
         if let Value::Error(error) = reply {
-            self.is_in_transaction &= !error.starts_with("EXECABORT");
+            self.is_in_transaction &= Code::of(error) != Code::ExecAbort;
             return;
         }
         match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
@@ -330,31 +328,4 @@ pub(super) fn is_streaming(args: &[Vec<u8>]) -> bool {
         args[0].to_ascii_lowercase().as_slice(),
         b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor"
     )
-}
-
-/// Parses a `MOVED` or `ASK` error. Returns whether it is `ASK`, and the destination address.
-pub(super) fn redirection(error: &str) -> Option<(bool, &str)> {
-    let mut args = error.split(' ');
-    let is_ask = match args.next()? {
-        "MOVED" => false,
-        "ASK" => true,
-        _ => return None,
-    };
-    Some((is_ask, args.nth(1)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_redirections() {
-        assert_eq!(
-            redirection("MOVED 866 127.0.0.1:6480"),
-            Some((false, "127.0.0.1:6480"))
-        );
-        assert_eq!(redirection("ASK 866 :6480"), Some((true, ":6480")));
-        assert_eq!(redirection("ERR MOVED 1 2"), None);
-        assert_eq!(redirection("MOVED 1"), None);
-    }
 }

@@ -7,7 +7,7 @@ use crate::{ToolError, reply};
 use client::Endpoint;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use wire::Value;
+use wire::{Code, Redirect, Value};
 
 const CLIENT_NAME: &str = "corewheel-coordination";
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -16,17 +16,22 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Errors of a node that cannot serve now, although another may.
-const UNAVAILABLE: [&str; 6] = [
-    "READONLY",
-    "MOVED",
-    "CLUSTERDOWN",
-    "LOADING",
-    "TRYAGAIN",
-    "UNBLOCKED",
+const UNAVAILABLE: [Code; 6] = [
+    Code::ReadOnly,
+    Code::Moved,
+    Code::ClusterDown,
+    Code::Loading,
+    Code::TryAgain,
+    Code::Unblocked,
 ];
 
 /// The errors that guarantee that the command did not run.
-const REJECTED: [&str; 4] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING"];
+const REJECTED: [Code; 4] = [
+    Code::ReadOnly,
+    Code::Moved,
+    Code::ClusterDown,
+    Code::Loading,
+];
 
 /// Tries the known nodes in turn until one serves the command.
 pub(crate) struct FailoverLink {
@@ -108,7 +113,7 @@ impl FailoverLink {
             };
             let is_unavailable = matches!(
                 &error,
-                ToolError::Refused(text) if codes.iter().any(|code| text.starts_with(code))
+                ToolError::Refused(text) if codes.contains(&Code::of(text))
             );
             if failed_at.get_or_insert_with(Instant::now).elapsed() >= outage_max
                 || !(is_unavailable || (may_resend && matches!(error, ToolError::Unreachable(_))))
@@ -131,7 +136,7 @@ impl FailoverLink {
         let ToolError::Refused(text) = error else {
             return None;
         };
-        self.endpoints[0].redirected(text.strip_prefix("MOVED ")?.split_once(' ')?.1)
+        Some(self.endpoints[0].follow(&Redirect::parse_moved(text)?))
     }
 
     fn attempt(&mut self, mut link: Link, args: &[&[u8]]) -> Result<Value, ToolError> {

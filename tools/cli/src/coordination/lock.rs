@@ -19,7 +19,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
-use wire::Value;
+use wire::{Code, Value};
 
 const EXAMPLES: &str = "Examples:
   corewheel lock deploy -- ./deploy.sh              Wait for the lock, then run the script
@@ -89,7 +89,7 @@ fn lock(options: &LockOptions) -> Result<u8, ToolError> {
         &[b"LEASE.REVOKE", session.lease.as_bytes()],
         session.ttl / 4,
     ) {
-        Err(ToolError::Refused(text)) if text.starts_with("NOLEASE") => {}
+        Err(ToolError::Refused(text)) if Code::of(&text) == Code::NoLease => {}
         Err(error) => eprintln!("corewheel: cannot release the lock, so it will expire: {error}"),
         Ok(_) => {}
     }

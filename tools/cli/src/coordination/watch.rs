@@ -12,7 +12,7 @@ use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
-use wire::Value;
+use wire::{ServerError, Value};
 
 const EXAMPLES: &str = "Examples:
   corewheel watch /config/                     Current keys, then changes
@@ -94,11 +94,10 @@ fn print_large_revision(
     let ToolError::Refused(text) = &error else {
         return Err(error);
     };
-    let next = text
-        .strip_prefix("COMPACTED ")
-        .filter(|rest| rest.ends_with("with AFTER"))
-        .and_then(|rest| rest.split(' ').next());
-    let Some(next) = next.and_then(|next| next.parse::<i64>().ok()) else {
+    let ServerError::RevisionTooLarge { next } = ServerError::parse(text) else {
+        return Err(error);
+    };
+    let Ok(next) = i64::try_from(next) else {
         return Err(error);
     };
     let mut cursor = Vec::new();

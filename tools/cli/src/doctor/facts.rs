@@ -15,7 +15,7 @@ use client::Endpoint;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
-use wire::Value;
+use wire::{Code, Value};
 
 const NAME: &str = "corewheel-doctor";
 
@@ -131,9 +131,9 @@ fn requires_password(endpoint: &Endpoint, login: &Login) -> Option<bool> {
     };
     let mut link = Link::connect(endpoint, &anonymous, NAME, WaitPolicy::short()).ok()?;
     match link.call(&["PING"]).ok()? {
-        Value::Error(text) if text.starts_with("NOAUTH") => Some(true),
-        Value::Error(text) if text.starts_with("NOPERM") => Some(false),
-        Value::Error(text) if text.starts_with("LOADING") => None,
+        Value::Error(text) if Code::of(&text) == Code::NoAuth => Some(true),
+        Value::Error(text) if Code::of(&text) == Code::NoPerm => Some(false),
+        Value::Error(text) if Code::of(&text) == Code::Loading => None,
         // An error unrelated to a missing password.
         Value::Error(_) => login.password.is_some().then_some(true),
         _ => Some(false),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
-use wire::Value;
+use wire::{Code, Value};
 
 pub(super) const HELP: &str = "The program reads the payload from standard input, and gets \
     COREWHEEL_JOB_ID and COREWHEEL_JOB_ATTEMPT.
@@ -79,7 +79,7 @@ pub(super) fn run(options: &Work, link: &mut FailoverLink) -> Result<u8, ToolErr
         let job = claim.call(worker.link)?;
         if !reply::parts(&job).is_empty() {
             match worker.process(&job) {
-                Err(ToolError::Refused(text)) if text.starts_with("STALE") => {
+                Err(ToolError::Refused(text)) if Code::of(&text) == Code::Stale => {
                     eprintln!("corewheel: {text}")
                 }
                 outcome => outcome?,
@@ -134,7 +134,7 @@ impl Worker<'_> {
                 match result
                     .and_then(|result| request("JOB.ACK").arg("RESULT").arg(result).call(self.link))
                 {
-                    Err(ToolError::Refused(why)) if !why.starts_with("STALE") => {
+                    Err(ToolError::Refused(why)) if Code::of(&why) != Code::Stale => {
                         eprintln!("job {id}: the result is not stored: {why}");
                         request("JOB.ACK").call(self.link)
                     }

@@ -15,6 +15,7 @@ use serde_json::{Value as Json, json};
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
+use wire::Code;
 
 const SOURCE: &str = "Source";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -237,7 +238,7 @@ impl Importer<'_> {
                 ])) {
                     // rstmdb accepts malformed guards. The user has stored a corrected definition.
                     Err(ToolError::Refused(error))
-                        if error.starts_with("BAD_REQUEST")
+                        if Code::of(&error) == Code::BadRequest
                             && self.server.call(&stored).is_ok() =>
                     {
                         self.unchanged += 1

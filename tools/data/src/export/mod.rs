@@ -26,7 +26,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use target::{Support, Target};
 use upstream::{Address, Answer, Password, Peer};
-use wire::put_request;
+use wire::error::is_unknown_command;
+use wire::{Code, put_request};
 
 /// The environment variable for the source's password, as an alternative to a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
@@ -348,8 +349,8 @@ impl Export {
         let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
             Answer::Bulk(payload) => payload,
             // Functions were added in Redis 7.0.
-            Answer::Error(text) if text.starts_with("ERR unknown command") => return Ok(()),
-            Answer::Error(text) if text.starts_with("NOPERM") => {
+            Answer::Error(text) if is_unknown_command(&text) => return Ok(()),
+            Answer::Error(text) if Code::of(&text) == Code::NoPerm => {
                 eprintln!("functions are not exported: {text}");
                 return Ok(());
             }
@@ -474,7 +475,7 @@ impl Export {
             } else {
                 (self.peer.answer()?, self.peer.answer()?)
             };
-            if matches!(&value, Answer::Error(text) if text.starts_with("WRONGTYPE")) {
+            if matches!(&value, Answer::Error(text) if Code::of(&text) == Code::WrongType) {
                 others.push(*key);
             } else {
                 self.key(db, key, &expiry, value, reading)?;

@@ -4,6 +4,8 @@ use super::formats::Format;
 use crate::ToolError;
 use std::collections::BTreeMap;
 use upstream::{Answer, Peer};
+use wire::error::is_unknown_command;
+use wire::{Code, ServerError};
 
 /// A kind of data, the command that shows it in a database, and whether the reply shows any.
 type Probe = (&'static str, &'static [u8], fn(&Answer) -> bool);
@@ -25,7 +27,7 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {
         match peer.call(&[b"SELECT", db.as_bytes()])? {
-            Answer::Error(text) if text.starts_with("NOPERM") && text.contains("database") => {
+            Answer::Error(text) if ServerError::parse(&text) == ServerError::DatabaseDenied => {
                 continue;
             }
             Answer::Error(_) => break,
@@ -33,9 +35,9 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
         }
         for (kind, command, shows_any) in PROBES {
             match peer.call(&[command])? {
-                // Another group holds it.
+                // Another group holds it, or the server lacks the feature.
                 Answer::Error(text)
-                    if text.starts_with("MOVED") || text.starts_with("ERR unknown command") => {}
+                    if Code::of(&text) == Code::Moved || is_unknown_command(&text) => {}
                 Answer::Error(_) => databases.entry((kind, false)).or_default().push(db.clone()),
                 reply if shows_any(&reply) => {
                     databases.entry((kind, true)).or_default().push(db.clone())

@@ -13,12 +13,13 @@ use super::probe::{Scan, query, select};
 use crate::value::{Entry, Value};
 use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
-use shards::number::parse_i64;
+
 use shards::rdb;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use upstream::{Answer, replay_arguments};
 use wire::Args;
+use wire::number::parse_i64;
 
 /// About 1,100 years. A whole number of seconds, so that it can be added to an argument in either
 /// unit.

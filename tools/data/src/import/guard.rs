@@ -6,6 +6,7 @@ use crate::ToolError;
 use std::thread;
 use std::time::Duration;
 use upstream::Answer;
+use wire::Code;
 
 /// How often the importer asks again while the target restores the times of an earlier import.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,9 +48,9 @@ impl Import {
             let Answer::Error(error) = peer.call(&[b"CLIENT", b"RESTORE-EXPIRY", b"ON"])? else {
                 return Ok(Guard::Held);
             };
-            match error.split(' ').next() {
-                Some("ERR" | "NOPERM") => return Ok(Guard::Unavailable),
-                Some("TRYAGAIN") if !self.stop.is_wanted() => {}
+            match Code::of(&error) {
+                Code::Generic | Code::NoPerm => return Ok(Guard::Unavailable),
+                Code::TryAgain if !self.stop.is_wanted() => {}
                 _ => return Err(peer.refused(&error).into()),
             }
             if !std::mem::replace(&mut has_waited, true) {

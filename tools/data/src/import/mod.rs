@@ -750,7 +750,7 @@ impl Replay for Import {
             };
             for other in args
                 .iter_from(first)
-                .filter_map(shards::number::parse_u64)
+                .filter_map(wire::number::parse_u64)
                 .filter(|db| *db < u16::MAX.into())
             {
                 self.position.tally.db(other as u32);

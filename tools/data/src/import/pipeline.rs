@@ -6,7 +6,8 @@ use crate::ToolError;
 use crate::value::Value;
 use std::collections::{HashSet, VecDeque};
 use upstream::{Answer, Peer};
-use wire::put_request;
+use wire::error::is_unknown_command;
+use wire::{Code, ServerError, put_request};
 
 /// A batch is sent when it reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -204,7 +205,7 @@ impl Pipeline {
     ) -> Result<(), ToolError> {
         match (sent, answer) {
             (Sent::Select(_), Answer::Status(_)) => {}
-            (Sent::Select(db), Answer::Error(text)) if text.contains("out of range") => {
+            (Sent::Select(db), Answer::Error(text)) if is_missing_database(&text) => {
                 return Err(ToolError::new(format!(
                     "the {} has no database {db}; start it with more (--set databases=COUNT)",
                     self.peer.name
@@ -212,12 +213,12 @@ impl Pipeline {
             }
             (Sent::Key(db), Answer::Status(_)) => tally.db(db).stored += 1,
             (Sent::Key(db), Answer::Null) => tally.db(db).kept += 1,
-            (Sent::Key(db), Answer::Error(text)) if text.starts_with("BUSYKEY") => {
+            (Sent::Key(db), Answer::Error(text)) if Code::of(&text) == Code::BusyKey => {
                 tally.db(db).kept += 1
             }
             (Sent::Library, Answer::Bulk(_)) => tally.libraries.stored += 1,
             (Sent::Library, Answer::Error(text))
-                if text.starts_with("ERR Library '") && text.ends_with("already exists") =>
+                if matches!(ServerError::parse(&text), ServerError::LibraryExists { .. }) =>
             {
                 tally.libraries.kept += 1;
             }
@@ -237,19 +238,19 @@ impl Pipeline {
         text: &str,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
-        const FATAL: [&str; 9] = [
-            "OOM",
-            "MISCONF",
-            "NOAUTH",
-            "NOPERM",
-            "READONLY",
-            "LOADING",
-            "CLUSTERDOWN",
-            "MASTERDOWN",
-            "NOREPLICAS",
+        const FATAL: [Code; 9] = [
+            Code::OutOfMemory,
+            Code::Misconf,
+            Code::NoAuth,
+            Code::NoPerm,
+            Code::ReadOnly,
+            Code::Loading,
+            Code::ClusterDown,
+            Code::MasterDown,
+            Code::NoReplicas,
         ];
-        let code = text.split(' ').next().unwrap_or_default();
-        if matches!(code, "MOVED" | "ASK") {
+        let code = Code::of(text);
+        if matches!(code, Code::Moved | Code::Ask) {
             return Err(ToolError::new(format!(
                 "the import is incomplete: the target is part of a sharded cluster, and another \
                  server owns some keys ({text}); import into a single group, and add the others \
@@ -267,7 +268,7 @@ impl Pipeline {
             }
             Sent::Library => tally.skip("function library", &reason),
             Sent::Command { name, .. } => {
-                let reason = if reason.starts_with("ERR unknown command") {
+                let reason = if is_unknown_command(text) {
                     "the target has no such command"
                 } else {
                     &reason
@@ -278,4 +279,12 @@ impl Pipeline {
         }
         Ok(())
     }
+}
+
+/// Whether `SELECT` failed because of the database's number.
+fn is_missing_database(error: &str) -> bool {
+    matches!(
+        ServerError::parse(error),
+        ServerError::DatabaseOutOfRange | ServerError::NotInt32 | ServerError::NotInteger
+    )
 }

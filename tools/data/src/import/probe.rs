@@ -2,7 +2,7 @@
 
 use crate::ToolError;
 use upstream::{Answer, Peer};
-use wire::put_request;
+use wire::{ServerError, put_request};
 
 /// Request bytes sent before replies are read. Small enough for the socket buffers, so neither side
 /// blocks the other.
@@ -107,8 +107,12 @@ impl ExpiryRules {
         let mut rules = ExpiryRules::default();
         for probe in [[&b"SCAN"[..], b"0"], [b"PEXPIRETIME", b""]] {
             // An error about the key only means that the user is limited to other keys.
-            rules.denies_scan |=
-                matches!(peer.call(&probe)?, Answer::Error(error) if error.contains(" command"));
+            if let Answer::Error(error) = peer.call(&probe)? {
+                rules.denies_scan |= matches!(
+                    ServerError::parse(&error),
+                    ServerError::CommandDenied { .. } | ServerError::UnknownCommand { .. }
+                );
+            }
         }
         let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else {
             return Ok(rules);

@@ -14,7 +14,7 @@ use shards::shard::Cursor;
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use std::collections::HashSet;
 use upstream::replay_arguments;
-use wire::{Args, Proto, Reply};
+use wire::{Args, Proto, Reply, Value};
 
 /// Roughly how many input bytes are replayed.
 const SAMPLE_BYTES: u64 = 128 * 1024 * 1024;
@@ -93,11 +93,10 @@ impl Reference {
         };
         let expires_at_ms = found.deadline.map(|at| at.0);
         let reply = self.call(db, &request(&[b"DUMP", key])).ok()?;
-        let payload = reply
-            .splitn(2, |byte| *byte == b'\n')
-            .nth(1)?
-            .strip_suffix(b"\r\n")?;
-        Some(KeyState::of(&Decoded::of(payload)?.value(), expires_at_ms))
+        let Ok(Some((Value::Bulk(payload), _))) = Value::take(&reply) else {
+            return None;
+        };
+        Some(KeyState::of(&Decoded::of(&payload)?.value(), expires_at_ms))
     }
 
     fn db(&self, db: u32) -> Option<Db> {

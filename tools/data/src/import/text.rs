@@ -13,6 +13,7 @@ use shards::rdb;
 use shards::{EntryId, Kind};
 use std::io::{self, BufRead, Read};
 use std::path::Path;
+use wire::error::without_generic_code;
 
 /// The CSV header must be within this many bytes of the start.
 const HEAD_BYTES: usize = 64 * 1024;
@@ -406,10 +407,7 @@ fn decode_value(
         "" | "string" => return Ok(Decoded::Basic(rdb::Decoded::String(bytes(text)?.into()))),
         _ if is_document_type(kind) => {
             let describe = |error: shards::json::Error| {
-                format!(
-                    "{} of the value",
-                    error.to_string().trim_start_matches("ERR ")
-                )
+                format!("{} of the value", without_generic_code(&error.to_string()))
             };
             return Document::parse(&bytes(text)?)
                 .map(Decoded::Json)

@@ -6,7 +6,7 @@ use client::TlsConfig;
 use gateway::etcd_messages::KeyValue;
 use std::collections::BTreeSet;
 use upstream::{Address, Answer, Password, Peer, UpstreamError};
-use wire::put_request;
+use wire::{Code, Redirect, ServerError, put_request};
 
 /// The limits of one request, which are within those of a transaction.
 const REQUEST_CHANGES_MAX: usize = 10_000;
@@ -17,14 +17,14 @@ const LOAD_BYTES: usize = 1 << 20;
 const PIPELINE_MAX: usize = 256;
 const REDIRECTS_MAX: usize = 8;
 
-const TRANSIENT_ERRORS: &[&str] = &[
-    "BUSY",
-    "CLUSTERDOWN",
-    "LOADING",
-    "MASTERDOWN",
-    "MOVED",
-    "READONLY",
-    "TRYAGAIN",
+const TRANSIENT_ERRORS: &[Code] = &[
+    Code::Busy,
+    Code::ClusterDown,
+    Code::Loading,
+    Code::MasterDown,
+    Code::Moved,
+    Code::ReadOnly,
+    Code::TryAgain,
 ];
 
 pub(super) struct TargetAddress {
@@ -110,21 +110,14 @@ impl Target {
                     address.tls.as_ref(),
                 )?;
                 if let Some(name) = &address.namespace {
-                    peer.demand(&[b"SELECT", name.as_bytes()])
-                        .map_err(|mut error| {
-                            if error.text.contains("not an integer") {
-                                error.text =
-                                    format!("the target has no namespace {name}; create it first");
-                            }
-                            error
-                        })?;
+                    select_namespace(&mut peer, name)?;
                 }
                 let leader = match peer.call(&[b"LEASE.RENEW", b"0"])? {
-                    Answer::Error(text) if text.starts_with("MOVED") => {
-                        text.rsplit(' ').next().map(str::to_owned)
-                    }
-                    Answer::Error(text) if text.starts_with("READONLY") => {
+                    Answer::Error(text) if Code::of(&text) == Code::ReadOnly => {
                         leader_in(&peer.info("replication")?)
+                    }
+                    Answer::Error(text) => {
+                        Redirect::parse_moved(&text).map(|redirect| redirect.address())
                     }
                     _ => None,
                 };
@@ -326,13 +319,10 @@ impl Target {
             Answer::Error(text) => text,
             answer => return Ok(answer),
         };
-        let (code, error) = (
-            text.split(' ').next().unwrap_or_default(),
-            self.peer.refused(&text),
-        );
-        Err(match code {
-            "DIVERGED" => Failure::Outdated(error.text),
-            _ if TRANSIENT_ERRORS.contains(&code) => Failure::Transient(error.text),
+        let error = self.peer.refused(&text);
+        Err(match Code::of(&text) {
+            Code::Diverged => Failure::Outdated(error.text),
+            code if TRANSIENT_ERRORS.contains(&code) => Failure::Transient(error.text),
             _ => Failure::Fatal(error.into()),
         })
     }
@@ -340,6 +330,18 @@ impl Target {
     fn unexpected(&self) -> Failure {
         Failure::Fatal(ToolError::from(self.peer.nonsense()))
     }
+}
+
+fn select_namespace(peer: &mut Peer, name: &str) -> Result<(), UpstreamError> {
+    let Answer::Error(text) = peer.call(&[b"SELECT", name.as_bytes()])? else {
+        return Ok(());
+    };
+    Err(match ServerError::parse(&text) {
+        ServerError::NotInteger => UpstreamError::new(format!(
+            "the target has no namespace {name}; create it first"
+        )),
+        _ => peer.refused(&text),
+    })
 }
 
 fn lost(error: UpstreamError) -> Failure {
