@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use wire::Value;
+use wire::{Redirect, Value};
 
 use crate::control::Control;
 
@@ -90,7 +90,7 @@ impl Layout {
     }
 }
 
-/// A `MOVED` or `ASK` error reply.
+/// A [`Redirect`] that outlives the buffer of its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Redirection {
     /// `ASK` applies to one request; `MOVED` is permanent.
@@ -106,24 +106,12 @@ pub(crate) struct Redirection {
 impl Redirection {
     /// Parses `MOVED 3999 127.0.0.1:6381` or `ASK ...`.
     pub(crate) fn parse(text: &[u8]) -> Option<Redirection> {
-        let text = std::str::from_utf8(text).ok()?;
-        let mut fields = text.split(' ');
-        let is_ask = match fields.next()? {
-            "MOVED" => false,
-            "ASK" => true,
-            _ => return None,
-        };
-        let slot = fields
-            .next()?
-            .parse()
-            .ok()
-            .filter(|&slot| usize::from(slot) < SLOT_COUNT)?;
-        let (host, port) = fields.next()?.rsplit_once(':')?;
+        let redirect = Redirect::parse(std::str::from_utf8(text).ok()?)?;
         Some(Redirection {
-            is_ask,
-            slot,
-            host: host.to_string(),
-            port: port.parse().ok()?,
+            is_ask: redirect.is_ask,
+            slot: redirect.slot.0,
+            host: redirect.host.to_owned(),
+            port: redirect.port,
         })
     }
 }

@@ -3,7 +3,7 @@
 //! The template is parsed once and filled in for each request. Encoding allocates only to grow the
 //! output buffer.
 
-use crate::request::{KeyName, Op, Payload, write_number};
+use crate::request::{KeyName, Op, Payload, resp};
 
 /// Placeholder for the operation's key, as in memtier_benchmark.
 const KEY: &str = "__key__";
@@ -43,12 +43,13 @@ impl Command {
         if args.first().is_none_or(String::is_empty) {
             return Err("no command given; example: 'LPUSH mylist __data__'".to_string());
         }
-        let mut frame = format!("*{}\r\n", args.len()).into_bytes();
+        let mut frame = Vec::new();
+        resp(&mut frame).array(args.len());
         let mut parts = Vec::new();
         for arg in &args {
             let pieces = pieces(arg);
             if let [] | [Piece::Text(_)] = pieces.as_slice() {
-                frame.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
+                resp(&mut frame).bulk(arg.as_bytes());
             } else {
                 parts.extend([
                     Part::Frame(std::mem::take(&mut frame)),
@@ -87,9 +88,7 @@ impl Command {
                 Piece::Data => op.size,
                 Piece::RandInt => number.bytes(),
             };
-            out.push(b'$');
-            write_number(pieces.iter().map(bytes_of).sum::<usize>() as u64, out);
-            out.extend_from_slice(b"\r\n");
+            resp(out).bulk_header(pieces.iter().map(bytes_of).sum());
             for piece in pieces {
                 match piece {
                     Piece::Text(text) => out.extend_from_slice(text),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
 use time::format_description::well_known::Rfc3339;
-use wire::Value;
+use wire::{Code, Value};
 
 use crate::control::Control;
 use crate::machine;
@@ -212,9 +212,10 @@ fn fetch_info(control: &mut Control, protocol: Protocol) -> Result<InfoFields, S
                 .map(pair)
                 .collect()),
             Value::Error(text)
-                if ["NOAUTH", "WRONGPASS", "DENIED"]
-                    .iter()
-                    .any(|code| text.starts_with(code)) =>
+                if matches!(
+                    Code::of(&text),
+                    Code::NoAuth | Code::WrongPass | Code::Denied
+                ) =>
             {
                 Err(format!(
                     "the target requires a password ({text}); use --password-file"

@@ -7,9 +7,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Instant;
 
+use wire::borrowed::{self, Answer};
+
 use crate::cluster::Redirection;
 use crate::port::{Sink, Verdict};
-use crate::reply::{self, Answer, Malformed};
+use crate::reply::{self, Malformed, Unparsed};
 use crate::request::{Encoder, Op, Protocol};
 use crate::tally::{Interval, Tally};
 use crate::workload::{KIND_COUNT, Kind, Sizes};
@@ -261,18 +263,19 @@ impl Flight {
         let mut needed = 1;
         while at < bytes.len() {
             let parsed = match self.protocol {
-                Protocol::Resp => reply::resp(&bytes[at..])?,
-                Protocol::Memcached => reply::memcached(&bytes[at..])?,
+                Protocol::Resp => reply::resp(&bytes[at..]),
+                Protocol::Memcached => reply::memcached(&bytes[at..]),
             };
             match parsed {
-                Ok(reply) => {
-                    at += reply.bytes;
-                    self.complete(slot, reply.answer, now_ns)?;
+                Ok((answer, length)) => {
+                    at += length;
+                    self.complete(slot, answer, now_ns)?;
                 }
-                Err(partial) => {
-                    needed = partial.bytes_min;
+                Err(Unparsed::Incomplete { bytes_min }) => {
+                    needed = bytes_min;
                     break;
                 }
+                Err(Unparsed::Malformed(malformed)) => return Err(malformed),
             }
         }
         self.flush_burst(now_ns);
@@ -343,7 +346,7 @@ impl Flight {
         match (self.protocol, answer) {
             (Protocol::Resp, Answer::Many(bytes)) => {
                 let (encoder, sizes, tally) = (&self.encoder, &self.sizes, &mut self.tally);
-                reply::values(bytes, |index, value| {
+                borrowed::values(bytes, |index, value| {
                     let Some(value) = value else { return };
                     found += 1;
                     if pending.check {

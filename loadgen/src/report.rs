@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
+use wire::Code;
 
 use crate::environment::{Machine, Target, now_utc};
 use crate::pass::Outcome;
@@ -400,7 +401,7 @@ fn notes(pass: &PassPlan, outcome: &Outcome, report: &Report) -> Vec<String> {
                 .errors
                 .samples
                 .iter()
-                .any(|sample| sample.starts_with("MOVED "))
+                .any(|sample| Code::of(sample) == Code::Moved)
         {
             "; the target is a cluster, so use --cluster"
         } else {

@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
+use wire::number::{Digits, write_u64};
 use wire::slot::Slot;
+use wire::{Proto, Reply};
 
 use crate::command::Command;
 use crate::random::{Random, mix64};
@@ -204,15 +206,21 @@ impl Encoder {
             digits: key.digits,
         };
         let head = |argc: usize, verb: &str, key: &KeyName| match protocol {
-            Protocol::Resp => format!(
-                "*{argc}\r\n${}\r\n{verb}\r\n${}\r\n",
-                verb.len(),
-                key.bytes()
-            )
-            .into_bytes(),
+            Protocol::Resp => {
+                let mut head = Vec::new();
+                let mut request = resp(&mut head);
+                request.array(argc);
+                request.bulk(verb.as_bytes());
+                request.bulk_header(key.bytes());
+                head
+            }
             Protocol::Memcached => format!("{} ", verb.to_ascii_lowercase()).into_bytes(),
         };
         let memcached = protocol == Protocol::Memcached;
+        let mut key_head = Vec::new();
+        if !memcached {
+            resp(&mut key_head).bulk_header(key.bytes());
+        }
         Encoder {
             protocol,
             get: head(2, "GET", &key),
@@ -223,10 +231,7 @@ impl Encoder {
             exists: head(2, "EXISTS", &key),
             expire: head(3, if memcached { "TOUCH" } else { "PEXPIRE" }, &key),
             ttl: head(2, "PTTL", &key),
-            key_head: match protocol {
-                Protocol::Resp => format!("${}\r\n", key.bytes()).into_bytes(),
-                Protocol::Memcached => Vec::new(),
-            },
+            key_head,
             key,
             counter,
             payload,
@@ -307,24 +312,21 @@ impl Encoder {
                     &self.set
                 });
                 self.key.write(key, out);
-                out.extend_from_slice(b"\r\n$");
-                write_number(size as u64, out);
                 out.extend_from_slice(b"\r\n");
-                out.extend_from_slice(self.payload.of(key, size));
+                let mut request = resp(out);
+                request.bulk(self.payload.of(key, size));
                 if let Some(ms) = ttl_ms {
-                    out.extend_from_slice(b"\r\n$2\r\nPX\r\n");
-                    write_bulk_number(ms, out);
-                } else {
-                    out.extend_from_slice(b"\r\n");
+                    request.bulk(b"PX");
+                    request.bulk(Digits::of_u64(ms).as_bytes());
                 }
             }
             Protocol::Memcached => {
                 out.extend_from_slice(&self.set);
                 self.key.write(key, out);
                 out.extend_from_slice(b" 0 ");
-                write_number(ttl_ms.map_or(0, seconds_up), out);
+                write_u64(out, ttl_ms.map_or(0, seconds_up));
                 out.push(b' ');
-                write_number(size as u64, out);
+                write_u64(out, size as u64);
                 out.extend_from_slice(b"\r\n");
                 out.extend_from_slice(self.payload.of(key, size));
                 out.extend_from_slice(b"\r\n");
@@ -347,11 +349,11 @@ impl Encoder {
         match self.protocol {
             Protocol::Resp => {
                 out.extend_from_slice(b"\r\n");
-                write_bulk_number(ttl_ms, out);
+                resp(out).bulk(Digits::of_u64(ttl_ms).as_bytes());
             }
             Protocol::Memcached => {
                 out.push(b' ');
-                write_number(seconds_up(ttl_ms), out);
+                write_u64(out, seconds_up(ttl_ms));
                 out.extend_from_slice(b"\r\n");
             }
         }
@@ -360,9 +362,9 @@ impl Encoder {
     fn mget(&self, op: &Op, out: &mut Vec<u8>) {
         match self.protocol {
             Protocol::Resp => {
-                out.push(b'*');
-                write_number(u64::from(op.run) + 1, out);
-                out.extend_from_slice(b"\r\n$4\r\nMGET\r\n");
+                let mut request = resp(out);
+                request.array(op.run as usize + 1);
+                request.bulk(b"MGET");
                 for key in op.key..op.key + u64::from(op.run) {
                     self.encode_key(&self.key_head, &self.key, key, out);
                 }
@@ -379,16 +381,12 @@ impl Encoder {
     }
 
     fn mset(&self, op: &Op, out: &mut Vec<u8>) {
-        out.push(b'*');
-        write_number(u64::from(op.run) * 2 + 1, out);
-        out.extend_from_slice(b"\r\n$4\r\nMSET\r\n");
+        let mut request = resp(out);
+        request.array(op.run as usize * 2 + 1);
+        request.bulk(b"MSET");
         for key in op.key..op.key + u64::from(op.run) {
             self.encode_key(&self.key_head, &self.key, key, out);
-            out.push(b'$');
-            write_number(op.size as u64, out);
-            out.extend_from_slice(b"\r\n");
-            out.extend_from_slice(self.payload.of(key, op.size));
-            out.extend_from_slice(b"\r\n");
+            resp(out).bulk(self.payload.of(key, op.size));
         }
     }
 }
@@ -399,30 +397,10 @@ fn seconds_up(ms: u64) -> u64 {
     ms.div_ceil(1000)
 }
 
+/// A request is encoded like a RESP2 array of bulk strings.
 #[inline]
-pub(crate) fn write_number(number: u64, out: &mut Vec<u8>) {
-    let mut digits = [0u8; 20];
-    let mut at = 20;
-    let mut left = number;
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (left % 10) as u8;
-        left /= 10;
-        if left == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
-}
-
-/// `$len\r\nnumber\r\n`.
-fn write_bulk_number(number: u64, out: &mut Vec<u8>) {
-    let digits = number.checked_ilog10().unwrap_or(0) + 1;
-    out.push(b'$');
-    write_number(u64::from(digits), out);
-    out.extend_from_slice(b"\r\n");
-    write_number(number, out);
-    out.extend_from_slice(b"\r\n");
+pub(crate) fn resp(out: &mut Vec<u8>) -> Reply<'_> {
+    Reply::new(out, Proto::Resp2)
 }
 
 #[cfg(test)]
@@ -529,17 +507,6 @@ mod tests {
             prop_assert_eq!(
                 String::from_utf8(out).unwrap(),
                 format!("k{number:0digits$}")
-            );
-        }
-
-        #[test]
-        fn numbers_are_decimal(number: u64) {
-            let mut out = Vec::new();
-            write_bulk_number(number, &mut out);
-            let text = number.to_string();
-            prop_assert_eq!(
-                String::from_utf8(out).unwrap(),
-                format!("${}\r\n{text}\r\n", text.len())
             );
         }
     }

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use client::Stream;
 use serde::Serialize;
+use wire::borrowed::Answer;
 
 use crate::machine;
 use crate::plan::{BATCH_BYTES_MAX, Plan};
 use crate::random::Random;
-use crate::reply::{self, Answer};
+use crate::reply::{self, Unparsed};
 use crate::request::{Encoder, Op, Payload, Protocol};
 use crate::workload::Kind;
 
@@ -190,28 +191,24 @@ impl Cache {
         };
         let (mut missed, mut answered, mut start, mut end) = (Vec::new(), 0, 0, 0);
         while answered < ops.len() {
-            match parse(&self.buffer[start..end]).map_err(|malformed| malformed.to_string())? {
-                Ok(reply) => {
-                    match reply.answer {
+            match parse(&self.buffer[start..end]) {
+                Err(Unparsed::Malformed(malformed)) => return Err(malformed.to_string()),
+                Ok((answer, length)) => {
+                    match answer {
                         Answer::Error(text) => {
                             return Err(String::from_utf8_lossy(text).into_owned());
                         }
                         Answer::Missing => missed.push(ops[answered]),
                         _ => {}
                     }
-                    answered += usize::from(reply.answer != Answer::Push);
-                    start += reply.bytes;
+                    answered += usize::from(answer != Answer::Push);
+                    start += length;
                 }
-                Err(partial) => {
+                Err(Unparsed::Incomplete { bytes_min }) => {
                     self.buffer.copy_within(start..end, 0);
                     (start, end) = (0, end - start);
-                    self.buffer.resize(
-                        self.buffer
-                            .len()
-                            .max(partial.bytes_min)
-                            .max(end + READ_BYTES),
-                        0,
-                    );
+                    self.buffer
+                        .resize(self.buffer.len().max(bytes_min).max(end + READ_BYTES), 0);
                     end += match self
                         .stream
                         .read(&mut self.buffer[end..])
