@@ -2,7 +2,7 @@
 //! corrupt input must not panic. `COREWHEEL_FUZZ_SEED` selects other cases.
 
 use crate::corewheel::dump::Value;
-use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::resp::Reply;
 use crate::mirror::key;
 use crate::postgres::pgoutput::{self, Datum, Event, Lsn};
 use crate::sink::page::Page;
@@ -10,6 +10,7 @@ use crate::sink::value;
 use crate::url::Url;
 use fastrand::Rng;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use wire::ArgList;
 
 const FRAGMENTS: [&str; 14] = [
     "", "a", "é", ":", "%", "%3A", "%25", "3A", "\r\n", "@", "/", "?", "[", "-1",
@@ -34,7 +35,7 @@ fn resp_replies() {
         assert!(Reply::read(&mut format!("{kind}{}\r\n", u64::MAX).as_bytes()).is_err());
     }
     for_each_case(|rng, texts| {
-        let bytes = Args::of(texts).request();
+        let bytes = ArgList::of(texts).request();
         assert_eq!(
             Reply::read(&mut &bytes[..])
                 .unwrap()
@@ -130,7 +131,7 @@ fn sink_pages() {
             "*6\r\n+cursor\r\n:9\r\n:2\r\n:1\r\n*1\r\n:255\r\n*2\r\n*1\r\n+k\r\n*5\r\n+k\r\n\
              +{kind}\r\n:7\r\n:0\r\n"
         );
-        let bytes = [head.into_bytes(), Args::of(&[texts[0], "1.5"]).request()].concat();
+        let bytes = [head.into_bytes(), ArgList::of(&[texts[0], "1.5"]).request()].concat();
         let page = Page::parse(&Reply::read(&mut &bytes[..]).unwrap()).unwrap();
         assert_eq!(
             page.changes[&b"k"[..]]

@@ -5,12 +5,13 @@
 
 use super::connection::{Config, Connection};
 use super::partition;
-use super::resp::{Args, Reply};
+use super::resp::Reply;
 use crate::error::{Backoff, Error, Result};
 use crate::stream::Address;
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Mutex};
+use wire::{ArgList, Code, Redirect, ServerError};
 
 pub(crate) struct Cluster {
     pub(crate) config: Arc<Config>,
@@ -89,14 +90,14 @@ impl Cluster {
 
     /// Sends a lease or lock command. These all belong to one partition, which the first redirect
     /// reveals.
-    pub(crate) fn call_lock_service(&mut self, args: &Args) -> Result<Reply> {
+    pub(crate) fn call_lock_service(&mut self, args: &ArgList) -> Result<Reply> {
         loop {
             let asked = self.lock_partition;
             let connection = self.owner(asked)?;
             connection.send(&args.request())?;
             let reply = connection.receive_unchecked()?;
             match reply.redirect() {
-                Some((slot, _)) if partition::of_slot(slot) != asked => {
+                Some(Redirect { slot, .. }) if partition::of_slot(slot) != asked => {
                     self.lock_partition = partition::of_slot(slot)
                 }
                 _ => return connection.check(reply),
@@ -109,7 +110,7 @@ impl Cluster {
     pub(crate) fn scatter(
         &mut self,
         partitions: impl Iterator<Item = usize>,
-        request: impl Fn(&[usize]) -> Args,
+        request: impl Fn(&[usize]) -> ArgList,
     ) -> Result<Vec<(Vec<usize>, Reply)>> {
         let shares = self.by_group(partitions);
         for share in &shares {
@@ -191,11 +192,11 @@ impl Cluster {
             Address::parse(&format!("{}:{}", host.text(), port.text()))
         };
         let no_leader = Error::Transient(format!("Corewheel at {node} has no leader"));
-        let mut role = connection.call(&Args::of(&["ROLE"]))?;
+        let mut role = connection.call(&ArgList::of(&["ROLE"]))?;
         if let ("slave", Some(leader)) = (role.item(0).text(), address(role.item(1), role.item(2)))
         {
             node = leader;
-            role = self.node(node.clone())?.call(&Args::of(&["ROLE"]))?;
+            role = self.node(node.clone())?.call(&ArgList::of(&["ROLE"]))?;
         }
         if role.item(0).text() != "master" {
             return Err(no_leader);
@@ -203,14 +204,14 @@ impl Cluster {
         let probes: Vec<u8> = self
             .partition_keys
             .iter()
-            .flat_map(|key| Args::of(&["EXISTS", key]).request())
+            .flat_map(|key| ArgList::of(&["EXISTS", key]).request())
             .collect();
         let connection = self.node(node.clone())?;
         connection.send(&probes)?;
         let read_owner = |_| match connection.receive_unchecked()? {
-            Reply::Error(text) if text.starts_with("CLUSTERDOWN") => Ok(None),
+            Reply::Error(text) if Code::of(&text) == Code::ClusterDown => Ok(None),
             reply => match reply.redirect() {
-                Some((_, leader)) => Ok(Address::parse(leader)),
+                Some(leader) => Ok(Address::parse(&leader.address())),
                 None => connection.check(reply).map(|_| Some(node.clone())),
             },
         };
@@ -245,11 +246,12 @@ impl Cluster {
 
 /// Null for a standalone server.
 fn replica_set_status(connection: &mut Connection) -> Result<serde_json::Value> {
-    match connection.call(&Args::of(&["REPLICASET", "STATUS"])) {
-        Err(Error::Fatal(text)) if text.contains("not part of a replica set") => {
+    connection.send(&ArgList::of(&["REPLICASET", "STATUS"]).request())?;
+    match connection.receive_unchecked()? {
+        Reply::Error(text) if ServerError::parse(&text) == ServerError::NotReplicaSet => {
             Ok(serde_json::Value::Null)
         }
-        reply => serde_json::from_slice(reply?.bytes())
+        reply => serde_json::from_slice(connection.check(reply)?.bytes())
             .map_err(|error| Error::Fatal(format!("invalid replica set status: {error}"))),
     }
 }

@@ -1,6 +1,6 @@
 //! The flags that name a Corewheel server, and an authenticated connection to one node.
 
-use super::resp::{Args, Reply};
+use super::resp::Reply;
 use crate::error::{Error, Result};
 use crate::stream::{Address, Stream};
 use crate::tls::{TlsFiles, Verify};
@@ -9,6 +9,7 @@ use std::io::BufReader;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use wire::{ArgList, Code, ServerError};
 
 /// Short, so that a frozen node does not delay the search for the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,7 +65,7 @@ pub(crate) struct ServerOptions {
 pub(crate) struct Config {
     pub(crate) seeds: Vec<Address>,
     pub(crate) namespace: String,
-    auth: Option<Args>,
+    auth: Option<ArgList>,
     tls: Option<Arc<rustls::ClientConfig>>,
     sni: Option<String>,
 }
@@ -103,7 +104,7 @@ impl ServerOptions {
                 .or(url.database)
                 .unwrap_or("0".into()),
             auth: password.map(|password| {
-                Args::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])
+                ArgList::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])
             }),
             tls: is_tls
                 .then(|| self.tls.load(Verify::ChainAndName))
@@ -136,7 +137,7 @@ impl Connection {
             connection.call(auth)?;
         }
         connection
-            .call(&Args::of(&["SELECT", &config.namespace]))
+            .call(&ArgList::of(&["SELECT", &config.namespace]))
             .map_err(|error| match error {
                 Error::Fatal(_) => {
                     error.about(format!("cannot select namespace {}", config.namespace))
@@ -151,7 +152,7 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(crate) fn call(&mut self, args: &Args) -> Result<Reply> {
+    pub(crate) fn call(&mut self, args: &ArgList) -> Result<Reply> {
         self.send(&args.request())?;
         self.receive()
     }
@@ -177,13 +178,30 @@ impl Connection {
         let Reply::Error(text) = reply else {
             return Ok(reply);
         };
-        let kind = match text.split(' ').next().unwrap_or_default() {
-            "FENCED" | "NOLEASE" => Error::Fenced,
-            "STALE" => Error::Stale,
-            "MOVED" | "CROSSSLOT" | "READONLY" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN"
-            | "LOADING" => Error::Transient,
-            "OOM" | "MISCONF" | "NOREPLICAS" | "BUSY" | "LIMIT" | "NOSINK" => Error::Transient,
-            _ if text.starts_with("ERR max number of clients") => Error::Transient,
+        let is_full = matches!(
+            ServerError::parse(&text),
+            ServerError::TooManyClients { .. }
+        );
+        let kind = match Code::of(&text) {
+            Code::Other if wire::error::split(&text).0 == "FENCED" => Error::Fenced,
+            Code::NoLease => Error::Fenced,
+            Code::Stale => Error::Stale,
+            // Another node may serve the request.
+            Code::Moved
+            | Code::CrossSlot
+            | Code::ReadOnly
+            | Code::ClusterDown
+            | Code::MasterDown
+            | Code::TryAgain
+            | Code::Loading => Error::Transient,
+            // This node may serve it later.
+            Code::OutOfMemory
+            | Code::Misconf
+            | Code::NoReplicas
+            | Code::Busy
+            | Code::Limit
+            | Code::NoSink => Error::Transient,
+            _ if is_full => Error::Transient,
             _ => Error::Fatal,
         };
         Err(kind(text).about(&self.label))

@@ -2,7 +2,7 @@
 //! fence its writes with the token.
 
 use super::cluster::Cluster;
-use super::resp::{Args, Reply};
+use super::resp::Reply;
 use crate::error::{Error, Result};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::cell::Cell;
@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use wire::ArgList;
 
 /// How long a stopping process tries to release its lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,7 +32,7 @@ pub(crate) struct Lock {
 impl Lock {
     /// Waits for as long as another connector holds the lock.
     pub(crate) fn acquire(mut cluster: Cluster, name: &str, ttl: Duration) -> Result<Lock> {
-        let grant = Args::of(&["LEASE.GRANT", &ttl.as_millis().to_string()]);
+        let grant = ArgList::of(&["LEASE.GRANT", &ttl.as_millis().to_string()]);
         let lease = cluster
             .retry(|cluster| cluster.call_lock_service(&grant))?
             .item(1)
@@ -55,7 +56,7 @@ impl Lock {
             renewer,
             _stop_renewing,
         };
-        let acquire = Args::of(&["LOCK.ACQUIRE", name, &lock.lease, "BLOCK", "1000", "STAY"]);
+        let acquire = ArgList::of(&["LOCK.ACQUIRE", name, &lock.lease, "BLOCK", "1000", "STAY"]);
         for attempt in 0u64.. {
             match lock
                 .cluster
@@ -127,7 +128,7 @@ pub(crate) fn release_on_signal(cluster: Cluster) -> Result<()> {
 
 fn renew(cluster: &mut Cluster, lease: &str) -> Result<()> {
     cluster
-        .retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.RENEW", lease])))
+        .retry(|cluster| cluster.call_lock_service(&ArgList::of(&["LEASE.RENEW", lease])))
         .map(drop)
 }
 
@@ -137,8 +138,9 @@ fn revoke(mut cluster: Cluster, lease: Option<String>) {
     let (done, finished) = mpsc::channel();
     thread::spawn(move || {
         done.send(
-            cluster
-                .retry(|cluster| cluster.call_lock_service(&Args::of(&["LEASE.REVOKE", &lease]))),
+            cluster.retry(|cluster| {
+                cluster.call_lock_service(&ArgList::of(&["LEASE.REVOKE", &lease]))
+            }),
         )
     });
     let _ = finished.recv_timeout(RELEASE_TIMEOUT);

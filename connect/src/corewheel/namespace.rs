@@ -2,8 +2,8 @@
 
 use super::cluster::Cluster;
 use super::partition;
-use super::resp::Args;
 use crate::error::Result;
+use wire::ArgList;
 
 #[derive(Default)]
 pub(crate) struct Settings {
@@ -16,7 +16,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Asks every group's leader, because each node has its own `maxmemory-policy`.
     pub(crate) fn read(cluster: &mut Cluster) -> Result<Settings> {
-        let request = Args::of(&["NAMESPACE", "INFO", &cluster.config.namespace]);
+        let request = ArgList::of(&["NAMESPACE", "INFO", &cluster.config.namespace]);
         let mut settings = Settings::default();
         for partitions in cluster.by_group(0..partition::COUNT) {
             let leader = cluster.owner(partitions[0])?;
@@ -27,15 +27,10 @@ impl Settings {
                     .find(|pair| pair[0].text() == name)
                     .map_or("", |pair| pair[1].text())
             };
-            let keeps_keys = match option("eviction") {
-                "default" => leader
-                    .call(&Args::of(&["INFO", "memory"]))?
-                    .text()
-                    .lines()
-                    .any(|line| line == "maxmemory_policy:noeviction"),
-                policy => policy == "noeviction",
-            };
-            settings.evicts |= !keeps_keys;
+            settings.evicts |= wire::eviction::evicts(option("eviction"), || {
+                let memory = leader.call(&ArgList::of(&["INFO", "memory"]));
+                memory.map(|memory| memory.text().to_owned())
+            })?;
             settings.expires |= option("default-ttl") != "0" || !option("retention").is_empty();
         }
         Ok(settings)

@@ -1,23 +1,16 @@
 //! Partitions: the ranges of hash slots that move between groups as a unit.
 
-use crc::{CRC_16_XMODEM, Crc};
+use wire::slot::{SLOT_COUNT, Slot};
 
 pub(crate) const COUNT: usize = 256;
-const SLOTS: usize = 16384;
-static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+const SLOTS_PER_PARTITION: usize = SLOT_COUNT as usize / COUNT;
 
-pub(crate) fn of_slot(slot: usize) -> usize {
-    slot % SLOTS / (SLOTS / COUNT)
+pub(crate) fn of_slot(slot: Slot) -> usize {
+    usize::from(slot.0) / SLOTS_PER_PARTITION
 }
 
 pub(crate) fn of_key(key: &[u8]) -> usize {
-    let after_brace = key.splitn(2, |byte| *byte == b'{').nth(1);
-    let tag =
-        after_brace.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
-    of_slot(
-        CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key))
-            .into(),
-    )
+    of_slot(Slot::of(key))
 }
 
 /// One key in each partition, in order. `prefix` must not contain a brace.

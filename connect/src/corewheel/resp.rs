@@ -1,48 +1,10 @@
-//! RESP2 requests and replies. Memory grows with the bytes received, never with a declared length.
+//! RESP2 replies, reduced to the distinctions that the connectors make.
 
-use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::io::{self, BufRead, ErrorKind};
+use wire::reader::{ReadError, Reader};
+use wire::{Redirect, Value};
 
-const LINE_BYTES_MAX: u64 = 64 << 10;
-const DEPTH_MAX: u32 = 8;
-
-/// The encoded arguments of a request, or of a part of one.
-#[derive(Default)]
-pub(crate) struct Args {
-    count: usize,
-    bytes: Vec<u8>,
-}
-
-impl Args {
-    pub(crate) fn of(arguments: &[&str]) -> Args {
-        let mut args = Args::default();
-        arguments.iter().for_each(|argument| args.push(argument));
-        args
-    }
-
-    pub(crate) fn push(&mut self, argument: impl AsRef<[u8]>) {
-        self.count += 1;
-        let _ = write!(self.bytes, "${}\r\n", argument.as_ref().len());
-        self.bytes.extend_from_slice(argument.as_ref());
-        self.bytes.extend_from_slice(b"\r\n");
-    }
-
-    pub(crate) fn append(&mut self, other: &Args) {
-        self.count += other.count;
-        self.bytes.extend_from_slice(&other.bytes);
-    }
-
-    pub(crate) fn count(&self) -> usize {
-        self.count
-    }
-
-    pub(crate) fn size_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
-    pub(crate) fn request(&self) -> Vec<u8> {
-        [format!("*{}\r\n", self.count).as_bytes(), &self.bytes].concat()
-    }
-}
+const RESP2_TYPES: &[u8] = b"+-:$*";
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Reply {
@@ -55,45 +17,43 @@ pub(crate) enum Reply {
 
 impl Reply {
     pub(crate) fn read(input: &mut impl BufRead) -> io::Result<Reply> {
-        Reply::read_nested(input, 0)
-    }
-
-    fn read_nested(input: &mut impl BufRead, depth: u32) -> io::Result<Reply> {
         let invalid = || {
             io::Error::new(
                 ErrorKind::InvalidData,
                 "the reply is not RESP; check the port, and whether it requires TLS",
             )
         };
-        let mut line = Vec::new();
-        input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-        if line.first().is_some_and(|kind| !b"+-:$*".contains(kind)) {
-            return Err(invalid());
+        // Another protocol's server may close the connection without ending a line. That must not
+        // pass for an outage, which is retried.
+        match input.fill_buf() {
+            Ok([kind, ..]) if !RESP2_TYPES.contains(kind) => return Err(invalid()),
+            Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+            _ => {}
         }
-        let [kind, text @ .., b'\r', b'\n'] = &line[..] else {
-            return Err(ErrorKind::UnexpectedEof.into());
-        };
-        let length = || {
-            String::from_utf8_lossy(text)
-                .parse::<u64>()
-                .map_err(|_| invalid())
-        };
-        match kind {
-            b'+' | b':' => Ok(Reply::Scalar(text.to_vec())),
-            b'-' => Ok(Reply::Error(String::from_utf8_lossy(text).into_owned())),
-            _ if text == b"-1" => Ok(Reply::Null),
-            b'$' => {
-                let mut bytes = Vec::new();
-                input.take(length()?).read_to_end(&mut bytes)?;
-                input.read_exact(&mut [0; 2])?;
-                Ok(Reply::Scalar(bytes))
+        match Reader::new(usize::MAX).read(input) {
+            Ok(value) => Reply::from_value(value).ok_or_else(invalid),
+            Err(ReadError::Io(error)) => Err(error),
+            Err(ReadError::Closed) => Err(ErrorKind::UnexpectedEof.into()),
+            Err(ReadError::TlsAlert | ReadError::Garbled(_) | ReadError::TooLarge(_)) => {
+                Err(invalid())
             }
-            _ if depth == DEPTH_MAX => Err(invalid()),
-            _ => (0..length()?)
-                .map(|_| Reply::read_nested(input, depth + 1))
-                .collect::<io::Result<_>>()
-                .map(Reply::Array),
         }
+    }
+
+    /// `None` for RESP3 types.
+    fn from_value(value: Value) -> Option<Reply> {
+        Some(match value {
+            Value::NullBulk | Value::NullArray => Reply::Null,
+            Value::Bulk(bytes) => Reply::Scalar(bytes),
+            Value::Status(text) => Reply::Scalar(text.into_bytes()),
+            Value::Integer(number) => Reply::Scalar(number.to_string().into_bytes()),
+            Value::Error(text) => Reply::Error(text),
+            Value::Array(items) => {
+                let items = items.into_iter().map(Reply::from_value);
+                Reply::Array(items.collect::<Option<_>>()?)
+            }
+            _ => return None,
+        })
     }
 
     /// Empty unless this is a scalar.
@@ -124,12 +84,11 @@ impl Reply {
         self.items().get(index).unwrap_or(&Reply::Null)
     }
 
-    /// The slot and address of a `MOVED` error.
-    pub(crate) fn redirect(&self) -> Option<(usize, &str)> {
-        let Reply::Error(text) = self else {
-            return None;
-        };
-        let (slot, address) = text.strip_prefix("MOVED ")?.split_once(' ')?;
-        Some((slot.parse().ok()?, address))
+    /// `None` unless this is a `MOVED` error.
+    pub(crate) fn redirect(&self) -> Option<Redirect<'_>> {
+        match self {
+            Reply::Error(text) => Redirect::parse_moved(text),
+            _ => None,
+        }
     }
 }

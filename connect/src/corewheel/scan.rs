@@ -2,8 +2,9 @@
 
 use super::cluster::Cluster;
 use super::partition;
-use super::resp::{Args, Reply};
+use super::resp::Reply;
 use crate::error::Result;
+use wire::ArgList;
 
 /// Visits each page of keys. A cursor is valid on one node, so a failed scan starts over. A
 /// partition that moves can be missed.
@@ -15,7 +16,7 @@ pub(crate) fn keys(
     for partitions in cluster.by_group(0..partition::COUNT) {
         let mut cursor = Some("0".to_owned());
         while let Some(from) = cursor {
-            let page = cluster.owner(partitions[0])?.call(&Args::of(&[
+            let page = cluster.owner(partitions[0])?.call(&ArgList::of(&[
                 "SCAN", &from, "MATCH", pattern, "COUNT", "1000",
             ]))?;
             visit(page.item(1).items())?;

@@ -2,9 +2,10 @@
 //! it.
 
 use super::catalog::{Column, Table};
-use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::resp::Reply;
 use crate::postgres::pgoutput::Datum;
 use std::borrow::Cow;
+use wire::ArgList;
 
 /// The longest number in a Corewheel document.
 const NUMBER_CHARS_MAX: usize = 1000;
@@ -25,7 +26,7 @@ pub(super) enum Field<'a> {
 
 pub(super) struct Operation {
     pub(super) name: &'static str,
-    pub(super) args: Args,
+    pub(super) args: ArgList,
 }
 
 impl Operation {
@@ -34,13 +35,13 @@ impl Operation {
     pub(super) fn delete() -> Operation {
         Operation {
             name: Operation::DELETE,
-            args: Args::default(),
+            args: ArgList::default(),
         }
     }
 
     /// Records the key as the mirror's if it holds a row with this primary key.
     pub(super) fn adopt(table: &Table, primary_key: &[String]) -> Operation {
-        let mut args = Args::default();
+        let mut args = ArgList::default();
         for (index, value) in table.primary_key.iter().zip(primary_key) {
             let name = &table.columns[*index].name;
             args.push(name);
@@ -81,7 +82,7 @@ impl Format {
                 None
             }
         });
-        let mut args = Args::default();
+        let mut args = ArgList::default();
         let name = match self {
             Format::Hash => {
                 let unchanged = named().filter(|(_, field)| **field == Field::Unchanged);
@@ -111,10 +112,10 @@ impl Format {
     }
 
     /// The request for one stored field.
-    pub(super) fn read(self, key: &str, column: &Column) -> Args {
+    pub(super) fn read(self, key: &str, column: &Column) -> ArgList {
         match self {
-            Format::Hash => Args::of(&["HGET", key, &column.name]),
-            Format::Json => Args::of(&["JSON.GET", key, &json_path(&column.name)]),
+            Format::Hash => ArgList::of(&["HGET", key, &column.name]),
+            Format::Json => ArgList::of(&["JSON.GET", key, &json_path(&column.name)]),
         }
     }
 

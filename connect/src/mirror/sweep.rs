@@ -6,11 +6,11 @@ use super::catalog::Table;
 use super::key;
 use super::row::Operation;
 use super::target::{Target, ownership_set};
-use crate::corewheel::resp::Args;
 use crate::corewheel::{partition, scan};
 use crate::error::{Error, Result};
 use crate::postgres::connection::Connection;
 use std::collections::HashSet;
+use wire::ArgList;
 
 const LOOKUP_KEYS_MAX: usize = 200;
 
@@ -48,7 +48,7 @@ pub(super) fn run(
         cluster.retry(|cluster| {
             let mut cursor = Some("0".to_owned());
             while let Some(from) = cursor {
-                let page = cluster.owner(partition)?.call(&Args::of(&[
+                let page = cluster.owner(partition)?.call(&ArgList::of(&[
                     "SSCAN", &set, &from, "MATCH", &pattern, "COUNT", "1000",
                 ]))?;
                 pending.extend(page.item(1).items().iter().map(|key| key.text().to_owned()));

@@ -24,10 +24,10 @@ use crate::corewheel::cluster::Cluster;
 use crate::corewheel::lock::Lock;
 use crate::corewheel::namespace::Settings;
 use crate::corewheel::partition;
-use crate::corewheel::resp::Args;
 use crate::error::{Error, Result};
 use crate::postgres::pgoutput::Lsn;
 use std::collections::BTreeMap;
+use wire::ArgList;
 
 /// A script pauses the shards that it uses, so batches are small. One grows to twice this to avoid
 /// splitting a transaction.
@@ -260,8 +260,8 @@ impl<'a> Target<'a> {
         let state_keys = self.cluster.partition_keys.clone();
         let request = |partitions: &[usize]| {
             let mut script = SCRIPT_ALLOW_OOM;
-            let mut keys = Args::default();
-            let mut args = Args::of(&[&partitions.len().to_string()]);
+            let mut keys = ArgList::default();
+            let mut args = ArgList::of(&[&partitions.len().to_string()]);
             for &partition in partitions {
                 keys.push(&state_keys[partition]);
                 args.push(&self.states[partition].stored);
@@ -283,7 +283,7 @@ impl<'a> Target<'a> {
                     }
                 }
             }
-            let mut request = Args::of(&["EVAL", script, &keys.count().to_string()]);
+            let mut request = ArgList::of(&["EVAL", script, &keys.count().to_string()]);
             request.append(&keys);
             request.append(&args);
             request
@@ -305,11 +305,11 @@ impl<'a> Target<'a> {
         let partition = partition::of_key(key.as_bytes());
         let requests = [
             self.format.read(key, column),
-            Args::of(&["GET", &self.cluster.partition_keys[partition]]),
+            ArgList::of(&["GET", &self.cluster.partition_keys[partition]]),
         ];
         let (field, state) = self.cluster.retry(|cluster| {
             let connection = cluster.owner(partition)?;
-            connection.send(&requests.each_ref().map(Args::request).concat())?;
+            connection.send(&requests.each_ref().map(ArgList::request).concat())?;
             Ok((connection.receive()?, connection.receive()?))
         })?;
         if state.text() != self.states[partition].stored {
@@ -326,7 +326,7 @@ impl<'a> Target<'a> {
         let Some(problem) = self.cluster.retry(settings_problem)? else {
             return Ok(());
         };
-        let invalidate = Args::of(&["UNLINK", &self.cluster.partition_keys[0]]);
+        let invalidate = ArgList::of(&["UNLINK", &self.cluster.partition_keys[0]]);
         self.cluster
             .retry(|cluster| cluster.owner(0)?.call(&invalidate))?;
         Err(Error::Fatal(problem))
@@ -335,7 +335,7 @@ impl<'a> Target<'a> {
     fn read_states(&mut self) -> Result<Vec<State>> {
         let keys = self.cluster.partition_keys.clone();
         let request = |partitions: &[usize]| {
-            let mut request = Args::of(&["MGET"]);
+            let mut request = ArgList::of(&["MGET"]);
             partitions
                 .iter()
                 .for_each(|partition| request.push(&keys[*partition]));

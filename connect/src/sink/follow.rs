@@ -13,13 +13,14 @@ use super::retry::retry;
 use super::table::Table;
 use super::{SinkOptions, registry};
 use crate::corewheel::cluster::Cluster;
-use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::resp::Reply;
 use crate::corewheel::{partition, scan};
 use crate::error::{Error, Result};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use wire::{ArgList, Code};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often expired rows are deleted, and missing partitions are looked for.
@@ -110,7 +111,7 @@ fn create_sink(
     }
     cluster
         .owner(0)?
-        .call(&Args::of(&["SINK", "CREATE", &name, table.prefix]))?;
+        .call(&ArgList::of(&["SINK", "CREATE", &name, table.prefix]))?;
     table.database.execute("COMMIT")?;
     Ok(name)
 }
@@ -125,9 +126,9 @@ fn drop_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster
     };
     registry::remove(table)?;
     let leader = cluster.owner(0)?;
-    leader.send(&Args::of(&["SINK", "DROP", &name]).request())?;
+    leader.send(&ArgList::of(&["SINK", "DROP", &name]).request())?;
     match leader.receive_unchecked()? {
-        Reply::Error(text) if text.starts_with("NOSINK") => {
+        Reply::Error(text) if Code::of(&text) == Code::NoSink => {
             log!("warning: this Corewheel server has no sink {name}")
         }
         reply => drop(leader.check(reply)?),
@@ -189,7 +190,7 @@ impl Session<'_> {
     /// Reads and commits the next page of the group that serves `partition`.
     fn transfer_page(&mut self, partition: usize) -> Result<Page> {
         loop {
-            let mut request = Args::of(&["SINK", "READ", &self.name]);
+            let mut request = ArgList::of(&["SINK", "READ", &self.name]);
             request.push(&self.cursor);
             let mut page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
             let sink = sink_of(&page.cursor);

@@ -8,11 +8,12 @@ use super::table::Table;
 use super::{LoadOptions, PROGRESS_INTERVAL, describe_key, value};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::partition;
-use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::resp::Reply;
 use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
+use wire::{ArgList, Code};
 
 const BATCH_ROWS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
@@ -87,7 +88,7 @@ impl Restore {
             })
             .transpose()?;
         let (value, key_expires_at) = value::decode(&String::from_utf8_lossy(kind), value)?;
-        let mut args = Args::of(&["RESTORE"]);
+        let mut args = ArgList::of(&["RESTORE"]);
         args.push(key);
         args.push(key_expires_at.or(expires_at).unwrap_or(0).to_string());
         args.push(value.into_payload());
@@ -140,7 +141,7 @@ impl Batch {
             )?;
             for id in ids {
                 match leader.receive_unchecked()? {
-                    Reply::Error(text) if text.starts_with("BUSYKEY") => counts.existing += 1,
+                    Reply::Error(text) if Code::of(&text) == Code::BusyKey => counts.existing += 1,
                     reply => match leader.check(reply) {
                         Ok(_) => counts.loaded += 1,
                         Err(Error::Fatal(cause)) => {
@@ -161,7 +162,7 @@ impl Batch {
 
     /// The server would not create these keys either, but `REPLACE` would delete existing ones.
     fn skip_expired(&mut self, cluster: &mut Cluster, counts: &mut Counts) -> Result<()> {
-        let time = cluster.owner(0)?.call(&Args::of(&["TIME"]))?;
+        let time = cluster.owner(0)?.call(&ArgList::of(&["TIME"]))?;
         let [Ok(seconds), Ok(micros)] =
             [0, 1].map(|index| time.item(index).text().parse::<u32>().map(i64::from))
         else {
