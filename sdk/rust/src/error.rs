@@ -3,6 +3,9 @@
 use std::fmt;
 
 use redis::{ErrorKind, ParsingError, RedisError};
+use wire::Code;
+
+const DISCONNECTED: &str = "DISCONNECTED";
 
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -38,6 +41,23 @@ impl Error {
     pub fn is_outage(&self) -> bool {
         matches!(self.code(), "UNAVAILABLE" | "UNKNOWN")
     }
+
+    pub(crate) fn is(&self, code: Code) -> bool {
+        Code::of(&self.code) == code
+    }
+
+    /// Whether the node did not execute the request, although another node may.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(
+            Code::of(&self.code),
+            Code::ReadOnly | Code::ClusterDown | Code::Loading | Code::MasterDown | Code::Moved
+        )
+    }
+
+    /// Whether the request was cut short, and may have been executed.
+    pub(crate) fn is_interruption(&self) -> bool {
+        self.code == DISCONNECTED || self.is(Code::TryAgain) || self.is(Code::Unblocked)
+    }
 }
 
 impl fmt::Display for Error {
@@ -51,7 +71,7 @@ impl std::error::Error for Error {}
 pub(crate) fn translate(error: RedisError) -> Error {
     let detail = error.detail().unwrap_or_default();
     match error.code() {
-        Some("WRONGPASS") => Error::new("NOAUTH", detail),
+        Some(code) if Code::of(code) == Code::WrongPass => Error::new("NOAUTH", detail),
         Some(code) => Error::new(code, detail),
         None if error.kind() == ErrorKind::Client => Error::new("INVALID", error),
         None => disconnected(error),
@@ -59,7 +79,7 @@ pub(crate) fn translate(error: RedisError) -> Error {
 }
 
 pub(crate) fn disconnected(cause: impl fmt::Display) -> Error {
-    Error::new("DISCONNECTED", cause)
+    Error::new(DISCONNECTED, cause)
 }
 
 pub(crate) fn bad_reply(cause: impl Into<ParsingError>) -> Error {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use redis::{Cmd, Value, cmd};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
+use wire::Code;
 
 use crate::signal::SetOnDrop;
 use crate::transport::{Transport, millis, poll_intervals, random};
@@ -38,7 +39,7 @@ impl Lease {
         let grant = tokio::spawn(async move {
             let sent_at = Instant::now();
             allow(
-                "LEASEEXISTS",
+                Code::LeaseExists,
                 transport
                     .call(cmd("LEASE.GRANT").arg((millis(ttl), "ID", id)), true)
                     .await,
@@ -181,7 +182,7 @@ async fn monitor_key(keys: Keys, key: Vec<u8>, create_revision: i64) -> Result<(
 
 async fn revoke(transport: Arc<Transport>, id: i64) -> Result<()> {
     match allow(
-        "NOLEASE",
+        Code::NoLease,
         transport.call(cmd("LEASE.REVOKE").arg(id), true).await,
     ) {
         Err(error) if error.is_outage() => Ok(()),
@@ -223,12 +224,9 @@ fn supervise(lost: &Signal, work: impl Future<Output = Result<()>> + Send + 'sta
     });
 }
 
-fn allow(code: &str, result: Result<()>) -> Result<()> {
-    result.or_else(|error| {
-        if error.code() == code {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
+fn allow(code: Code, result: Result<()>) -> Result<()> {
+    match result {
+        Err(error) if error.is(code) => Ok(()),
+        result => result,
+    }
 }

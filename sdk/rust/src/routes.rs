@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 
 use redis::{Arg, Cmd};
+use wire::Redirect;
+use wire::slot::Slot;
 
 use crate::nodes::Address;
 
@@ -42,7 +44,7 @@ impl Store {
                         .skip_while(|argument| *argument != b"ID")
                         .nth(1)
                         .unwrap_or(first);
-                    [b"SM ", &crc16(hash_tag(id)).to_le_bytes()[..1]].concat()
+                    [b"SM ", &Slot::of(id).0.to_le_bytes()[..1]].concat()
                 }
                 Some(service) if service != b"JOB" => service.to_vec(),
                 service => [
@@ -68,43 +70,13 @@ impl Routes {
         self.0.remove(store);
     }
 
-    /// `redirect` is the text after `MOVED`: a slot and an address.
-    pub(crate) fn learn(&mut self, store: &Store, redirect: &str) {
+    pub(crate) fn learn(&mut self, store: &Store, redirect: &Redirect<'_>) {
         if self.0.len() >= ROUTES_MAX {
             self.0.clear();
         }
-        let address = redirect
-            .rsplit(' ')
-            .next()
-            .and_then(|address| address.rsplit_once(':'));
-        if let Some((host, Ok(port))) = address.map(|(host, port)| (host, port.parse())) {
-            self.0.insert(store.clone(), (host.to_owned(), port));
-        }
+        let address = (redirect.host.to_owned(), redirect.port);
+        self.0.insert(store.clone(), address);
     }
-}
-
-fn hash_tag(id: &[u8]) -> &[u8] {
-    let rest = id
-        .splitn(2, |byte| *byte == b'{')
-        .nth(1)
-        .unwrap_or_default();
-    rest.iter()
-        .position(|byte| *byte == b'}')
-        .filter(|end| *end > 0)
-        .map_or(id, |end| &rest[..end])
-}
-
-fn crc16(bytes: &[u8]) -> u16 {
-    let shift = |crc: u16, _| {
-        if crc & 0x8000 == 0 {
-            crc << 1
-        } else {
-            (crc << 1) ^ 0x1021
-        }
-    };
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), shift)
-    })
 }
 
 #[cfg(test)]
@@ -113,11 +85,6 @@ mod tests {
 
     #[test]
     fn instances_are_routed_by_slot() {
-        assert_eq!(crc16(b"123456789"), 0x31c3);
-        assert_eq!(
-            [b"a{b}c", b"a{}bc", b"a{bcd"].map(|id| hash_tag(id)),
-            [&b"b"[..], b"a{}bc", b"a{bcd"]
-        );
         let create = Store::of(redis::cmd("SM.CREATE").arg(&["order", "ID", "{ada}1"]));
         assert!(create == Store::of(redis::cmd("SM.GET").arg("{ada}2")));
         assert!(create != Store::of(redis::cmd("SM.GET").arg("order")));

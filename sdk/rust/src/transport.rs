@@ -9,6 +9,7 @@ use redis::{Arg, Cmd, FromRedisValue, Value};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
+use wire::{Code, Redirect};
 
 use crate::connection::Connection;
 use crate::error::{bad_reply, disconnected};
@@ -21,8 +22,6 @@ pub(crate) const POLL_MS: u64 = 1000;
 /// Limits both the idle connections and the concurrent calls.
 const CONNECTIONS_MAX: usize = 64;
 const BACKOFF_MAX: Duration = Duration::from_millis(400);
-const NOT_EXECUTED: [&str; 5] = ["READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED"];
-const INTERRUPTED: [&str; 3] = ["DISCONNECTED", "TRYAGAIN", "UNBLOCKED"];
 
 pub(crate) struct Transport {
     nodes: Vec<Node>,
@@ -127,7 +126,7 @@ impl Transport {
                 Err(error) => return Err(error),
                 Ok(mut connection) => match self.send(&mut connection, command).await {
                     Err(error) if is_retryable(&error) => {
-                        uncertain |= INTERRUPTED.contains(&error.code());
+                        uncertain |= error.is_interruption();
                         error
                     }
                     reply => {
@@ -206,8 +205,10 @@ impl Transport {
     fn reroute(&self, store: &Store, target: &Target, error: &Error) {
         let mut state = self.state();
         state.routes.forget(store);
-        if error.code() == "MOVED" {
-            state.routes.learn(store, error.detail());
+        if error.is(Code::Moved) {
+            if let Some(redirect) = Redirect::parse(&error.to_string()) {
+                state.routes.learn(store, &redirect);
+            }
         } else if target.owner.is_none() && state.order.failed(target.generation) {
             state.idle.clear();
         }
@@ -221,7 +222,7 @@ impl Transport {
 }
 
 fn is_retryable(error: &Error) -> bool {
-    NOT_EXECUTED.contains(&error.code()) || INTERRUPTED.contains(&error.code())
+    error.is_rejection() || error.is_interruption()
 }
 
 fn name(command: &Cmd) -> String {

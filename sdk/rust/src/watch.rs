@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use redis::{FromRedisValue, ParsingError, Value, cmd};
+use wire::Code;
 
 use crate::transport::POLL_MS;
 use crate::{Entry, Keys, Result};
@@ -112,7 +113,7 @@ impl Mirror {
     pub async fn next(&mut self) -> Result<&BTreeMap<Vec<u8>, Entry>> {
         loop {
             match self.advance().await {
-                Err(error) if error.code() == "COMPACTED" => self.watch = None,
+                Err(error) if error.is(Code::Compacted) => self.watch = None,
                 result => return result.map(|()| &self.entries),
             }
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::{Cmd, cmd};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use wire::Code;
 
 use crate::leases::keep_alive;
 use crate::signal::SetOnDrop;
@@ -190,7 +191,7 @@ impl Queue {
 
     async fn report(&self, id: u64, command: &Cmd) -> Result<()> {
         match self.transport.request(command, true, None).await {
-            Err(error) if error.code() == "STALE" || error.is_outage() => {
+            Err(error) if error.is(Code::Stale) || error.is_outage() => {
                 log::warn!("job {id} of {}: {error}", self.name);
                 Ok(())
             }
