@@ -2,7 +2,7 @@
 
 use replication::{check_region, parse_peers};
 use shards::change_index::{Definition, Link, Sink};
-use shards::number::parse_u64;
+use wire::number::parse_u64;
 
 const EXPEL_AFTER_MS: u64 = 24 * 3_600_000;
 const EXPEL_SECONDS_MAX: u64 = 365 * 24 * 3600;
@@ -19,37 +19,32 @@ pub fn quoted(name: &[u8]) -> String {
 
 /// Validates peer addresses that are separated by commas.
 pub fn addresses(list: &[u8]) -> Result<Vec<String>, String> {
-    let parsed = if list.len() > ADDRESSES_BYTES_MAX {
-        Vec::new()
-    } else {
-        parse_peers(&text(list)).map_err(|error| error.to_string())?
-    };
-    if parsed.is_empty() {
-        Err(format!(
-            "expected HOST:PORT[,HOST:PORT...] of at most {ADDRESSES_BYTES_MAX} bytes"
-        ))
-    } else {
-        Ok(parsed)
+    let invalid =
+        || format!("expected HOST:PORT[,HOST:PORT...] of at most {ADDRESSES_BYTES_MAX} bytes");
+    if list.len() > ADDRESSES_BYTES_MAX {
+        return Err(invalid());
     }
+    let addresses = parse_peers(&text(list)).map_err(|error| error.to_string())?;
+    if addresses.is_empty() {
+        return Err(invalid());
+    }
+    Ok(addresses)
 }
 
-/// `args` are `region addresses [EXPEL seconds]`.
+/// Adds or updates a link. `args` are `region addresses [EXPEL seconds]`.
 pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> Result<(), String> {
-    let (region, addresses) = (text(args[0]), addresses(args[1])?.join(","));
+    let region = text(args[0]);
+    let addresses = addresses(args[1])?.join(",");
     let expel_after_ms = match args[2..] {
-        [] => definition
-            .link(&region)
-            .map_or(EXPEL_AFTER_MS, |link| link.expel_after_ms),
-        [option, seconds] if option.eq_ignore_ascii_case(b"expel") => {
-            let seconds =
-                parse_u64(seconds).filter(|seconds| (1..=EXPEL_SECONDS_MAX).contains(seconds));
-            seconds.ok_or_else(|| {
-                format!("a region can be expelled after 1 to {EXPEL_SECONDS_MAX} seconds")
-            })? * 1000
-        }
+        [] => match definition.link(&region) {
+            Some(link) => link.expel_after_ms,
+            None => EXPEL_AFTER_MS,
+        },
+        [option, seconds] if option.eq_ignore_ascii_case(b"expel") => parse_expel_ms(seconds)?,
         _ => return Err("syntax error".into()),
     };
     check_region(&region)?;
+    // Other regions know this one by its name, so that is fixed while it has links.
     if definition.links.is_empty() {
         definition.region = own_region;
     }
@@ -63,7 +58,11 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
         .iter_mut()
         .find(|link| link.region == region)
     {
-        Some(link) => (link.addresses, link.expel_after_ms) = (addresses, expel_after_ms),
+        // It keeps its ID, because a new one would restart both directions with a copy.
+        Some(link) => {
+            link.addresses = addresses;
+            link.expel_after_ms = expel_after_ms;
+        }
         None => definition.links.push(Link {
             id: definition.version,
             region,
@@ -72,6 +71,15 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
         }),
     }
     Ok(())
+}
+
+fn parse_expel_ms(seconds: &[u8]) -> Result<u64, String> {
+    match parse_u64(seconds) {
+        Some(seconds @ 1..=EXPEL_SECONDS_MAX) => Ok(seconds * 1000),
+        _ => Err(format!(
+            "a region can be expelled after 1 to {EXPEL_SECONDS_MAX} seconds"
+        )),
+    }
 }
 
 /// Removes the link with this region's name or one of its addresses.
@@ -86,19 +94,13 @@ pub fn unlink(
             .chain([&*link.region])
             .any(|own| own.as_bytes() == name)
     };
-    let missing = || {
-        format!(
+    let Some(position) = definition.links.iter().position(is_named) else {
+        return Err(format!(
             "the selected namespace has no link to {}; choose another with SELECT or --namespace",
             quoted(name)
-        )
+        ));
     };
-    let removed = definition.links.remove(
-        definition
-            .links
-            .iter()
-            .position(is_named)
-            .ok_or_else(missing)?,
-    );
+    let removed = definition.links.remove(position);
     // The region's own shares are outdated. Over a new link, its next increment would replace the
     // newer ones in the other regions.
     if definition.links.is_empty() && is_suspended(removed.id) {
@@ -107,6 +109,7 @@ pub fn unlink(
     Ok(())
 }
 
+/// Removes all counter prefixes. After an error, the caller discards the definition.
 pub fn clear_counters(definition: &mut Definition) -> Result<(), String> {
     definition.counters.clear();
     if definition.links.is_empty() {
@@ -116,7 +119,9 @@ pub fn clear_counters(definition: &mut Definition) -> Result<(), String> {
     }
 }
 
+/// Adds a sink, unless it exists with the same prefix.
 pub fn create_sink(definition: &mut Definition, name: &[u8], prefix: &[u8]) -> Result<(), String> {
+    // Sinks and regions have the same rules for names.
     check_region(&text(name)).map_err(|why| why.replace("region", "sink"))?;
     match definition.sink(name) {
         Some(sink) if sink.prefix != prefix => {

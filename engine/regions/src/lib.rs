@@ -29,6 +29,7 @@ use std::time::Duration;
 
 /// The process-wide state that links need.
 pub trait Node: Send + Sync + 'static {
+    /// The replication shard, which runs the tasks.
     fn raft(&self) -> &Handle;
 
     /// The map of a sharded cluster.
@@ -37,6 +38,7 @@ pub trait Node: Send + Sync + 'static {
     /// Whether a link or sink predates the last [fork](persistence::timeline).
     fn is_suspended(&self, db: Db, id: u64) -> bool;
 
+    /// The state of this node's links and sinks.
     fn reports(&self) -> &status::Reports;
 
     fn own_group(&self) -> GroupId {
@@ -62,10 +64,12 @@ pub trait Node: Send + Sync + 'static {
     }
 }
 
+/// The result of whichever finishes first. The other is cancelled.
 async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
     select(pin!(first), pin!(second)).await.factor_first().0
 }
 
+/// Fails if `future` takes longer than `limit` on the replication shard's clock.
 async fn within<T>(
     network: &Network,
     limit: Duration,

@@ -2,6 +2,9 @@
 //!
 //! A connection starts with a [`Hello`] and a `Result<Welcome, String>`, in JSON. Batches of pages
 //! follow. The receiver sends an empty message every second, and an error's text before it closes.
+//!
+//! A [`Request`] may go to another group, whose leader may run another release. So the layout of
+//! the requests and of their replies is fixed.
 
 use replication::{Bytes, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -13,7 +16,10 @@ use shards::key::PARTITION_COUNT;
 pub const SERVICE: u8 = 4;
 /// The version of the pages and of the records in them.
 pub(crate) const VERSION: u32 = 1;
+/// Routes a request that any core of a group's leader can answer.
+pub(crate) const ANY_PARTITION: u16 = 0;
 
+/// The sender's first message.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct Hello {
     pub(crate) version: u32,
@@ -22,6 +28,7 @@ pub(crate) struct Hello {
     pub(crate) link: Option<(String, u64)>,
 }
 
+/// The receiver's answer.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct Welcome {
     pub(crate) region: String,
@@ -31,10 +38,14 @@ pub(crate) struct Welcome {
     pub(crate) addresses: Vec<String>,
 }
 
+/// A [`Peer`] in a request: the database, the ID of this region's link, and the epoch.
+pub(crate) type PeerIds = (u16, u64, u64);
+/// A namespace's database, its region's name, and the ID of its link to the caller.
+pub(crate) type Identity = (u16, String, Option<u64>);
+
 #[derive(Clone, Archive, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Replies with the namespace's database, its region's name, and the ID of its link to
-    /// `caller`.
+    /// Replies with an [`Identity`], once the definition that it reveals is committed.
     Identify { namespace: String, caller: String },
     /// Replies with a [`Batch`] once there is one. The first request of a connection has the epoch.
     Read {
@@ -45,7 +56,7 @@ pub(crate) enum Request {
     },
     /// Replies with the partitions whose pages it has applied.
     Apply {
-        peer: (u16, u64, u64),
+        peer: PeerIds,
         #[rkyv(with = Bytes)]
         pages: Vec<u8>,
     },
@@ -55,18 +66,21 @@ pub(crate) enum Request {
     /// partition.
     FindServices { db: u16 },
     /// Expels a region from this core's partitions. Replies like `FindServices`, with `false`.
-    Expel { peer: (u16, u64, u64) },
+    Expel { peer: PeerIds },
 }
 
+/// One core's next pages for one link.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct Batch {
     #[rkyv(with = Bytes)]
     pub(crate) pages: Vec<u8>,
+    /// Whether more changes are waiting.
     pub(crate) is_behind: bool,
+    /// Whether a partition withholds its changes until the other region has acknowledged.
     pub(crate) is_unverified: bool,
 }
 
-pub(crate) fn peer((db, link, epoch): (u16, u64, u64)) -> Peer {
+pub(crate) fn to_peer((db, link, epoch): PeerIds) -> Peer {
     Peer {
         db: Db(db),
         link,
@@ -81,13 +95,20 @@ impl Request {
         network: &Network,
         group: GroupId,
     ) -> Result<bool, String> {
-        let (mut is_found, mut partition) = (false, 0);
-        while !is_found && partition < PARTITION_COUNT {
-            (is_found, partition) = self.clone().send(network, group, partition).await?;
+        // Only that node knows how its cores divide the partitions.
+        let mut partition = 0;
+        while partition < PARTITION_COUNT {
+            let (is_found, next): (bool, u16) =
+                self.clone().send(network, group, partition).await?;
+            if is_found {
+                return Ok(true);
+            }
+            partition = next;
         }
-        Ok(is_found)
+        Ok(false)
     }
 
+    /// Sends it to the core that has `partition` on a group's leader.
     pub(crate) async fn send<T: Encoding>(
         self,
         network: &Network,

@@ -1,6 +1,12 @@
 //! Serves a connection from another region, on any node.
+//!
+//! The receiver keeps no state and acknowledges nothing. It passes each page to the leader that
+//! owns its partition, and that leader's own sender acknowledges it once it is committed. After
+//! any error it closes the connection, and the other region resends from the last acknowledgement.
 
-use crate::protocol::{Hello, Request, VERSION, Welcome, from_json, to_json};
+use crate::protocol::{
+    ANY_PARTITION, Hello, Identity, PeerIds, Request, VERSION, Welcome, from_json, to_json,
+};
 use crate::{Node, race, within};
 use base::slot_map::SlotMap;
 use replication::{GroupId, Network, RegionReader, RegionWriter};
@@ -24,17 +30,17 @@ pub fn accept(node: Arc<dyn Node>, placement: SlotMap) {
     let cores = (0..PARTITION_COUNT)
         .map(|partition| placement.core_of_partition(PartitionId(partition)).0)
         .collect();
+    // The node owns the replication shard that keeps `start`, so a strong reference would be a
+    // cycle.
     let weak = Arc::downgrade(&node);
     node.raft().spawn(move |network| async move {
         let start = move |network, reader, writer| {
             let node = weak.upgrade();
             Box::pin(async move {
-                if let Some(node) = node {
-                    serve(&network, &*node, reader, writer)
-                        .await
-                        .unwrap_or_else(|error| {
-                            tracing::debug!("link from another region: {error}")
-                        });
+                if let Some(node) = node
+                    && let Err(error) = serve(&network, &*node, reader, writer).await
+                {
+                    tracing::debug!("link from another region: {error}");
                 }
             }) as _
         };
@@ -48,27 +54,13 @@ async fn serve(
     mut reader: RegionReader,
     mut writer: RegionWriter,
 ) -> Result<(), String> {
-    let hello: Hello = from_json(&within(network, BATCH_TIMEOUT, reader.receive()).await?)?;
-    let answer = identify(network, node, &hello).await;
-    writer
-        .send(&to_json(&answer.as_ref().map(|(_, welcome)| welcome)))
-        .await?;
-    let (
-        (
-            db,
-            Welcome {
-                link: Some(link), ..
-            },
-        ),
-        Some((_, epoch)),
-    ) = (answer?, hello.link)
-    else {
+    let Some(peer) = handshake(network, node, &mut reader, &mut writer).await? else {
         return Ok(());
     };
     let receive = async {
         loop {
             let batch = within(network, BATCH_TIMEOUT, reader.receive()).await?;
-            apply(network, node, (db, link, epoch), &batch).await?;
+            apply(network, node, peer, &batch).await?;
         }
     };
     let ping = async {
@@ -88,6 +80,28 @@ async fn serve(
     within(network, PING_INTERVAL, explain).await.or(Err(error))
 }
 
+/// Answers the [`Hello`]. Returns `None` unless both regions have a link to the other.
+async fn handshake(
+    network: &Network,
+    node: &dyn Node,
+    reader: &mut RegionReader,
+    writer: &mut RegionWriter,
+) -> Result<Option<PeerIds>, String> {
+    let message = within(network, BATCH_TIMEOUT, reader.receive()).await?;
+    let hello: Hello = from_json(&message)?;
+    let answer = identify(network, node, &hello).await;
+    // An error is sent too, so that the other region can show it in its status.
+    let message = to_json(&answer.as_ref().map(|(_, welcome)| welcome));
+    writer.send(&message).await?;
+    let (db, welcome) = answer?;
+    match (welcome.link, hello.link) {
+        // The ID of the other region's link is the epoch of this one.
+        (Some(link), Some((_, epoch))) => Ok(Some((db, link, epoch))),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the namespace's database, and the answer to `hello`.
 async fn identify(
     network: &Network,
     node: &dyn Node,
@@ -99,19 +113,17 @@ async fn identify(
             hello.version
         ));
     }
-    // The first group's leader names the region when it is linked.
-    let (group, caller) = hello
-        .link
-        .clone()
-        .map_or((GroupId::FIRST, String::new()), |(caller, _)| {
-            (node.own_group(), caller)
-        });
-    let (db, region, link) = Request::Identify {
+    let (group, caller) = match &hello.link {
+        Some((caller, _)) => (node.own_group(), caller.clone()),
+        // A probe precedes the link, and the first group's leader names the region when it is
+        // linked.
+        None => (GroupId::FIRST, String::new()),
+    };
+    let request = Request::Identify {
         namespace: hello.namespace.clone(),
         caller,
-    }
-    .send(network, group, 0)
-    .await?;
+    };
+    let (db, region, link): Identity = request.send(network, group, ANY_PARTITION).await?;
     let addresses = node
         .raft()
         .status()
@@ -119,39 +131,41 @@ async fn identify(
         .iter()
         .map(|member| member.info.peer_address.clone())
         .collect();
-    Ok((
-        db,
-        Welcome {
-            region,
-            link,
-            addresses,
-        },
-    ))
+    let welcome = Welcome {
+        region,
+        link,
+        addresses,
+    };
+    Ok((db, welcome))
 }
 
-/// Offers a group's pages to the owner of the first, until all are applied.
+/// Returns once every page of `batch` is applied, because the next batch must continue from them.
+///
+/// Each request goes to the core that owns the first pending page, with all pending pages of that
+/// group. The regions may divide partitions differently, so the core skips those of other cores.
 async fn apply(
     network: &Network,
     node: &dyn Node,
-    peer: (u16, u64, u64),
+    peer: PeerIds,
     batch: &[u8],
 ) -> Result<(), String> {
-    let (mut waiting, mut retries) = (Page::split(batch).ok_or("a batch is malformed")?, 0);
-    while let Some(first) = waiting.first().map(|page| page.partition) {
-        let (view, mut pages) = (node.view(), Vec::new());
-        let owner = |partition: PartitionId| {
-            view.as_ref().map_or(GroupId::FIRST, |view| {
-                view.map.owners[usize::from(partition.0)]
-            })
+    let mut pending = Page::split(batch).ok_or("a batch is malformed")?;
+    let mut retries = 0;
+    while let Some(first) = pending.first().map(|page| page.partition) {
+        // Read each time, since a partition may be moving.
+        let view = node.view();
+        let owner = |partition: PartitionId| match &view {
+            Some(view) => view.map.owners[usize::from(partition.0)],
+            None => GroupId::FIRST,
         };
-        waiting
-            .iter()
-            .filter(|page| owner(page.partition) == owner(first))
-            .for_each(|page| page.put(&mut pages));
-        let applied: Vec<u16> = Request::Apply { peer, pages }
-            .send(network, owner(first), first.0)
-            .await?;
-        waiting.retain(|page| !applied.contains(&page.partition.0));
+        let group = owner(first);
+        let mut pages = Vec::new();
+        for page in pending.iter().filter(|page| owner(page.partition) == group) {
+            page.put(&mut pages);
+        }
+        let request = Request::Apply { peer, pages };
+        let applied: Vec<u16> = request.send(network, group, first.0).await?;
+        pending.retain(|page| !applied.contains(&page.partition.0));
         if applied.is_empty() {
             retries += 1;
             if retries == RETRIES_MAX {

@@ -1,17 +1,16 @@
 //! The state of links and sinks, for `REGION STATUS` and the metrics.
 
 use crate::Node;
-use crate::protocol::Request;
+use crate::protocol::{ANY_PARTITION, Request};
 use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{
-    Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK, SINK_ROLLED_BACK,
-};
+use shards::change_index::{Backlog, Counts, Definition, Definitions, SINK_ROLLED_BACK};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
+use wire::error::{EXPELLED, NodeError, ROLLED_BACK};
 
 pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or copied; to replace \
     the original, unlink, empty the namespace and link again, or run `corewheel region resume \
@@ -20,11 +19,13 @@ pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, a
     newer rows; to replace the original, run `connect load --replace` and `connect sink --drop`, \
     or `corewheel region resume --nothing-lost` if it was only moved";
 
-/// One link or sink on one core, or the sum over several.
+/// One link or sink on one core, or the sum over several. Groups exchange it, so its layout is
+/// fixed.
 #[derive(Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize)]
 pub struct Report {
     /// Why a link's changes are not being sent.
     pub(crate) error: Option<String>,
+    /// The epoch that was expelled.
     #[serde(skip)]
     pub(crate) expelled: Option<u64>,
     pending: u64,
@@ -37,37 +38,49 @@ pub struct Report {
     oversized: u64,
 }
 
-/// The namespace, the ID of the link or sink, and the core.
-type Id = (Db, u64, u16);
+/// Ordered so that the reports of a namespace are adjacent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReportId {
+    pub(crate) db: Db,
+    /// The ID of the link or sink.
+    pub(crate) consumer: u64,
+    pub(crate) core: u16,
+}
 
-/// The reports of a leader's cores.
+/// The reports of a leader's cores. Each core writes the numbers of its own, and its senders write
+/// their errors.
 #[derive(Default)]
-pub struct Reports(Mutex<BTreeMap<Id, Report>>);
+pub struct Reports(Mutex<BTreeMap<ReportId, Report>>);
 
 impl Report {
-    /// `None` if no core reports on it.
-    fn sum(reports: &[(u64, Report)], id: u64) -> Option<Report> {
+    /// `None` if no core reports on the link or sink.
+    fn sum(reports: &[(u64, Report)], consumer: u64) -> Option<Report> {
         reports
             .iter()
-            .filter(|(other, _)| *other == id)
+            .filter(|(id, _)| *id == consumer)
             .map(|(_, report)| report.clone())
-            .reduce(|all, one| Report {
-                // A rollback causes the other cores' errors.
-                error: if one.is_rolled_back() {
-                    one.error
-                } else {
-                    all.error.or(one.error)
-                },
-                expelled: all.expelled.max(one.expelled),
-                pending: all.pending + one.pending,
-                lag_ms: all.lag_ms.max(one.lag_ms),
-                copying_partitions: all.copying_partitions + one.copying_partitions,
-                sent: all.sent + one.sent,
-                sent_bytes: all.sent_bytes + one.sent_bytes,
-                received: all.received + one.received,
-                conflicts: all.conflicts + one.conflicts,
-                oversized: all.oversized + one.oversized,
-            })
+            .reduce(Report::merge)
+    }
+
+    fn merge(self, other: Report) -> Report {
+        // A rollback causes the other cores' errors, so it takes precedence.
+        let error = if other.is_rolled_back() {
+            other.error
+        } else {
+            self.error.or(other.error)
+        };
+        Report {
+            error,
+            expelled: self.expelled.max(other.expelled),
+            pending: self.pending + other.pending,
+            lag_ms: self.lag_ms.max(other.lag_ms),
+            copying_partitions: self.copying_partitions + other.copying_partitions,
+            sent: self.sent + other.sent,
+            sent_bytes: self.sent_bytes + other.sent_bytes,
+            received: self.received + other.received,
+            conflicts: self.conflicts + other.conflicts,
+            oversized: self.oversized + other.oversized,
+        }
     }
 
     fn unconnected() -> Report {
@@ -77,89 +90,87 @@ impl Report {
         }
     }
 
+    fn cause(&self) -> Option<NodeError> {
+        NodeError::parse(self.error.as_deref()?)
+    }
+
     fn is_rolled_back(&self) -> bool {
-        self.error
-            .as_ref()
-            .is_some_and(|error| error.ends_with(ROLLED_BACK))
+        self.cause() == Some(NodeError::RolledBack)
     }
 
     fn state(&self) -> &'static str {
-        match self {
-            Report {
-                expelled: Some(_), ..
-            } => "expelled",
-            Report {
-                error: Some(error), ..
-            } if error.ends_with(EXPELLED) => "expelled",
-            report if report.is_rolled_back() => "suspended",
-            Report { error: Some(_), .. } => "down",
-            Report {
-                copying_partitions: 1..,
-                ..
-            } => "copying",
-            _ => "up",
+        // Either region may have expelled the other.
+        if self.expelled.is_some() || self.cause() == Some(NodeError::Expelled) {
+            "expelled"
+        } else if self.is_rolled_back() {
+            "suspended"
+        } else if self.error.is_some() {
+            "down"
+        } else if self.copying_partitions > 0 {
+            "copying"
+        } else {
+            "up"
         }
+    }
+
+    fn update(&mut self, backlog: Backlog, counts: Counts) {
+        if backlog.is_rolled_back {
+            self.error = Some(ROLLED_BACK.into());
+        } else if self.is_rolled_back() {
+            // A link's sender reports its new state.
+            self.error = Report::unconnected().error;
+        }
+        self.expelled = backlog.expelled;
+        self.pending = backlog.changes;
+        self.lag_ms = backlog.lag_ms;
+        self.copying_partitions = backlog.copying;
+        self.sent = counts.sent;
+        self.received = counts.received;
+        self.conflicts = counts.conflicts;
+        self.oversized = counts.oversized;
     }
 }
 
 impl Reports {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Id, Report>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReportId, Report>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Leaves `core` with one report for each link and sink.
     pub(crate) fn define(&self, core: u16, definitions: &Definitions) {
         let mut reports = self.lock();
-        let mut previous: BTreeMap<Id, Report> =
-            reports.extract_if(.., |id, _| id.2 == core).collect();
-        for id in definitions.iter().flat_map(|(db, definition)| {
-            definition.consumers().map(|consumer| (*db, consumer, core))
-        }) {
-            reports.insert(id, previous.remove(&id).unwrap_or_else(Report::unconnected));
+        let mut previous: BTreeMap<ReportId, Report> =
+            reports.extract_if(.., |id, _| id.core == core).collect();
+        for (&db, definition) in definitions {
+            for consumer in definition.consumers() {
+                let id = ReportId { db, consumer, core };
+                reports.insert(id, previous.remove(&id).unwrap_or_else(Report::unconnected));
+            }
         }
     }
 
-    pub(crate) fn change<T: Default>(&self, id: Id, change: impl FnOnce(&mut Report) -> T) -> T {
+    /// Does nothing if the link has been removed, since its task may run a little longer.
+    pub(crate) fn change<T: Default>(
+        &self,
+        id: ReportId,
+        change: impl FnOnce(&mut Report) -> T,
+    ) -> T {
         self.lock().get_mut(&id).map(change).unwrap_or_default()
     }
 
+    /// Updates the numbers of `core`.
     pub(crate) fn publish(
         &self,
         core: u16,
         backlogs: &BTreeMap<(Db, u64), Backlog>,
         counts: &BTreeMap<(Db, u64), Counts>,
     ) {
-        for (&(db, id, _), report) in self.lock().iter_mut().filter(|(id, _)| id.2 == core) {
-            let Backlog {
-                changes,
-                lag_ms,
-                copying,
-                expelled,
-                is_rolled_back,
-            } = backlogs.get(&(db, id)).copied().unwrap_or_default();
-            if is_rolled_back {
-                report.error = Some(ROLLED_BACK.into());
-            } else if report.is_rolled_back() {
-                // A link's sender reports its new state.
-                report.error = Report::unconnected().error;
-            }
-            let Counts {
-                sent,
-                received,
-                conflicts,
-                oversized,
-            } = counts.get(&(db, id)).copied().unwrap_or_default();
-            let (pending, copying_partitions, rest) = (changes, copying, std::mem::take(report));
-            *report = Report {
-                expelled,
-                pending,
-                lag_ms,
-                copying_partitions,
-                sent,
-                received,
-                conflicts,
-                oversized,
-                ..rest
-            };
+        for (id, report) in self.lock().iter_mut().filter(|(id, _)| id.core == core) {
+            let key = (id.db, id.consumer);
+            report.update(
+                backlogs.get(&key).copied().unwrap_or_default(),
+                counts.get(&key).copied().unwrap_or_default(),
+            );
         }
     }
 
@@ -170,44 +181,36 @@ impl Reports {
 
     /// The reports of a namespace, with the IDs of their links and sinks.
     pub fn of(&self, db: Db) -> Vec<(u64, Report)> {
+        let id = |consumer, core| ReportId { db, consumer, core };
         self.lock()
-            .range((db, 0, 0)..=(db, u64::MAX, u16::MAX))
-            .map(|(id, report)| (id.1, report.clone()))
+            .range(id(0, 0)..=id(u64::MAX, u16::MAX))
+            .map(|(id, report)| (id.consumer, report.clone()))
             .collect()
     }
 
     /// Adds this group's metrics, if the node leads it.
     pub fn collect(&self, definitions: &Definitions, settings: &Settings, out: &mut Scrape) {
-        let (mut links, mut sinks) = (Vec::new(), Vec::new());
+        let mut links = Vec::new();
+        let mut sinks = Vec::new();
         for (db, definition) in definitions {
             let reports = self.of(*db);
             let series = |id, name: &String| {
-                Some((
-                    vec![settings.namespaces.title(*db), name.clone()],
-                    Report::sum(&reports, id)?,
-                ))
+                let labels = vec![settings.namespaces.title(*db), name.clone()];
+                Report::sum(&reports, id).map(|report| (labels, report))
             };
-            links.extend(
-                definition
-                    .links
-                    .iter()
-                    .filter_map(|link| series(link.id, &link.region)),
-            );
-            sinks.extend(
-                definition
-                    .sinks
-                    .iter()
-                    .filter_map(|sink| series(sink.id, &sink.name)),
-            );
+            for link in &definition.links {
+                links.extend(series(link.id, &link.region));
+            }
+            for sink in &definition.sinks {
+                sinks.extend(series(sink.id, &sink.name));
+            }
         }
-        let mut add = |metric, of: &[(Vec<String>, Report)], sample: fn(&Report) -> Sample| {
-            if !of.is_empty() {
-                out.add_series(
-                    metric,
-                    of.iter()
-                        .map(|(labels, report)| (labels.clone(), sample(report)))
-                        .collect(),
-                );
+        let mut add = |metric, series: &[(Vec<String>, Report)], sample: fn(&Report) -> Sample| {
+            if !series.is_empty() {
+                let samples = series
+                    .iter()
+                    .map(|(labels, report)| (labels.clone(), sample(report)));
+                out.add_series(metric, samples.collect());
             }
         };
         let lag = |report: &Report| Sample::Float(report.lag_ms as f64 / 1000.0);
@@ -248,7 +251,8 @@ pub async fn gather(
 ) -> Result<Vec<(u64, Report)>, String> {
     let mut reports = Vec::new();
     for group in node.all_groups() {
-        reports.append(&mut Request::Status { db: db.0 }.send(network, group, 0).await?);
+        let request = Request::Status { db: db.0 };
+        reports.append(&mut request.send(network, group, ANY_PARTITION).await?);
     }
     Ok(reports)
 }
@@ -266,7 +270,7 @@ pub fn describe(
         fields["region"] = json!(link.region);
         fields["state"] = json!(report.state());
         if report.expelled.is_some() {
-            // It outlasts any other cause.
+            // An expulsion outlasts any other cause.
             fields["error"] = json!(EXPELLED);
         } else if is_suspended(link.id) {
             fields["state"] = json!("suspended");
@@ -283,31 +287,23 @@ pub fn describe(
         } else {
             report.is_rolled_back().then_some(SINK_ROLLED_BACK)
         };
-        let Report {
-            pending,
-            lag_ms,
-            copying_partitions,
-            ..
-        } = report;
-        let prefix = String::from_utf8_lossy(&sink.prefix);
         json!({
             "name": sink.name,
-            "prefix": prefix,
-            "pending": pending,
-            "lag_ms": lag_ms,
-            "copying_partitions": copying_partitions,
+            "prefix": String::from_utf8_lossy(&sink.prefix),
+            "pending": report.pending,
+            "lag_ms": report.lag_ms,
+            "copying_partitions": report.copying_partitions,
             "error": error,
         })
     });
+    let counters = definition
+        .counters
+        .iter()
+        .map(|prefix| String::from_utf8_lossy(prefix));
     json!({
         "namespace": namespace,
         "region": (!definition.links.is_empty()).then_some(&definition.region),
-        "counters": Vec::from_iter(
-            definition
-                .counters
-                .iter()
-                .map(|prefix| String::from_utf8_lossy(prefix)),
-        ),
+        "counters": Vec::from_iter(counters),
         "links": Vec::from_iter(links),
         "sinks": Vec::from_iter(sinks),
     })

@@ -1,6 +1,10 @@
 //! One core's part: starts its senders, and answers the requests of senders and receivers.
+//!
+//! A reply that reveals data to another region goes into [`Context::replies`], after the index's
+//! changes have been logged. It is sent once they are committed, so no failover can lose what the
+//! other region has seen. Other replies are sent at once.
 
-use crate::protocol::{Batch, Request, peer};
+use crate::protocol::{Batch, Identity, Request, to_peer};
 use crate::sender::Sender;
 use crate::{Node, race};
 use config::settings::Settings;
@@ -12,9 +16,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The least time between pages that only acknowledge.
-const ACKNOWLEDGE_NS: u64 = 50_000_000;
-/// The interval at which every partition repeats its position.
-const REPEAT_NS: u64 = 2_000_000_000;
+const ACKNOWLEDGE_INTERVAL_NS: u64 = 50_000_000;
+/// The interval at which every partition repeats its position, which reveals what a failover in
+/// the other region has lost.
+const REPEAT_INTERVAL_NS: u64 = 2_000_000_000;
+
+/// A namespace, and the ID of one of its links.
+type LinkId = (Db, u64);
 
 /// A shard with the subsystems that must see its changes.
 pub trait Host {
@@ -37,19 +45,29 @@ pub trait Host {
 pub struct Worker {
     /// The shard's definitions, for admission while the shard is on another core.
     definitions: Definitions,
-    links: BTreeMap<(Db, u64), Outgoing>,
-    counts: BTreeMap<(Db, u64), Counts>,
+    /// Only links that are in `definitions`.
+    links: BTreeMap<LinkId, Outgoing>,
+    counts: BTreeMap<LinkId, Counts>,
     is_listening: bool,
 }
 
+/// The core's side of one sender task.
 struct Outgoing {
     sender: Sender,
     /// Dropping it ends the task.
     _running: flume::Sender<()>,
+    /// What the task's current connection has sent. `None` before its first request.
     session: Option<Session>,
-    read: Option<Responder>,
-    acknowledge_ns: u64,
-    repeat_ns: u64,
+    /// The task's request for its next batch.
+    pending_read: Option<Responder>,
+    acknowledge_timer: Timer,
+    repeat_timer: Timer,
+}
+
+/// Fires at once, and then whenever its interval has passed.
+struct Timer {
+    interval_ns: u64,
+    next_ns: u64,
 }
 
 /// What the event loop lends for one call.
@@ -74,68 +92,60 @@ impl Worker {
         &self.definitions
     }
 
-    /// True once.
+    /// Whether the caller must call [`accept`](crate::accept). True only the first time.
     pub fn must_listen(&mut self) -> bool {
         !std::mem::replace(&mut self.is_listening, true)
     }
 
-    /// Adopts the shard's definitions.
+    /// Adopts the shard's definitions, and ends the tasks of removed links.
     pub fn define(&mut self, shard: &Shard, node: &dyn Node, core: u16) {
         self.definitions.clone_from(shard.change_definitions());
-        let exists = |(db, id): &(Db, u64)| {
-            self.definitions
-                .get(db)
-                .is_some_and(|own| own.links.iter().any(|link| link.id == *id))
-        };
-        self.links.retain(|link, _| exists(link));
-        self.counts.retain(|link, _| exists(link));
-        node.reports().define(core, &self.definitions);
+        let definitions = &self.definitions;
+        self.links.retain(|id, _| is_defined(definitions, *id));
+        self.counts.retain(|id, _| is_defined(definitions, *id));
+        node.reports().define(core, definitions);
     }
 
     /// Whether [`Context::send`] may have work.
     #[inline]
     pub fn has_readers(&self) -> bool {
-        self.links.values().any(|link| link.read.is_some())
+        self.links.values().any(|link| link.pending_read.is_some())
     }
 }
 
 impl Context<'_> {
     /// Runs on a leader in every periodic tick.
     pub fn maintain(&mut self) {
-        let backlogs = self
-            .host
-            .shard()
-            .maintain_changes(self.is_served, self.now_ms);
+        let shard = self.host.shard();
+        let backlogs = shard.maintain_changes(self.is_served, self.now_ms);
         self.host.log_changes(self.now_ms);
-        self.node
-            .reports()
-            .publish(self.core, &backlogs, &self.worker.counts);
-        let Some(term) = self.term else { return };
-        for (db, definition) in &self.worker.definitions {
-            for link in definition.links.iter().cloned() {
-                let (id, namespace, own_region) = (
-                    (*db, link.id),
-                    self.host.settings().namespaces.title(*db),
-                    definition.region.clone(),
-                );
-                let is_suspended = self.node.is_suspended(*db, link.id);
+        let reports = self.node.reports();
+        reports.publish(self.core, &backlogs, &self.worker.counts);
+        // A standalone server can have sinks, but it has no replication shard to run a sender.
+        if let Some(term) = self.term {
+            self.start_senders(term);
+        }
+    }
+
+    /// Gives each link exactly one task. Replacing an outdated task ends it.
+    fn start_senders(&mut self, term: u64) {
+        for (&db, definition) in &self.worker.definitions {
+            for link in &definition.links {
                 let sender = Sender {
                     term,
                     core: self.core,
                     partition: self.partitions.start,
-                    db: *db,
-                    namespace,
-                    own_region,
-                    link,
-                    is_suspended,
+                    db,
+                    namespace: self.host.settings().namespaces.title(db),
+                    own_region: definition.region.clone(),
+                    link: link.clone(),
+                    is_suspended: self.node.is_suspended(db, link.id),
                 };
-                if self
-                    .worker
-                    .links
-                    .get(&id)
-                    .is_none_or(|running| running.sender != sender)
-                {
-                    self.worker.links.insert(id, start(sender, &self.node));
+                let id = (db, link.id);
+                let running = self.worker.links.get(&id);
+                if running.is_none_or(|running| running.sender != sender) {
+                    let outgoing = Outgoing::start(sender, &self.node);
+                    self.worker.links.insert(id, outgoing);
                 }
             }
         }
@@ -143,24 +153,17 @@ impl Context<'_> {
 
     /// Answers the senders that wait for a batch.
     pub fn send(&mut self) {
-        for (id, link) in self
-            .worker
-            .links
-            .iter_mut()
-            .filter(|(_, link)| link.read.is_some())
-        {
+        for (id, link) in &mut self.worker.links {
+            if link.pending_read.is_none() {
+                continue;
+            }
+            // The request of a replaced task may arrive before the new task has started a session.
             let Some(session) = &mut link.session else {
                 continue;
             };
-            let is_due = |next_ns: &mut u64, interval_ns| {
-                (self.now_ns >= *next_ns)
-                    .then(|| *next_ns = self.now_ns + interval_ns)
-                    .is_some()
-            };
-            let (repeats, acknowledges) = (
-                is_due(&mut link.repeat_ns, REPEAT_NS),
-                is_due(&mut link.acknowledge_ns, ACKNOWLEDGE_NS),
-            );
+            debug_assert!(is_defined(&self.worker.definitions, *id));
+            let repeats = link.repeat_timer.fires(self.now_ns);
+            let acknowledges = link.acknowledge_timer.fires(self.now_ns);
             if repeats {
                 session.repeat();
             }
@@ -171,103 +174,94 @@ impl Context<'_> {
                 counts,
                 self.now_ms,
             );
-            if let Some(responder) = link
-                .read
-                .take_if(|_| repeats || !pages.as_ref().is_ok_and(Vec::is_empty))
-            {
-                self.host.log_changes(self.now_ms);
-                let batch = pages.map(|pages| Batch {
-                    pages,
-                    is_behind: session.is_behind(),
-                    is_unverified: session.is_unverified(),
-                });
-                self.replies.push((responder, encoded(batch)));
+            if let Ok(pages) = &pages {
+                debug_assert!(
+                    has_only_served_partitions(pages, self.is_served),
+                    "only a partition's leader sends its pages"
+                );
+                // A repetition is sent even if it is empty, so that the receiver does not time out.
+                if pages.is_empty() && !repeats {
+                    continue;
+                }
             }
+            self.host.log_changes(self.now_ms);
+            let batch = pages.map(|pages| Batch {
+                pages,
+                is_behind: session.is_behind(),
+                is_unverified: session.is_unverified(),
+            });
+            let responder = link.pending_read.take().expect("checked above");
+            self.replies.push((responder, encoded(batch)));
         }
     }
 
-    pub fn answer(
-        &mut self,
-        GroupRequest {
+    /// Handles a request of a task on this node or on another.
+    pub fn answer(&mut self, request: GroupRequest) {
+        let GroupRequest {
             body, responder, ..
-        }: GroupRequest,
-    ) {
-        let reply = match Request::decode(&body) {
-            None => Err(CallError::Refused(
-                "malformed message between groups".into(),
-            )),
-            Some(Request::Identify { namespace, caller }) => {
+        } = request;
+        let Some(request) = Request::decode(&body) else {
+            let error = CallError::Refused("malformed message between groups".into());
+            responder.send(Err(error));
+            return;
+        };
+        let reply = match request {
+            Request::Identify { namespace, caller } => {
                 let reply = encoded(self.identify(&namespace, &caller));
-                return self.replies.push((responder, reply));
+                // It reveals a link's ID, which the other region takes as its epoch.
+                self.replies.push((responder, reply));
+                return;
             }
-            Some(Request::Read {
+            Request::Read {
                 term,
                 db,
                 link,
                 epoch,
-            }) => match self.worker.links.get_mut(&(Db(db), link)) {
+            } => match self.worker.links.get_mut(&(Db(db), link)) {
+                // A task of an earlier term must not take over the session.
                 Some(outgoing) if self.term == Some(term) => {
-                    outgoing.session = epoch
-                        .map(|epoch| Session::new(peer((db, link, epoch))))
-                        .or(outgoing.session.take());
-                    outgoing.read = Some(responder);
+                    if let Some(epoch) = epoch {
+                        outgoing.session = Some(Session::new(to_peer((db, link, epoch))));
+                    }
+                    outgoing.pending_read = Some(responder);
                     return;
                 }
                 _ => Err(CallError::Unavailable(
                     "the link or the term has ended".into(),
                 )),
             },
-            // The sender learns what has committed from this region's own pages.
-            Some(Request::Apply { peer: ids, pages }) => encoded(self.apply(peer(ids), &pages)),
-            Some(Request::Expel { peer: ids }) => {
-                let result = self
-                    .host
-                    .shard()
-                    .expel(peer(ids), self.is_served, self.now_ms);
-                self.host.log_changes(self.now_ms);
+            // This reply need not wait for a commit, because it acknowledges nothing. The other
+            // region learns what has committed from this region's own pages.
+            Request::Apply { peer, pages } => encoded(self.apply(to_peer(peer), &pages)),
+            Request::Expel { peer } => {
+                let result = self.expel(to_peer(peer));
                 encoded(result.map(|()| (false, self.partitions.end)))
             }
-            Some(Request::Status { db }) => encoded(Ok(self.node.reports().of(Db(db)))),
-            Some(Request::FindServices { db }) => encoded(Ok((
-                self.host
-                    .shard()
-                    .stores()
-                    .iter()
-                    .any(|(id, _)| id.db == db && !is_index(id)),
-                self.partitions.end,
-            ))),
+            Request::Status { db } => encoded(Ok(self.node.reports().of(Db(db)))),
+            Request::FindServices { db } => {
+                encoded(Ok((self.has_service_data(db), self.partitions.end)))
+            }
         };
         responder.send(reply);
     }
 
-    fn identify(
-        &self,
-        namespace: &str,
-        caller: &str,
-    ) -> Result<(u16, String, Option<u64>), String> {
-        let db = self
-            .host
-            .settings()
-            .db_meant(namespace.as_bytes())
-            .ok_or_else(|| format!("it has no namespace '{namespace}'"))?;
-        Ok(
-            match self
-                .worker
-                .definitions
-                .get(&db)
-                .filter(|definition| !definition.links.is_empty())
-            {
-                Some(definition) => {
-                    let link = definition.link(caller).map(|link| link.id);
-                    link.map_or(Ok(()), |link| self.refuse_suspended(db, link))?;
-                    (db.0, definition.region.clone(), link)
-                }
-                None => (db.0, self.node.region(), None),
-            },
-        )
+    fn identify(&self, namespace: &str, caller: &str) -> Result<Identity, String> {
+        let Some(db) = self.host.settings().db_meant(namespace.as_bytes()) else {
+            return Err(format!("it has no namespace '{namespace}'"));
+        };
+        let definition = self.worker.definitions.get(&db);
+        let Some(definition) = definition.filter(|definition| !definition.links.is_empty()) else {
+            // The name that the namespace would take with its first link.
+            return Ok((db.0, self.node.region(), None));
+        };
+        let link = definition.link(caller).map(|link| link.id);
+        if let Some(link) = link {
+            self.check_not_suspended(db, link)?;
+        }
+        Ok((db.0, definition.region.clone(), link))
     }
 
-    fn refuse_suspended(&self, db: Db, link: u64) -> Result<(), String> {
+    fn check_not_suspended(&self, db: Db, link: u64) -> Result<(), String> {
         if self.node.is_suspended(db, link) {
             Err("its link is suspended; see `corewheel region status` there".into())
         } else {
@@ -275,13 +269,15 @@ impl Context<'_> {
         }
     }
 
+    /// Merges the pages that this core can take now, and returns their partitions.
     fn apply(&mut self, peer: Peer, pages: &[u8]) -> Result<Vec<u16>, String> {
-        self.refuse_suspended(peer.db, peer.link)?;
+        self.check_not_suspended(peer.db, peer.link)?;
         let mut applied = Vec::new();
         // Pages are independent. After an error, the others may still free memory, or reveal a
         // rollback.
         let mut first_error = None;
         for mut page in Page::split(pages).ok_or("a batch is malformed")? {
+            // The receiver offers a skipped page again, here or to its owner.
             if !(self.is_served)(page.partition) || self.host.is_locked(peer.db, &page) {
                 continue;
             }
@@ -294,36 +290,83 @@ impl Context<'_> {
                 page = page.without_changes();
             }
             let counts = self.worker.counts.entry((peer.db, peer.link)).or_default();
-            let result = self
-                .host
-                .shard()
-                .apply_page(peer, &page, counts, self.now_ms);
+            let shard = self.host.shard();
+            let result = shard.apply_page(peer, &page, counts, self.now_ms);
+            // Also after an error, which may have left changes in the index.
             self.host.log_changes(self.now_ms);
             match result {
                 Ok(()) => applied.push(page.partition.0),
-                Err(error) => _ = first_error.get_or_insert(error),
+                Err(error) => {
+                    first_error.get_or_insert(error);
+                }
             }
         }
-        first_error.map_or(Ok(applied), Err)
+        match first_error {
+            Some(error) => Err(error),
+            None => Ok(applied),
+        }
+    }
+
+    fn expel(&mut self, peer: Peer) -> Result<(), String> {
+        let result = self.host.shard().expel(peer, self.is_served, self.now_ms);
+        self.host.log_changes(self.now_ms);
+        result
+    }
+
+    /// Whether the database has a store other than the change index. No link can merge those.
+    fn has_service_data(&mut self, db: u16) -> bool {
+        let stores = self.host.shard().stores();
+        stores.iter().any(|(id, _)| id.db == db && !is_index(id))
     }
 }
 
-fn start(sender: Sender, node: &Arc<dyn Node>) -> Outgoing {
-    let ((running, stopped), task, shared) = (flume::bounded(0), sender.clone(), node.clone());
-    node.raft().spawn(move |network| async move {
-        let stopped = async { stopped.recv_async().await.unwrap_or_default() };
-        network
-            .during_term(task.term, race(stopped, task.run(&network, &*shared)))
-            .await;
-    });
-    Outgoing {
-        sender,
-        _running: running,
-        session: None,
-        read: None,
-        acknowledge_ns: 0,
-        repeat_ns: 0,
+impl Outgoing {
+    /// Spawns the task, which ends with its term or when the result is dropped.
+    fn start(sender: Sender, node: &Arc<dyn Node>) -> Outgoing {
+        let (running, stopped) = flume::bounded(0);
+        let task = sender.clone();
+        let task_node = node.clone();
+        node.raft().spawn(move |network| async move {
+            let stopped = async { stopped.recv_async().await.unwrap_or_default() };
+            let work = race(stopped, task.run(&network, &*task_node));
+            network.during_term(task.term, work).await;
+        });
+        Outgoing {
+            sender,
+            _running: running,
+            session: None,
+            pending_read: None,
+            acknowledge_timer: Timer::new(ACKNOWLEDGE_INTERVAL_NS),
+            repeat_timer: Timer::new(REPEAT_INTERVAL_NS),
+        }
     }
+}
+
+impl Timer {
+    fn new(interval_ns: u64) -> Timer {
+        Timer {
+            interval_ns,
+            next_ns: 0,
+        }
+    }
+
+    fn fires(&mut self, now_ns: u64) -> bool {
+        let is_due = now_ns >= self.next_ns;
+        if is_due {
+            self.next_ns = now_ns + self.interval_ns;
+        }
+        is_due
+    }
+}
+
+fn is_defined(definitions: &Definitions, (db, id): LinkId) -> bool {
+    let definition = definitions.get(&db);
+    definition.is_some_and(|definition| definition.links.iter().any(|link| link.id == id))
+}
+
+/// False if the receiver could not parse the batch.
+fn has_only_served_partitions(batch: &[u8], is_served: &dyn Fn(PartitionId) -> bool) -> bool {
+    Page::split(batch).is_some_and(|pages| pages.iter().all(|page| is_served(page.partition)))
 }
 
 fn encoded(reply: Result<impl Encoding, String>) -> Result<Vec<u8>, CallError> {
