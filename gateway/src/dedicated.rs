@@ -40,10 +40,12 @@ impl Dedicated {
             .await
             .map_err(|_| PoolError::Lost)?;
         // The server closes the connection after this error.
-        let is_closed = matches!(
-            replies.as_deref(),
-            Ok([.., Value::Error(why)]) if matches!(ServerError::parse(why), ServerError::Protocol { .. })
-        );
+        let is_closed = match replies.as_deref() {
+            Ok([.., Value::Error(why)]) => {
+                matches!(ServerError::parse(why), ServerError::Protocol { .. })
+            }
+            _ => false,
+        };
         let mut idle = self.idle();
         if target.is_stale(&replies) {
             idle.clear();

@@ -10,9 +10,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 pub use store::share::Limit;
-
-/// How every [`Refusal`] begins.
-pub const REFUSAL_PREFIX: &str = "LIMIT share of ";
+use wire::error::SHARE_USED_UP;
 
 /// Who is charged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -256,7 +254,7 @@ impl fmt::Display for Refusal {
         let (name, each) = (self.name, self.limit.each());
         write!(
             f,
-            "{REFUSAL_PREFIX}{name} is used up; a user or address may hold {each}, or less while \
+            "{SHARE_USED_UP}{name} is used up; a user or address may hold {each}, or less while \
              others hold some"
         )
     }

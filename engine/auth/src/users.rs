@@ -21,6 +21,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
+use wire::error::{INVALID_ACL_RULE, UNCLOSED_ACL_SELECTOR};
 
 /// Revoked tokens and dropped namespaces to remember, so that an outdated ACL file cannot bring
 /// them back. The oldest are forgotten first.
@@ -588,13 +589,14 @@ fn split_line(line: &[u8]) -> Vec<&[u8]> {
 fn rule_error_reply(command: &str, wrong: &RuleError) -> Vec<u8> {
     match wrong {
         RuleError::Open(rule) => [
-            b"Unmatched parenthesis in acl selector starting at '",
+            UNCLOSED_ACL_SELECTOR.as_bytes(),
+            b" in acl selector starting at '",
             rule.as_slice(),
             b"'.",
         ]
         .concat(),
         RuleError::Rule(rule, why) => [
-            b"Error in ACL ",
+            INVALID_ACL_RULE.as_bytes(),
             command.as_bytes(),
             b" modifier '",
             rule.as_slice(),

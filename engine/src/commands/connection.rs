@@ -8,6 +8,7 @@ use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::{Db, number};
+use wire::error::TOO_MANY_CLIENTS;
 use wire::{Proto, Reply};
 
 /// `PING [message]`
@@ -186,8 +187,7 @@ pub(super) fn select<K: Kernel>(
     let settings = ctx.settings().clone();
     let db = match number::parse_i64(word) {
         Some(index) if i32::try_from(index).is_err() => {
-            return reply
-                .error("ERR value is out of range, value must between -2147483648 and 2147483647");
+            return reply.error(errors::NOT_INT32);
         }
         Some(_) => settings.db_meant(word),
         None => match settings.db_meant(word) {
@@ -209,7 +209,7 @@ pub(super) fn select<K: Kernel>(
         reply.ok();
     } else {
         reply.error(&format!(
-            "ERR max number of clients reached for namespace {}",
+            "{TOO_MANY_CLIENTS} for namespace {}",
             settings.namespaces.title(db)
         ));
     }
@@ -253,7 +253,7 @@ pub(super) fn reset<K: Kernel>(
         ctx.leave_namespace();
     } else if !ctx.enter_namespace(Db(0)) {
         return Reply::new(out, request.proto)
-            .error("ERR max number of clients reached for namespace 0");
+            .error(&format!("{TOO_MANY_CLIENTS} for namespace 0"));
     }
     let Some(conn) = ctx.connection() else { return };
     conn.proto = Proto::Resp2;

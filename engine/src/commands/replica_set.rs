@@ -12,7 +12,7 @@ use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, 
 use serde_json::json;
 use shards::command::errors;
 use shards::wal::FeatureLevel;
-use wire::{Proto, Reply};
+use wire::{Proto, Reply, ServerError};
 
 /// The limit on a member's ID or address.
 const MEMBER_BYTES_MAX: usize = 300;
@@ -32,8 +32,7 @@ pub(super) fn replicaset<K: Kernel>(
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let Some(status) = ctx.shared().cluster_status() else {
-        return reply
-            .error("ERR this server is not part of a replica set; start it with --peer-listen");
+        return reply.error(&ServerError::NotReplicaSet.to_string());
     };
     if matches!(
         args.get(1).to_ascii_lowercase().as_slice(),

@@ -14,6 +14,7 @@ use shards::command::table::container_of;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::stores::{Access, KeyRange, ServiceCommand};
 use telemetry::redaction::{audited, without_tokens};
+use wire::ServerError;
 
 /// The first word of a transaction's event.
 const EXEC: &str = "EXEC";
@@ -372,13 +373,16 @@ fn words(request: &Request) -> impl Iterator<Item = String> {
 /// is unknown.
 fn result(reply: &[u8]) -> String {
     match reply {
-        // These errors quote the invalid rule, which may be a password without its prefix.
-        [b'-', error @ ..]
-            if error.starts_with(b"ERR Error in ACL") || error.starts_with(b"ERR Unmatched") =>
-        {
-            "ERR a rule that makes no sense".to_owned()
+        [b'-', error @ ..] => {
+            let error = String::from_utf8_lossy(error);
+            match ServerError::parse(&error) {
+                // These errors quote the invalid rule, which may be a password without its prefix.
+                ServerError::InvalidAclRule { .. } | ServerError::UnclosedAclSelector { .. } => {
+                    "ERR a rule that makes no sense".to_owned()
+                }
+                _ => without_tokens(error.trim_end().to_owned()),
+            }
         }
-        [b'-', error @ ..] => without_tokens(String::from_utf8_lossy(error).trim_end().to_owned()),
         [] => "begun".to_owned(),
         b"+QUEUED\r\n" => "queued".to_owned(),
         _ => "ok".to_owned(),

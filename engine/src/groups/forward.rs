@@ -14,7 +14,8 @@ use shards::command::properties::{
 };
 use shards::share::{Limit, Tenant};
 use std::collections::BTreeSet;
-use wire::{Proto, Reply, Value, put_request};
+use wire::error::without_generic_code;
+use wire::{Proto, Reply, ServerError, Value, put_request};
 
 /// Precedes the client's address on the connection that runs a forwarded command, which is not
 /// forwarded again.
@@ -168,14 +169,13 @@ impl Client {
     /// Loads or deletes a library. Finding it already in that state counts as success.
     async fn change_library(&self, network: &Network, proto: Proto, args: &[&[u8]]) -> Outcome {
         let reply = self.define(network, proto, args).await?;
-        if reply == b"-ERR Library not found\r\n" {
-            return Ok(b"+OK\r\n".to_vec());
-        }
-        let Some(name) = reply
-            .strip_prefix(b"-ERR Library '")
-            .and_then(|rest| rest.strip_suffix(b"' already exists\r\n"))
-        else {
+        let Ok(Some((Value::Error(error), _))) = Value::take(&reply) else {
             return Ok(reply);
+        };
+        let name = match ServerError::parse(&error) {
+            ServerError::LibraryNotFound => return Ok(b"+OK\r\n".to_vec()),
+            ServerError::LibraryExists { name } => name.as_bytes(),
+            _ => return Ok(reply),
         };
         let list = self
             .run(
@@ -279,9 +279,9 @@ async fn settled_epoch(network: &Network, node: &dyn Node) -> Result<u64, CallEr
 
 fn parse(replies: &[Vec<u8>]) -> Result<Vec<Value>, CallError> {
     let parse = |reply: &Vec<u8>| match Value::take(reply) {
-        Ok(Some((Value::Error(error), _))) => Err(CallError::Refused(
-            error.trim_start_matches("ERR ").to_owned(),
-        )),
+        Ok(Some((Value::Error(error), _))) => {
+            Err(CallError::Refused(without_generic_code(&error).to_owned()))
+        }
         Ok(Some((value, _))) => Ok(value),
         _ => Err(CallError::Unknown(
             "malformed reply from another group".to_owned(),

@@ -9,6 +9,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
 use std::time::Duration;
+use wire::error::NodeError;
 
 /// The service number of [`Upgrade`].
 pub(super) const SERVICE: u8 = 2;
@@ -73,7 +74,9 @@ impl Upgrade {
             .call(group, 0, SERVICE, self.encode(Vec::new()))
             .await
         {
-            Err(CallError::Refused(why)) if why == format!("unknown service {SERVICE}") => {
+            Err(CallError::Refused(why))
+                if NodeError::parse(&why) == Some(NodeError::UnknownService(SERVICE)) =>
+            {
                 Err(CallError::Refused(format!(
                     "the leader of {name} runs an older release; upgrade every node first"
                 )))

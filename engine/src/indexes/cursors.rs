@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use wire::error::SearchError;
 
 const BYTES: Limit = Limit::per_tenant(128 << 20);
 /// The least that a cursor is charged, which limits their number.
@@ -77,9 +78,8 @@ impl Cursors {
             .map(Record::bytes)
             .sum::<usize>()
             .max(CURSOR_BYTES_MIN);
-        let refused = |refusal: Refusal| {
-            Error::new("LIMIT", refusal.to_string().trim_start_matches("LIMIT "))
-        };
+        let refused =
+            |refusal: Refusal| Error::new("LIMIT", wire::error::split(&refusal.to_string()).1);
         let _permit = shares.try_take(BYTES, &tenant, bytes).map_err(refused)?;
         let mut open = self.lock();
         // JavaScript reads integers of up to 53 bits exactly.
@@ -113,7 +113,7 @@ impl Cursors {
         self.expire(now);
         let mut open = self.lock();
         let cursor = open.get_mut(&id).filter(|cursor| cursor.owner == *owner);
-        let cursor = cursor.ok_or_else(|| Error::new("Cursor", format!("not found, id: {id}")))?;
+        let cursor = cursor.ok_or_else(|| Error::search(SearchError::UnknownCursor(id)))?;
         cursor.paging = cursor
             .paging
             .parse(options)
@@ -137,7 +137,7 @@ impl Cursors {
             .next();
         deleted
             .map(drop)
-            .ok_or_else(|| Error::new("Cursor", "does not exist"))
+            .ok_or_else(|| Error::search(SearchError::UnknownCursorToDelete))
     }
 
     /// Frees the cursors of the databases and indexes that `is_gone` accepts.

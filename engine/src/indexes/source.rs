@@ -5,6 +5,7 @@ use shards::indexing::HashView;
 use shards::json::{self, Budget, JsonView, Kind, Path};
 use shards::{Db, PartitionId, Shard};
 use std::cell::{Cell, RefCell};
+use wire::error::without_generic_code;
 
 /// The steps of all paths in one document. It is less than a command gets, because every write to
 /// the document pays it for every index.
@@ -54,7 +55,7 @@ fn path_error(path: &str, error: &json::Error) -> Error {
     Error::syntax(format!(
         "path '{}': {}",
         path.escape_debug(),
-        error.to_string().trim_start_matches("ERR ")
+        without_generic_code(&error.to_string())
     ))
 }
 

@@ -15,7 +15,7 @@ use shards::stores::{Layouts, ServiceCommand};
 use shards::{Db, PartitionId, Slot};
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::SeqCst;
-use wire::Args;
+use wire::{Args, Redirect};
 
 /// After a partition has been held for this long, its requests fail instead of waiting.
 const HOLD_NS_MAX: u64 = 5_000_000_000;
@@ -378,6 +378,6 @@ fn moved_error<W>(
         session.is_tls,
     );
     address.map_or(NO_ADDRESS.into(), |(host, port)| {
-        format!("MOVED {} {host}:{port}", slot.0).into()
+        Redirect::moved(slot, &host, port).to_string().into()
     })
 }

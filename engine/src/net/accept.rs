@@ -6,6 +6,7 @@ use crate::net::sessions::Sessions;
 use crate::net::tls::Session;
 use netio::{ConnId, Kernel, ListenerId};
 use std::os::fd::OwnedFd;
+use wire::error::TOO_MANY_CLIENTS;
 
 /// Connections allowed on the gateway socket beyond `maxclients`. Each active user of the gateway
 /// needs at least one.
@@ -33,7 +34,8 @@ impl<K: Kernel> Sessions<'_, K> {
         // During a hot restart, late clients are accepted and transferred.
         let is_over = is_stopping && self.cx.shared.succession.heir().is_none();
         if is_over || is_full {
-            return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
+            let reply = format!("-{TOO_MANY_CLIENTS}\r\n");
+            return self.reject_connection(id, modes, reply.as_bytes());
         }
         if self.protected_mode_rejects(id) {
             return self.reject_connection(id, modes, PROTECTED);

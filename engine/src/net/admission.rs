@@ -10,16 +10,16 @@ use core::net::SocketAddr;
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::share::{Limit, Refusal, Tenant};
+use wire::error::TOO_MANY_CLIENTS;
 
-/// Why a connection is rejected. Clients match the start of the text.
+/// Why a connection is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdmissionError {
     #[error(
-        "ERR max number of clients reached for this user or address; the rest of maxclients is \
-         reserved for others"
+        "{TOO_MANY_CLIENTS} for this user or address; the rest of maxclients is reserved for others"
     )]
     Share(#[from] Refusal),
-    #[error("ERR max number of clients reached for namespace {0}")]
+    #[error("{TOO_MANY_CLIENTS} for namespace {0}")]
     Namespace(u16),
 }
 

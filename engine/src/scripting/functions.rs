@@ -15,7 +15,7 @@ use shards::rdb::decode_functions;
 use shards::wal::{FeatureLevel, Lsn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use wire::Reply;
+use wire::{Reply, ServerError};
 
 /// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always
 /// belongs to core 0.
@@ -309,7 +309,7 @@ impl Change<'_> {
                 .library_load(code, *replaces, &mut Listener)
                 .map(Some),
             Change::Delete { name } if !runtime.library_delete(name) => {
-                Err("ERR Library not found".to_owned())
+                Err(ServerError::LibraryNotFound.to_string())
             }
             Change::Delete { .. } => Ok(None),
             Change::Flush => {

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use foldhash::fast::FixedState;
+use wire::ServerError;
 
 use crate::coroutine::{self, Task, TaskKind};
 use crate::digest::{Digest, digest_of};
@@ -187,10 +188,8 @@ impl Runtime {
             body,
         } = library::parse_header(code)?;
         if !replace && self.libraries.contains(name) {
-            return Err(format!(
-                "Library '{}' already exists",
-                String::from_utf8_lossy(name)
-            ));
+            let name = &String::from_utf8_lossy(name);
+            return Err(ServerError::LibraryExists { name }.message());
         }
         let registered = if Library::is_wasm(code) {
             wasm::register(name, &options, &body[1..], &self.wasm_memory)

@@ -33,9 +33,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 /// A watch is answered after this long even if the topology has not changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The answer to a watch from a first group that was declared lost.
-const FIRST_GROUP_REPLACED: &str = "the first group was replaced";
-
 #[derive(Default)]
 pub(crate) struct Groups {
     directory: RefCell<Option<Directory>>,

@@ -1,8 +1,8 @@
 //! The client side: watches one group's topology, and sends it calls and broadcasts.
 
+use super::WATCH_INTERVAL;
 use super::addresses::Hints;
 use super::message::{Answer, Call, Envelope, Watched};
-use super::{FIRST_GROUP_REPLACED, WATCH_INTERVAL};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
 use crate::log::record::ClusterId;
@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use wire::error::NodeError;
 
 /// Concurrent calls to one group. Further ones wait.
 const CALLS_MAX: usize = 64;
@@ -334,7 +335,9 @@ impl Remote {
                     .await
             }
             .await;
-            if matches!(&answer, Err(CallError::Refused(why)) if why == FIRST_GROUP_REPLACED) {
+            if let Err(CallError::Refused(why)) = &answer
+                && NodeError::parse(why) == Some(NodeError::FirstGroupReplaced)
+            {
                 node.note_replaced(address);
             }
             let answer =

@@ -2,9 +2,7 @@
 
 use super::message::{Answer, Body, Call, Envelope, Watched};
 use super::network::check_size;
-use super::{
-    COMMAND_TIMEOUT, FIRST_GROUP_REPLACED, Network, REQUEST_TIMEOUT, WATCH_INTERVAL, marker,
-};
+use super::{COMMAND_TIMEOUT, Network, REQUEST_TIMEOUT, WATCH_INTERVAL, marker};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
 use crate::node::Node;
@@ -19,6 +17,7 @@ use std::fmt::Display;
 use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::Extent;
+use wire::error::NodeError;
 
 pub(crate) async fn serve(
     node: &Rc<Node>,
@@ -68,9 +67,9 @@ pub(crate) async fn serve(
                         ..
                     },
                 ..
-            } if node.groups.has_superseded(cluster) => {
-                Err(CallError::Refused(FIRST_GROUP_REPLACED.to_owned()))
-            }
+            } if node.groups.has_superseded(cluster) => Err(CallError::Refused(
+                NodeError::FirstGroupReplaced.to_string(),
+            )),
             Envelope::Call { cluster, group, .. }
                 if !is_addressee(node, &hello, cluster, group) =>
             {

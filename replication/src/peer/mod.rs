@@ -20,6 +20,7 @@ pub(crate) use frame::Connection;
 pub(crate) use link::{CALLS_MAX, Link};
 
 use std::time::Duration;
+use wire::error::NodeError;
 
 /// Why a peer connection ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +29,7 @@ pub(crate) enum PeerError {
     Io(String),
     #[error("the connection was closed")]
     Closed,
-    #[error("timed out")]
+    #[error("{}", NodeError::TimedOut)]
     TimedOut,
     #[error("too many requests are waiting")]
     Overloaded,

@@ -9,6 +9,7 @@ use store::limits::{PAGE_BYTES, SCAN_KEYS_MAX};
 use store::{
     Args, Change, ChangeKind, Context, Entry, Error, KeyRange, Result, Revision, Value, Wake, array,
 };
+use wire::ServerError;
 
 const DEFAULT_LIMIT: usize = 1000;
 
@@ -159,14 +160,8 @@ impl Watch {
                     events.replies.truncate(earlier_events);
                     return Ok(revision);
                 } else {
-                    let advice = "read the range again, or read that revision in pages with AFTER";
-                    return Err(Error::new(
-                        "COMPACTED",
-                        format!(
-                            "{} follows a delete too large for one reply; {advice}",
-                            revision + 1
-                        ),
-                    ));
+                    let error = ServerError::RevisionTooLarge { next: revision + 1 };
+                    return Err(Error::new("COMPACTED", error.message()));
                 }
             }
             break;

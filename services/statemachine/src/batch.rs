@@ -7,6 +7,7 @@ use crate::request::bad_request;
 use crate::{instances, machines, queries};
 use store::limits::Allocation;
 use store::{Accesses, Args, Command, Context, Error, Result};
+use wire::error::BATCH_FAILED;
 
 type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Object>;
 
@@ -92,7 +93,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> 
             (operation.handler)(ctx, &mut Args::new(&operation.args)).map_err(|error| {
                 Error::new(
                     error.code,
-                    format!("atomic batch failed at ops[{index}]: {}", error.message),
+                    format!("{BATCH_FAILED} at ops[{index}]: {}", error.message),
                 )
             })?;
         results.push(
@@ -103,7 +104,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> 
         );
         if results.bytes() > BATCH_REPLY_BYTES_MAX {
             return Err(bad_request(format!(
-                "atomic batch failed: its results exceed {BATCH_REPLY_BYTES_MAX} bytes"
+                "{BATCH_FAILED}: its results exceed {BATCH_REPLY_BYTES_MAX} bytes"
             )));
         }
         ctx.end_revision();

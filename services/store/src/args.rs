@@ -1,6 +1,7 @@
 //! A cursor over a command's arguments.
 
 use crate::{Error, Result};
+use wire::ServerError;
 
 /// The arguments that have not been read yet. Each `what` names the argument in error messages.
 #[derive(Clone, Copy, Debug)]
@@ -66,10 +67,12 @@ impl<'a> Args<'a> {
     /// Fails if an argument is left.
     pub fn finish(&self) -> Result<()> {
         match self.0.first() {
-            Some(arg) => Err(Error::syntax(format!(
-                "unexpected argument '{}'",
-                arg[..arg.len().min(64)].escape_ascii()
-            ))),
+            Some(arg) => {
+                let argument = &arg[..arg.len().min(64)].escape_ascii().to_string();
+                Err(Error::syntax(
+                    ServerError::UnexpectedArgument { argument }.message(),
+                ))
+            }
             None => Ok(()),
         }
     }

@@ -1,5 +1,7 @@
 //! Errors of commands and of stored data.
 
+use wire::error::SearchError;
+
 /// The result of a command or a store operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -30,6 +32,13 @@ impl Error {
     /// A request that exceeds a limit.
     pub fn too_large(message: impl Into<String>) -> Error {
         Error::new("TOOLARGE", message)
+    }
+
+    /// An error of a search command that has no code, as in Redis. Its first word takes that place.
+    #[doc(hidden)]
+    pub fn search(error: SearchError) -> Error {
+        let (first_word, rest) = error.words();
+        Error::new(first_word, rest)
     }
 }
 

@@ -10,6 +10,7 @@ use crate::limits::SCAN_KEYS_MAX;
 use crate::tree::{Row, Rows, Tree, hash_numbers};
 use crate::{Error, KeyRange, Result};
 use std::cmp::Ordering;
+use wire::ServerError;
 
 /// The number of a transaction that changed versioned keys. An empty store is at revision 1.
 pub type Revision = u64;
@@ -314,10 +315,8 @@ impl Store {
     }
 
     pub(crate) fn compacted_error(&self) -> Error {
-        Error::new(
-            "COMPACTED",
-            format!("{} is the oldest retained revision", self.compacted()),
-        )
+        let oldest = self.compacted();
+        Error::new("COMPACTED", ServerError::Compacted { oldest }.message())
     }
 
     /// The version of a key at a retained revision.

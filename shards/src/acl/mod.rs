@@ -21,7 +21,8 @@ pub use reach::{Find, Reach, by_number};
 use selector::Selector;
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
-use wire::Args;
+use wire::error::COMMAND_DENIED;
+use wire::{Args, ServerError};
 
 /// A user's permissions. A request is allowed if any one selector allows all of it. Roles apply
 /// only within the root selector's databases.
@@ -426,7 +427,7 @@ impl Denial {
             (Denial::Command, _) => [
                 b"User ",
                 user,
-                b" has no permissions to run the '",
+                COMMAND_DENIED.as_bytes(),
                 command.full_name.as_bytes(),
                 b"' command",
             ]
@@ -437,7 +438,7 @@ impl Denial {
                 b" has no permissions to change authentication settings",
             ]
             .concat(),
-            (Denial::Database(_), None) => b"No permissions to access database".to_vec(),
+            (Denial::Database(_), None) => ServerError::DatabaseDenied.message().into_bytes(),
             (Denial::Database(Reach::All), _) => [
                 b"User ",
                 user,

@@ -2,12 +2,11 @@
 //! change.
 
 /// The arguments do not match the command's syntax.
-pub const SYNTAX: &str = "ERR syntax error";
+pub const SYNTAX: &str = wire::error::SYNTAX;
 /// The value is not an integer, or does not fit in 64 bits.
-pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
+pub const NOT_INTEGER: &str = wire::error::NOT_INTEGER;
 /// The integer does not fit in 32 bits.
-pub const NOT_INT32: &str =
-    "ERR value is out of range, value must between -2147483648 and 2147483647";
+pub const NOT_INT32: &str = wire::error::NOT_INT32;
 /// A non-negative count was expected.
 pub const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 /// A floating-point number was expected.
@@ -21,7 +20,7 @@ pub const NO_SUCH_KEY: &str = "ERR no such key";
 /// The source and destination are the same key.
 pub const SAME_OBJECT: &str = "ERR source and destination objects are the same";
 /// The database index is out of range.
-pub const DB_OUT_OF_RANGE: &str = "ERR DB index is out of range";
+pub const DB_OUT_OF_RANGE: &str = wire::error::DB_OUT_OF_RANGE;
 /// A bit offset is negative, not an integer, or past the maximum string length.
 pub const BIT_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 /// A collection is too large to be exported from its shard as a single record.

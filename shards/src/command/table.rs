@@ -295,7 +295,8 @@ impl Resolved {
         match self {
             Resolved::Command(_) => return,
             Resolved::UnknownCommand => {
-                text.extend_from_slice(b"unknown command '");
+                text.extend_from_slice(wire::error::UNKNOWN_COMMAND.as_bytes());
+                text.extend_from_slice(b" '");
                 text.extend_from_slice(head(args.get(0), ECHO_BYTES_MAX));
                 text.extend_from_slice(b"', with args beginning with: ");
                 let from = text.len();

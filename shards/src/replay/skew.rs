@@ -15,6 +15,7 @@ use crate::key::{Db, Key};
 use crate::shard::Shard;
 use crate::wal::{Entry, LogError};
 use std::cmp::Reverse;
+use wire::Code;
 
 /// The largest difference between two cores' clocks that is corrected.
 const SKEW_MS_MAX: u64 = 60_000;
@@ -215,7 +216,7 @@ fn retry_before_expiry(
 /// gone.
 fn retry_after_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, now: u64) -> bool {
     let needs_absence = (logged.command.properties().requires_absence)(logged.args)
-        || (logged.reply.starts_with(b"-WRONGTYPE")
+        || (Code::of_reply(logged.reply) == Some(Code::WrongType)
             && keys_of(logged.command, logged.args).count() == 1);
     let expires_soon = shard
         .peek_metadata(logged.db, &logged.key, now)

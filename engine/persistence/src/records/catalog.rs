@@ -13,6 +13,8 @@ use shards::system::Records;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use wire::ServerError;
+use wire::error::SearchError;
 
 /// The start of a definition's record name.
 pub(crate) const RECORD_PREFIX: &[u8] = b"index/";
@@ -39,12 +41,10 @@ pub struct Catalog {
     fork: Fork,
 }
 
-/// Clients match these words.
+/// The error of a query whose index does not exist.
 pub fn unknown_index(name: &[u8]) -> Error {
-    Error::syntax(format!(
-        "Unknown index name '{}': no such index",
-        name[..name.len().min(64)].escape_ascii()
-    ))
+    let name = &name[..name.len().min(64)].escape_ascii().to_string();
+    Error::syntax(ServerError::NoSuchIndex { name }.message())
 }
 
 impl Catalog {
@@ -66,7 +66,7 @@ impl Catalog {
     pub fn insert(&mut self, db: Db, schema: Schema) -> Result<(), Error> {
         if self.resolve(db, schema.name().as_bytes()).is_some() {
             // Clients compare the whole text.
-            return Err(Error::new("Index", "already exists"));
+            return Err(Error::search(SearchError::IndexExists));
         }
         if self.iter().filter(|(other, _)| *other == db).count() >= INDEXES_MAX {
             return Err(Error::too_large(format!(

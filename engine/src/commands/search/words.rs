@@ -9,6 +9,7 @@ use search::{Error, Result, Value};
 use shards::Db;
 use shards::wal::FeatureLevel;
 use wire::Reply;
+use wire::error::SearchError;
 
 /// The catalog keeps the dictionaries under this index name.
 pub(super) const DICTIONARIES: &str = "";
@@ -28,7 +29,7 @@ pub(super) fn add_synonyms<K: Kernel>(
     change_with_reply(ctx, request, |catalog| {
         let schema = catalog
             .resolve(request.db, args[0])
-            .ok_or_else(|| Error::new("Unknown", "index name"))?
+            .ok_or_else(|| Error::search(SearchError::UnknownIndex))?
             .clone();
         require_write_access(&user, request, &schema)?;
         catalog.change_lexicon(request.db, schema.name(), |lexicon| {
@@ -50,7 +51,7 @@ pub(super) fn dump_synonyms<K: Kernel>(
     let catalog = ctx.shared().catalog.get();
     let schema = catalog
         .resolve(db, name)
-        .ok_or_else(|| Error::new("Unknown", "index name"))?;
+        .ok_or_else(|| Error::search(SearchError::UnknownIndex))?;
     let entries = Vec::from_iter(
         catalog
             .lexicon(db, schema.name())

@@ -21,7 +21,7 @@ use shard::Demand;
 use shards::Slot;
 use shards::command::properties::{Action, Attribute};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, resolve};
-use wire::{Proto, Reply};
+use wire::{Proto, Redirect, Reply};
 
 const SNAPSHOT_FAILED: &[u8] = b"-MISCONF the last snapshot failed: writes are rejected until one \
     succeeds (stop-writes-on-bgsave-error); see the log\r\n";
@@ -257,7 +257,7 @@ impl<K: Kernel> Rules<'_, K> {
             } => {
                 let owner = self.core.placement.core_of(slot);
                 let (host, port) = self.core.sessions().node_address(conn, owner);
-                error(&format!("MOVED {} {host}:{port}", slot.0))
+                error(&Redirect::moved(slot, &host, port).to_string())
             }
             _ => None,
         }

@@ -19,6 +19,7 @@ use shards::wal::{FeatureLevel, Lsn};
 use shards::{PartitionId, Shard};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
+use wire::error::NodeError;
 
 /// The polling interval while a request waits for the shard or the lease.
 const POLL_NS: u64 = 500_000;
@@ -226,9 +227,8 @@ impl<K: Kernel> Context<'_, K> {
             )
             .map(Response::AfterCommit),
             unknown => {
-                request.responder.send(Err(CallError::Refused(format!(
-                    "unknown service {unknown}"
-                ))));
+                let error = NodeError::UnknownService(unknown).to_string();
+                request.responder.send(Err(CallError::Refused(error)));
                 return None;
             }
         };

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use telemetry::logging::UserData;
 use upstream::{Answer, Peer, UpstreamError};
-use wire::put_request;
+use wire::{Code, put_request};
 
 /// The size at which a batch is sent.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -22,16 +22,16 @@ const LOGGED_MAX: usize = 64;
 const NAME_BYTES: usize = 16;
 
 /// Errors that mean a write was lost, so replication cannot continue.
-const FATAL_ERRORS: [&str; 9] = [
-    "OOM",
-    "MISCONF",
-    "BUSY",
-    "LOADING",
-    "EXECABORT",
-    "NOAUTH",
-    "NOPERM",
-    "READONLY",
-    "NOREPLICAS",
+const FATAL_ERRORS: [Code; 9] = [
+    Code::OutOfMemory,
+    Code::Misconf,
+    Code::Busy,
+    Code::Loading,
+    Code::ExecAbort,
+    Code::NoAuth,
+    Code::NoPerm,
+    Code::ReadOnly,
+    Code::NoReplicas,
 ];
 
 /// A request awaiting its reply.
@@ -209,14 +209,14 @@ impl Applier {
                     name.split(|byte| *byte == 0).next().unwrap_or_default(),
                 )
                 .to_ascii_uppercase();
-                let code = why.split(' ').next().unwrap_or_default();
+                let code = wire::error::split(why).0;
                 let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
                 let action = find(name.as_bytes()).map(|(_, command)| command.properties().action);
                 let changes_databases = matches!(
                     action,
                     Some(Action::Select | Action::Keyspace(KeyspaceAction::Swap))
                 );
-                if FATAL_ERRORS.contains(&code) || changes_databases {
+                if FATAL_ERRORS.contains(&Code::of(code)) || changes_databases {
                     return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
                 self.log_skipped(&name, &why);

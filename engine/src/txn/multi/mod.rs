@@ -30,6 +30,7 @@ use shards::wal::Lsn;
 use std::sync::Arc;
 use telemetry::slowlog::Deferred;
 use wire::Reply;
+use wire::error::EXEC_ABORTED;
 
 /// A transaction to execute.
 #[derive(Clone, Debug, Default)]
@@ -255,7 +256,7 @@ pub(crate) fn visible_shards<'l>(
 /// Writes the reply to an `EXEC` that was rejected with the RESP error `error`.
 pub(crate) fn exec_abort(error: &[u8], reply: &mut Reply<'_>) {
     reply.error(&format!(
-        "EXECABORT Transaction discarded because of: {}",
+        "{EXEC_ABORTED}{}",
         String::from_utf8_lossy(&error[1..]).trim_end()
     ));
 }

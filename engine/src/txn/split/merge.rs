@@ -6,7 +6,7 @@ use base::slot_map::CoreId;
 use shards::command::Spread;
 use shards::{EntryId, number};
 use std::ops::Range;
-use wire::{Proto, Reply};
+use wire::{Code, Proto, Reply};
 
 /// A reply's length and execution time.
 const HEADER_BYTES: usize = size_of::<u128>();
@@ -80,7 +80,7 @@ impl SplitReplies {
         if let Some(error) = replies
             .clone()
             .filter(|reply| reply[0] == b'-')
-            .min_by_key(|reply| !reply.starts_with(b"-WRONGTYPE"))
+            .min_by_key(|reply| Code::of_reply(reply) != Some(Code::WrongType))
         {
             return out.extend_from_slice(error);
         }

@@ -82,7 +82,7 @@ pub enum ServerError<'a> {
     Compacted { oldest: u64 },
     /// A restore or recovery lost the revisions between `complete` and `oldest`.
     RevisionsLost { oldest: u64, complete: u64 },
-    /// The revision before `next` does not fit in one reply to `KV.WATCH`, but can be read in pages.
+    /// The revision before `next` is too large for one `KV.WATCH` reply, but can be read in pages.
     RevisionTooLarge { next: u64 },
     /// An atomic batch of state machine requests failed, with the code of its failed operation.
     BatchFailed { code: &'a str, detail: &'a str },

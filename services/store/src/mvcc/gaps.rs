@@ -10,6 +10,7 @@ use crate::mvcc::Table;
 use crate::transaction::Transaction;
 use crate::tree::Row;
 use crate::{Error, Result, Revision, Store};
+use wire::ServerError;
 
 /// The revisions after `last` and before `floor` do not exist. `floor` has the contents of `last`,
 /// and no changes.
@@ -37,18 +38,12 @@ impl Gap {
         (self.complete <= self.last && self.last < self.floor).then_some(self)
     }
 
-    /// Clients parse the number, as they do after a compaction.
     pub(crate) fn error(self) -> Error {
-        let Gap {
-            complete, floor, ..
-        } = self;
-        Error::new(
-            "COMPACTED",
-            format!(
-                "{floor} is the first revision after a restore or recovery that lost changes after \
-                 {complete}"
-            ),
-        )
+        let error = ServerError::RevisionsLost {
+            oldest: self.floor,
+            complete: self.complete,
+        };
+        Error::new("COMPACTED", error.message())
     }
 }
 

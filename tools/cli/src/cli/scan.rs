@@ -149,7 +149,7 @@ fn measure(
         .zip(typed)
     {
         // The key may have been replaced or deleted since TYPE.
-        if matches!(&reply, Value::Error(text) if Code::of(&text) == Code::WrongType) {
+        if matches!(&reply, Value::Error(text) if Code::of(text) == Code::WrongType) {
             continue;
         }
         let Some(size) = reply::number(&reply::checked(reply)?).map(i64::unsigned_abs) else {

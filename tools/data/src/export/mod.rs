@@ -475,7 +475,7 @@ impl Export {
             } else {
                 (self.peer.answer()?, self.peer.answer()?)
             };
-            if matches!(&value, Answer::Error(text) if Code::of(&text) == Code::WrongType) {
+            if matches!(&value, Answer::Error(text) if Code::of(text) == Code::WrongType) {
                 others.push(*key);
             } else {
                 self.key(db, key, &expiry, value, reading)?;
