@@ -13,6 +13,9 @@ pub mod passage {
 
 pub use crate::fd_passing::FdChannel as Passage;
 
+/// The outcome of a hard link. The released [`crate::FileDone`] has no variant for it.
+pub(crate) const LINKED: crate::FileDone = crate::FileDone::Renamed;
+
 /// Re-exported by [`crate::sim`].
 pub(crate) mod in_sim {
     pub use crate::sim::Rng as Chance;

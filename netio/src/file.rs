@@ -386,6 +386,33 @@ impl fmt::Display for FileFailure {
 
 impl std::error::Error for FileFailure {}
 
+/// What a backend performs on behalf of a worker.
+#[derive(Debug)]
+pub(crate) enum FileOperation {
+    /// From [`Kernel::file`](crate::Kernel::file).
+    Request(FileRequest),
+    /// A hard link, from [`Kernel::link_file`](crate::Kernel::link_file).
+    Link { from: PathBuf, to: PathBuf },
+}
+
+impl FileOperation {
+    /// Capacity of the operation's buffer.
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        match self {
+            FileOperation::Request(request) => request.buffer_bytes(),
+            FileOperation::Link { .. } => 0,
+        }
+    }
+
+    /// The operation's buffer, to be returned with a failure.
+    pub(crate) fn into_buffer(self) -> Option<Aligned> {
+        match self {
+            FileOperation::Request(request) => request.into_buffer(),
+            FileOperation::Link { .. } => None,
+        }
+    }
+}
+
 impl FileRequest {
     /// The open file that the request targets, if any.
     pub(crate) fn file(&self) -> Option<FileId> {

@@ -282,8 +282,9 @@ pub trait Kernel: 'static {
     /// or the request is invalid: an unaligned transfer or a rename across directories.
     fn file(&mut self, token: u64, request: FileRequest);
 
-    /// Like a [`FileRequest::Rename`] that keeps the old name, may cross directories, and fails if
-    /// `to` exists. Returns `false`, and no event follows, if the backend has no hard links.
+    /// Creates the hard link `to`, which must not exist and may be in another directory. Success is
+    /// reported like that of a rename. Returns `false`, and no event follows, if the backend has no
+    /// hard links.
     #[doc(hidden)]
     fn link_file(
         &mut self,

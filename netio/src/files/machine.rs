@@ -1,9 +1,10 @@
 //! Blocking implementations of the file requests.
 
 use super::{Completion, OpenFile};
+use crate::compat::LINKED;
 use crate::file::{
-    Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits,
-    Listed, Space,
+    Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileOperation, FileRequest,
+    FileTraits, Listed, Space,
 };
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -23,10 +24,23 @@ const ZEROS_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Locks(Vec<File>);
 
-/// Executes a request. `file` is the open file that it targets.
+/// Executes an operation. `file` is the open file that it targets.
 pub(super) fn perform(
+    operation: FileOperation,
+    file: Option<&OpenFile>,
+    locks: &mut Locks,
+) -> Result<Completion, FileFailure> {
+    match operation {
+        FileOperation::Request(request) => perform_request(request, file, locks),
+        FileOperation::Link { from, to } => {
+            fs::hard_link(&from, &to).map_err(|cause| FileFailure::new("link", &from, cause))?;
+            Ok(Completion::Done(LINKED))
+        }
+    }
+}
+
+fn perform_request(
     request: FileRequest,
-    is_link: bool,
     file: Option<&OpenFile>,
     locks: &mut Locks,
 ) -> Result<Completion, FileFailure> {
@@ -57,10 +71,6 @@ pub(super) fn perform(
             FileDone::Truncated
         }
         FileRequest::Close { .. } => FileDone::Closed,
-        FileRequest::Rename { from, to } if is_link => {
-            fs::hard_link(&from, &to).map_err(|cause| FileFailure::new("link", &from, cause))?;
-            FileDone::Renamed
-        }
         FileRequest::Rename { from, to } => {
             fs::rename(&from, &to).map_err(|cause| FileFailure::new("rename", &from, cause))?;
             FileDone::Renamed

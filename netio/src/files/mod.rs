@@ -9,8 +9,8 @@ mod machine;
 mod worker;
 
 use crate::file::{
-    BlockingFile, FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits,
-    returned_buffer_bytes,
+    BlockingFile, FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileOperation, FileRequest,
+    FileTraits, returned_buffer_bytes,
 };
 use crate::kernel::{Event, Wake};
 use crate::slab::Slab;
@@ -62,15 +62,12 @@ impl Files {
     /// Like [`Files::begin`], for a hard link.
     pub(crate) fn link(&mut self, token: u64, from: PathBuf, to: PathBuf, ready: &mut Vec<Event>) {
         self.in_flight += 1;
-        self.submit(
-            Job {
-                token,
-                request: FileRequest::Rename { from, to },
-                file: None,
-                is_link: true,
-            },
-            ready,
-        );
+        let job = Job {
+            token,
+            operation: FileOperation::Link { from, to },
+            file: None,
+        };
+        self.submit(job, ready);
     }
 
     fn submit(&mut self, job: Job, ready: &mut Vec<Event>) {
@@ -78,12 +75,12 @@ impl Files {
             match Worker::start(Arc::clone(&self.wake_backend)) {
                 Ok(worker) => self.worker = Some(worker),
                 Err(cause) => {
-                    let buffer_bytes = job.request.buffer_bytes();
+                    let buffer_bytes = job.operation.buffer_bytes();
                     let failure = FileFailure {
                         step: "start the file I/O thread",
                         path: None,
                         cause,
-                        buffer: job.request.into_buffer(),
+                        buffer: job.operation.into_buffer(),
                     };
                     return self.complete(job.token, buffer_bytes, Err(failure), ready);
                 }
@@ -128,9 +125,8 @@ impl Files {
         self.buffer_bytes += request.buffer_bytes();
         Some(Job {
             token,
-            request,
+            operation: FileOperation::Request(request),
             file,
-            is_link: false,
         })
     }
 

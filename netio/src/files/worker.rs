@@ -6,7 +6,7 @@
 use super::machine::{Locks, perform};
 use super::{Completion, OpenFile};
 use crate::Aligned;
-use crate::file::{BlockingFile, FileFailure, FileRequest};
+use crate::file::{BlockingFile, FileFailure, FileOperation};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,7 +28,7 @@ enum Message {
     Release(Arc<dyn BlockingFile>),
 }
 
-/// A reference that may outlive [`FileRequest::Close`]. The thread drops it, because the last close
+/// A reference that may outlive [`Close`](crate::FileRequest::Close). The thread drops it, because the last close
 /// of a deleted file frees its blocks, which takes tens of milliseconds.
 struct SharedFile {
     file: Option<Arc<dyn BlockingFile>>,
@@ -55,10 +55,8 @@ impl Drop for SharedFile {
 /// A request and the open file that it targets.
 pub(crate) struct Job {
     pub(crate) token: u64,
-    pub(crate) request: FileRequest,
+    pub(crate) operation: FileOperation,
     pub(crate) file: Option<Arc<OpenFile>>,
-    /// The rename stands for a hard link, which the released [`FileRequest`] cannot express.
-    pub(crate) is_link: bool,
 }
 
 /// The result of a [`Job`].
@@ -142,9 +140,8 @@ fn work(inbox: &Receiver<Message>, outbox: &Finished, wake_backend: &dyn Fn()) {
     for message in inbox {
         let Job {
             token,
-            request,
+            operation,
             file,
-            is_link,
         } = match message {
             Message::Job(job) => job,
             Message::Release(file) => {
@@ -152,8 +149,8 @@ fn work(inbox: &Receiver<Message>, outbox: &Finished, wake_backend: &dyn Fn()) {
                 continue;
             }
         };
-        let buffer_bytes = request.buffer_bytes();
-        let outcome = perform(request, is_link, file.as_deref(), &mut locks);
+        let buffer_bytes = operation.buffer_bytes();
+        let outcome = perform(operation, file.as_deref(), &mut locks);
         // Drop before reporting, so that the file is closed by the time `Closed` is delivered.
         drop(file);
         let mut queue = outbox.queue.lock().unwrap_or_else(PoisonError::into_inner);

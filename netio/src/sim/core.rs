@@ -6,7 +6,8 @@ use super::rng::Rng;
 use crate::clock::Now;
 use crate::facts::Facts;
 use crate::file::{
-    FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, returned_buffer_bytes,
+    FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileOperation, FileRequest,
+    returned_buffer_bytes,
 };
 use crate::kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
@@ -458,9 +459,8 @@ impl Kernel for Sim {
                 core: self.core,
                 token,
                 begun: 0,
-                request,
+                operation: FileOperation::Request(request),
                 handle,
-                is_link: false,
             },
         );
     }
@@ -471,9 +471,8 @@ impl Kernel for Sim {
             core: self.core,
             token,
             begun: 0,
-            request: FileRequest::Rename { from, to },
+            operation: FileOperation::Link { from, to },
             handle: None,
-            is_link: true,
         };
         self.net.borrow_mut().begin_file(self.core, job);
         true

@@ -7,7 +7,7 @@
 //! buffer that was returned.
 
 use super::{Resources, Uring, op, token};
-use crate::file::{Aligned, FileDone, FileFailure, FileRequest};
+use crate::file::{Aligned, FileDone, FileFailure, FileOperation, FileRequest};
 use crate::files::{Job, OpenFile};
 use crate::kernel::Event;
 use crate::slab::Id;
@@ -79,8 +79,11 @@ impl Uring {
     }
 
     pub(super) fn begin_operation(&mut self, job: Job) {
-        let buffer_bytes = job.request.buffer_bytes();
-        let (kind, at, buffer) = match job.request {
+        let FileOperation::Request(request) = job.operation else {
+            unreachable!("a link does not run on the ring")
+        };
+        let buffer_bytes = request.buffer_bytes();
+        let (kind, at, buffer) = match request {
             FileRequest::Read { at, buffer, .. } => (Kind::Read, at, buffer),
             FileRequest::Write {
                 at, buffer, sync, ..

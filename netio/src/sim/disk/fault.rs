@@ -1,7 +1,7 @@
 //! Fault injection and crash behavior of the simulated disk.
 
 use super::{Disk, Handle, Job, Node, Tree};
-use crate::file::FileRequest;
+use crate::file::{FileOperation, FileRequest};
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -108,8 +108,8 @@ impl Disk {
     /// Resolves a request interrupted by a process kill or power loss: it may or may not take
     /// effect, and a write may be torn.
     pub(super) fn abandon(&mut self, job: Job) {
-        match (&job.request, &job.handle) {
-            (FileRequest::Write { at, buffer, .. }, Some(handle)) => {
+        match (&job.operation, &job.handle) {
+            (FileOperation::Request(FileRequest::Write { at, buffer, .. }), Some(handle)) => {
                 self.tear(handle, *at as usize, buffer)
             }
             _ => {

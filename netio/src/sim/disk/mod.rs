@@ -21,7 +21,8 @@ mod tree;
 pub use fault::DiskOptions;
 
 use super::rng::Rng;
-use crate::file::{FileDone, FileFailure, FileRequest, FileTraits, Space};
+use crate::compat::LINKED;
+use crate::file::{FileDone, FileFailure, FileOperation, FileRequest, FileTraits, Space};
 use file::SECTOR_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -70,10 +71,8 @@ pub(super) struct Job {
     pub(super) token: u64,
     /// Logical time of submission (the disk's request count). Set by the disk.
     pub(super) begun: u64,
-    pub(super) request: FileRequest,
+    pub(super) operation: FileOperation,
     pub(super) handle: Option<Handle>,
-    /// The rename stands for a hard link.
-    pub(super) is_link: bool,
 }
 
 /// The result of a [`Job`].
@@ -234,17 +233,14 @@ impl SimDisk {
 }
 
 impl Disk {
-    fn perform(
-        &mut self,
-        Job {
+    fn perform(&mut self, job: Job) -> Result<Completion, FileFailure> {
+        let Job {
             core,
             begun,
-            request,
+            operation,
             handle,
-            is_link,
             ..
-        }: Job,
-    ) -> Result<Completion, FileFailure> {
+        } = job;
         self.clock += 1;
         let now = self.clock;
         let failed = |step, path: &Path| {
@@ -260,6 +256,15 @@ impl Disk {
             handle
                 .as_ref()
                 .expect("the backend resolved the file handle")
+        };
+        let request = match operation {
+            FileOperation::Request(request) => request,
+            FileOperation::Link { from, to } => {
+                self.check_space(1)
+                    .and_then(|()| self.tree.link(&from, &to, now))
+                    .map_err(failed("link", &from))?;
+                return Ok(Completion::Done(LINKED));
+            }
         };
         let done = match request {
             FileRequest::OpenRead { path, .. } => {
@@ -300,12 +305,6 @@ impl Disk {
                 FileDone::Truncated
             }
             FileRequest::Close { .. } => FileDone::Closed,
-            FileRequest::Rename { from, to } if is_link => {
-                self.check_space(1)
-                    .and_then(|()| self.tree.link(&from, &to, now))
-                    .map_err(failed("link", &from))?;
-                FileDone::Renamed
-            }
             FileRequest::Rename { from, to } => {
                 self.tree
                     .rename(&from, &to, now)
