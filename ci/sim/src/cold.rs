@@ -22,13 +22,14 @@ pub(crate) fn is_all_cold() -> bool {
 
 /// Sets `disk-limit`, which `CONFIG SET` cannot.
 pub fn set_disk_limit(settings: &mut Settings, bytes: u64) {
-    settings.inert.push(("disk-limit", bytes.to_string()));
+    // The first call wins, so that a test's own limit outlasts `configure`.
+    settings.change_extended(|extended| _ = extended.disk_limit.get_or_insert(bytes));
 }
 
 /// Adapts the settings of a server that is about to start.
 pub(crate) fn configure(settings: &mut Settings) {
     if IS_ALL_COLD.get() {
         set_disk_limit(settings, 64 << 20);
-        settings.inert.push(("disk-spill-all", "yes".to_owned()));
+        settings.change_extended(|extended| extended.spills_all = true);
     }
 }

@@ -8,7 +8,7 @@
 use crate::ConfigError;
 use crate::args::human_bytes;
 use crate::settings::Settings;
-use crate::settings::extended::{DISK_LIMIT, DISK_LIMIT_PER_CORE_MIN, DISK_SPILL_ALL};
+use crate::settings::extended::DISK_LIMIT_PER_CORE_MIN;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -21,23 +21,19 @@ const PREFIX: &str = "corewheel disk-limit ";
 
 /// What the file must contain, or `None` if the directory never had the setting.
 pub fn file_text(settings: &Settings) -> Option<String> {
-    DISK_LIMIT
-        .is_set(settings)
-        .then(|| format!("{PREFIX}{}\n", DISK_LIMIT.text(settings)))
+    let bytes = settings.extended().disk_limit?;
+    Some(format!("{PREFIX}{bytes}\n"))
 }
 
 /// Takes the directory's value unless the setting is configured, and validates the result.
 pub(crate) fn resolve(settings: &mut Settings) -> Result<(), ConfigError> {
     let remembered = settings.dir.as_deref().map(load).transpose()?.flatten();
-    if let Some(bytes) = remembered.filter(|_| !DISK_LIMIT.is_set(settings)) {
-        DISK_LIMIT
-            .store(settings, &bytes.to_string())
-            .map_err(ConfigError::Conflict)?;
-    }
-    let bytes: u64 = DISK_LIMIT.get(settings);
+    settings.change_extended(|extended| extended.disk_limit = extended.disk_limit.or(remembered));
+    let extended = settings.extended();
+    let bytes = extended.disk_limit_bytes();
     let bytes_min = DISK_LIMIT_PER_CORE_MIN * settings.cpus.len() as u64;
     Err(ConfigError::Conflict(match bytes {
-        0 if DISK_SPILL_ALL.text(settings) == "yes" => "disk-spill-all needs --disk-limit".into(),
+        0 if extended.spills_all => "disk-spill-all needs --disk-limit".into(),
         0 => return Ok(()),
         _ if settings.dir.is_none() => "--disk-limit needs --dir".into(),
         _ if bytes < bytes_min => format!(

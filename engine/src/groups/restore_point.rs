@@ -6,7 +6,6 @@
 
 use super::{Node, read_map};
 use config::settings::Settings;
-use config::settings::extended::RESTORE_POINT_EVERY_S;
 use futures_util::future::{join_all, try_join_all};
 use persistence::records::cluster_map::{ClusterMap, GroupState};
 use persistence::restore_point::RestorePoint;
@@ -109,7 +108,7 @@ pub(super) async fn create_periodically(
         waited_s += 1;
         let is_backed_up = node.groups().backups.is_enabled() || node.is_archiving();
         if !is_backed_up
-            || !(1..=waited_s).contains(&RESTORE_POINT_EVERY_S.get::<u64>(&settings))
+            || !(1..=waited_s).contains(&u64::from(settings.extended().restore_point_every_s))
             || node.feature_level() < FeatureLevel::V4
         {
             continue;

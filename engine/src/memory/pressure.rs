@@ -6,7 +6,6 @@
 
 use base::slot_map::CoreId;
 use config::settings::Settings;
-use config::settings::extended::{DISK_LIMIT, HISTORY_PERCENT_MAX};
 use netio::MonotonicNs;
 use shards::stores::Allowance;
 use shards::{Db, Shard};
@@ -114,7 +113,7 @@ impl MemoryPressure {
             .unwrap_or(Allowance::UNLIMITED);
         drop(state);
         let uncharged_max = limit_of(None, settings).map_or(0, |limit| {
-            limit * HISTORY_PERCENT_MAX.get::<usize>(settings) / 100
+            limit * usize::from(settings.extended().history_percent_max) / 100
         });
         shard.change_stores(|stores| stores.set_allowances(server, namespaces, uncharged_max));
     }
@@ -164,7 +163,7 @@ impl State {
         // A core may spend its part of one plan in two ticks, because the next plan may not have
         // seen the first.
         let parts = 2 * self.cores.len();
-        let history_percent = HISTORY_PERCENT_MAX.get(settings);
+        let history_percent = settings.extended().history_percent_max.into();
         let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| {
             self.totals[&None].allowance(limit, history_percent)
         });
@@ -213,7 +212,7 @@ impl State {
         }
         *next = MonotonicNs(now.0 + WARNING_INTERVAL_NS);
         let Some(namespace) = scope.map(|db| settings.namespaces.title(db)) else {
-            let disk = if DISK_LIMIT.get::<u64>(settings) > 0 {
+            let disk = if settings.extended().disk_limit_bytes() > 0 {
                 " or moved to disk (see disk-limit and INFO spill)"
             } else {
                 ""

@@ -7,7 +7,7 @@
 use super::group::{Content, KeyPush, PushGroup, Stage};
 use super::{Action, Context, Envelope, Publication};
 use config::settings::Settings;
-use config::settings::extended::KEYSPACE_SCOPE;
+use config::settings::extended::KeyspaceScope;
 use netio::Kernel;
 use persistence::commit::CommitLog;
 use shards::events::{Classes, Event};
@@ -185,6 +185,6 @@ impl Publication {
             b"event@" => self.message(),
             _ => return None,
         };
-        (KEYSPACE_SCOPE.text(settings) == "primary").then(|| Slot::of(key))
+        (settings.extended().keyspace_scope == KeyspaceScope::Primary).then(|| Slot::of(key))
     }
 }

@@ -5,7 +5,6 @@
 
 use super::{Context, ReplicaSet};
 use config::settings::Settings;
-use config::settings::extended::DISK_LIMIT;
 use replication::{Capacity, LargerVoter, Profile};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -82,6 +81,6 @@ impl Context<'_> {
 fn capacity(settings: &Settings) -> Capacity {
     Capacity {
         memory_bytes: settings.memory_bytes_max,
-        disk_bytes: DISK_LIMIT.get(settings),
+        disk_bytes: settings.extended().disk_limit_bytes(),
     }
 }

@@ -3,7 +3,6 @@
 use super::{ConfigSources, human_bytes, redis_data_to_load};
 use crate::redis_conf::directives::{DATA_FILES, without_effect};
 use crate::settings::Settings;
-use crate::settings::extended::DISK_LIMIT;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -44,7 +43,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
             .filter(|(applies, _)| *applies)
             .map(|(_, warning)| warning.to_owned()),
     );
-    let disk_bytes: u64 = DISK_LIMIT.get(settings);
+    let disk_bytes = settings.extended().disk_limit_bytes();
     if disk_bytes > 0 && sources.get("disk-limit").is_none() {
         let limit = human_bytes(disk_bytes);
         warnings.push(format!(

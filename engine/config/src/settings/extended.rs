@@ -1,109 +1,161 @@
-//! Settings without a field of their own, since a new field would break programs that construct
-//! [`Settings`].
+//! The settings that were added after [`Settings`] was released.
 //!
-//! Declare a constant, and give it a row in [`SETTINGS`](super::SETTINGS) with
-//! `get: |s| NAME.text(s).to_owned()` and `set: Some(|s, text| NAME.store(s, text))`. A read
-//! searches and parses, so the request path must keep its own copy.
+//! [`Settings`] cannot gain a field, because programs construct it. A new setting gets a field in
+//! [`ExtendedSettings`], a row in [`SETTINGS`](super::SETTINGS), and a line in each direction of
+//! the conversion in `compat`. [`Settings::extended`] converts on every call, so the request path
+//! must keep its own copy.
 
-use super::{INERT, Settings};
+use super::Settings;
+use super::kind::put;
 use shards::Eviction;
+use std::fmt;
 use std::str::FromStr;
 
-/// A setting whose validated text follows the inert parameters in [`Settings::inert`].
-#[derive(Clone, Copy)]
-pub struct Extended {
-    pub(crate) name: &'static str,
-    pub(crate) default: &'static str,
-}
-
-pub const DISK_LIMIT: Extended = Extended {
-    name: "disk-limit",
-    default: "0",
-};
 /// The smallest `disk-limit`, for each core.
 pub const DISK_LIMIT_PER_CORE_MIN: u64 = 8 << 20;
-pub const DISK_SPILL_ALL: Extended = Extended {
-    name: "disk-spill-all",
-    default: "no",
-};
-/// The largest share of a limit that history may take.
-pub const HISTORY_PERCENT_MAX: Extended = Extended {
-    name: "history-max-percent",
-    default: "25",
-};
-pub const HTTP_CONNECTIONS_MAX: Extended = Extended {
-    name: "http-max-connections",
-    default: "1024",
-};
-pub const KEYSPACE_SCOPE: Extended = Extended {
-    name: "notify-keyspace-scope",
-    default: "cluster",
-};
-pub const LOAD_REDIS_DATA: Extended = Extended {
-    name: "load-redis-data",
-    default: "yes",
-};
-pub const OTLP_METRICS_EVERY_S: Extended = Extended {
-    name: "otlp-metrics-every-s",
-    default: "0",
-};
-pub const RESTORE_POINT_EVERY_S: Extended = Extended {
-    name: "restore-point-every-s",
-    default: "60",
-};
-pub const SQL_MEMORY_MIB: Extended = Extended {
-    name: "sql-memory-mb",
-    default: "0",
-};
 
-impl Extended {
-    pub fn text(self, settings: &Settings) -> &str {
-        self.stored(settings).unwrap_or(self.default)
-    }
+/// The values of the settings that have no field in [`Settings`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExtendedSettings {
+    /// `disk-limit`. `None` if it was not configured: the data directory's value then applies,
+    /// whereas a configured 0 turns spilling off. Fixed at start.
+    pub disk_limit: Option<u64>,
+    /// `disk-spill-all`. Fixed at start.
+    pub spills_all: bool,
+    /// The largest share of a limit that history may take.
+    pub history_percent_max: u8,
+    /// Connections per gateway port. Fixed at start.
+    pub http_connections_max: u32,
+    /// Which nodes publish a keyspace notification.
+    pub keyspace_scope: KeyspaceScope,
+    /// What to do with Redis files in an empty data directory. Fixed at start.
+    pub load_redis_data: LoadRedisData,
+    /// Refines [`Eviction::AllKeysLru`] to `allkeys-adaptive`. Other policies ignore it.
+    pub is_lru_adaptive: bool,
+    /// Seconds between OTLP metric exports; 0 disables them. Fixed at start.
+    pub otlp_metrics_every_s: u32,
+    /// Seconds between a sharded cluster's restore points; 0 disables them.
+    pub restore_point_every_s: u32,
+    /// The memory limit of the SQL process; 0 for automatic. Fixed at start.
+    pub sql_memory_mib: u32,
+}
 
-    /// Whether it was given a value, even the default one.
-    pub fn is_set(self, settings: &Settings) -> bool {
-        self.stored(settings).is_some()
-    }
-
-    fn stored(self, settings: &Settings) -> Option<&str> {
-        settings
-            .inert
-            .iter()
-            .skip(INERT.len())
-            .find(|(name, _)| *name == self.name)
-            .map(|(_, text)| text.as_str())
-    }
-
-    /// The value of a `Count` or `Bytes` setting.
-    pub fn get<T: FromStr>(self, settings: &Settings) -> T {
-        self.text(settings)
-            .parse()
-            .unwrap_or_else(|_| panic!("the kind of {} admits only values of its type", self.name))
-    }
-
-    pub(crate) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
-        settings.inert.retain(|(name, _)| *name != self.name);
-        settings.inert.push((self.name, text.to_owned()));
-        Ok(())
+impl Default for ExtendedSettings {
+    fn default() -> ExtendedSettings {
+        ExtendedSettings {
+            disk_limit: None,
+            spills_all: false,
+            history_percent_max: 25,
+            http_connections_max: 1024,
+            keyspace_scope: KeyspaceScope::Cluster,
+            load_redis_data: LoadRedisData::Yes,
+            is_lru_adaptive: false,
+            otlp_metrics_every_s: 0,
+            restore_point_every_s: 60,
+            sql_memory_mib: 0,
+        }
     }
 }
 
-/// The eviction policy that [`Eviction`] has no variant for. [`Settings::policy`] holds it as LRU,
-/// which it refines.
-const ADAPTIVE: &str = "allkeys-adaptive";
-const LRU_VARIANT: Extended = Extended {
-    name: "maxmemory-policy",
-    default: Eviction::AllKeysLru.name(),
-};
+impl ExtendedSettings {
+    /// The limit of the spill log; 0 if nothing is spilled.
+    pub fn disk_limit_bytes(&self) -> u64 {
+        self.disk_limit.unwrap_or(0)
+    }
+}
+
+/// The value of `notify-keyspace-scope`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyspaceScope {
+    /// Subscribers on any node receive the notification.
+    Cluster,
+    /// Only those on the primary of the key do, as in Redis Cluster.
+    Primary,
+}
+
+impl fmt::Display for KeyspaceScope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            KeyspaceScope::Cluster => "cluster",
+            KeyspaceScope::Primary => "primary",
+        })
+    }
+}
+
+impl FromStr for KeyspaceScope {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<KeyspaceScope, Self::Err> {
+        match text {
+            "cluster" => Ok(KeyspaceScope::Cluster),
+            "primary" => Ok(KeyspaceScope::Primary),
+            _ => Err("expected cluster or primary"),
+        }
+    }
+}
+
+/// The value of `load-redis-data`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadRedisData {
+    /// Load all of the data, or fail.
+    Yes,
+    /// Skip what is not supported.
+    Partial,
+    /// Ignore the files.
+    No,
+}
+
+impl fmt::Display for LoadRedisData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            LoadRedisData::Yes => "yes",
+            LoadRedisData::Partial => "partial",
+            LoadRedisData::No => "no",
+        })
+    }
+}
+
+impl FromStr for LoadRedisData {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<LoadRedisData, Self::Err> {
+        match text {
+            "yes" => Ok(LoadRedisData::Yes),
+            "partial" => Ok(LoadRedisData::Partial),
+            "no" => Ok(LoadRedisData::No),
+            _ => Err("expected yes, partial or no"),
+        }
+    }
+}
+
+impl Settings {
+    /// Changes some of the [`ExtendedSettings`].
+    #[doc(hidden)]
+    pub fn change_extended<R>(&mut self, change: impl FnOnce(&mut ExtendedSettings) -> R) -> R {
+        let mut extended = self.extended();
+        let result = change(&mut extended);
+        self.set_extended(extended);
+        result
+    }
+
+    /// Parses and stores a value that has passed [`Kind::check`](super::Kind::check).
+    pub(super) fn put_extended<T: FromStr<Err: fmt::Display>>(
+        &mut self,
+        field: fn(&mut ExtendedSettings) -> &mut T,
+        text: &str,
+    ) -> Result<(), String> {
+        self.change_extended(|extended| put(field(extended), text))
+    }
+}
+
+/// The name of the eviction policy that refines LRU.
+pub(crate) const ADAPTIVE: &str = "allkeys-adaptive";
 
 /// The values of `maxmemory-policy`.
 pub(super) const POLICY_NAMES: [&str; Eviction::NAMES.len() + 1] = {
     let mut names = [ADAPTIVE; Eviction::NAMES.len() + 1];
-    names
-        .split_at_mut(Eviction::NAMES.len())
-        .0
-        .copy_from_slice(&Eviction::NAMES);
+    let (redis_names, _) = names.split_at_mut(Eviction::NAMES.len());
+    redis_names.copy_from_slice(&Eviction::NAMES);
     names
 };
 
@@ -118,10 +170,11 @@ pub fn policy_name(settings: &Settings) -> &'static str {
 
 /// Whether the eviction policy is `allkeys-adaptive`.
 pub fn is_adaptive(settings: &Settings) -> bool {
-    settings.policy == Eviction::AllKeysLru && LRU_VARIANT.text(settings) == ADAPTIVE
+    settings.policy == Eviction::AllKeysLru && settings.extended().is_lru_adaptive
 }
 
 pub(super) fn set_policy(settings: &mut Settings, name: &str) -> Result<(), String> {
     settings.policy = Eviction::named(name).unwrap_or(Eviction::AllKeysLru);
-    LRU_VARIANT.store(settings, name)
+    settings.change_extended(|extended| extended.is_lru_adaptive = name == ADAPTIVE);
+    Ok(())
 }

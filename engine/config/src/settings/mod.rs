@@ -604,11 +604,7 @@ impl Settings {
 
     /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
     pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
-        let inert = self
-            .inert
-            .iter_mut()
-            .take(INERT.len())
-            .find(|(known, _)| *known == name);
+        let inert = self.inert.iter_mut().find(|(known, _)| *known == name);
         let result = match (name, inert) {
             ("databases", _) => table::DATABASES
                 .check(value)
@@ -616,25 +612,25 @@ impl Settings {
             ("disk-limit", _) => table::DISK_BYTES
                 .check(value)
                 .map_err(|why| format!("{why}: a whole number of kb, mb or gb, such as 1500gb"))
-                .and_then(|value| extended::DISK_LIMIT.store(self, &value)),
+                .and_then(|value| self.put_extended(|to| to.disk_limit.insert(0), &value)),
             ("disk-spill-all", _) => Kind::Switch
                 .check(value)
-                .and_then(|value| extended::DISK_SPILL_ALL.store(self, &value)),
+                .map(|value| self.change_extended(|to| to.spills_all = value == "yes")),
             ("enable-debug-command", _) => table::DEBUG_ACCESS
                 .check(value)
                 .map(|value| self.debug_command = value),
             ("http-max-connections", _) => table::HTTP_CONNECTIONS
                 .check(value)
-                .and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value)),
+                .and_then(|value| self.put_extended(|to| &mut to.http_connections_max, &value)),
             ("load-redis-data", _) => table::REDIS_DATA_MODES
                 .check(value)
-                .and_then(|value| extended::LOAD_REDIS_DATA.store(self, &value)),
+                .and_then(|value| self.put_extended(|to| &mut to.load_redis_data, &value)),
             ("otlp-metrics-every-s", _) => table::OTLP_INTERVAL
                 .check(value)
-                .and_then(|value| extended::OTLP_METRICS_EVERY_S.store(self, &value)),
+                .and_then(|value| self.put_extended(|to| &mut to.otlp_metrics_every_s, &value)),
             ("sql-memory-mb", _) => table::SQL_MEMORY
                 .check(value)
-                .and_then(|value| extended::SQL_MEMORY_MIB.store(self, &value)),
+                .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),
             ("daemonize", Some((_, stored))) => {
                 Kind::Switch.check(value).map(|value| *stored = value)
             }
@@ -762,9 +758,7 @@ impl Settings {
                     .map(|(name, value)| (*name, value.clone())),
             )
             .chain(
-                self.inert
-                    .iter()
-                    .take(INERT.len())
+                self.inert_parameters()
                     .map(|(name, value)| (*name, value.clone())),
             )
             .chain(old)

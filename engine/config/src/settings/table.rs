@@ -3,18 +3,12 @@
 use super::accessors::{
     field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes,
 };
-use super::extended::{
-    KEYSPACE_SCOPE, LOAD_REDIS_DATA, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S,
-};
+use super::extended::{POLICY_NAMES, policy_name, set_policy};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit,
     Secret, Setting, bind_words, defrag, number,
-};
-use crate::settings::extended::{
-    DISK_LIMIT, DISK_SPILL_ALL, HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES,
-    SQL_MEMORY_MIB, policy_name, set_policy,
 };
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
@@ -210,7 +204,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Disk space in the data directory for data that does not fit in maxmemory, or 0. \
             The directory remembers it.",
         kind: DISK_BYTES,
-        get: |s| DISK_LIMIT.text(s).to_owned(),
+        get: |s| s.extended().disk_limit_bytes().to_string(),
         set: None,
     },
     Setting {
@@ -218,7 +212,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "With disk-limit, move every value to disk at once, however small or hot. For \
             tests.",
         kind: Kind::Switch,
-        get: |s| DISK_SPILL_ALL.text(s).to_owned(),
+        get: |s| yes(s.extended().spills_all),
         set: None,
     },
     field!("drain-delay-s", drain_delay_s, Count(0, 3600, "seconds"))
@@ -291,8 +285,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned \
             keys and state machines may take.",
         kind: Count(1, 90, "percent"),
-        get: |s| HISTORY_PERCENT_MAX.text(s).to_owned(),
-        set: Some(|s, text| HISTORY_PERCENT_MAX.store(s, text)),
+        get: |s| s.extended().history_percent_max.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.history_percent_max, text)),
     },
     field!(
         "hll-sparse-max-bytes",
@@ -311,7 +305,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Connections per user that the HTTP port serves at once, and likewise the gRPC \
             port. Further ones wait.",
         kind: HTTP_CONNECTIONS,
-        get: |s| HTTP_CONNECTIONS_MAX.text(s).to_owned(),
+        get: |s| s.extended().http_connections_max.to_string(),
         set: None,
     },
     Setting {
@@ -416,7 +410,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it \
             skips what is not supported.",
         kind: REDIS_DATA_MODES,
-        get: |s| LOAD_REDIS_DATA.text(s).to_owned(),
+        get: |s| s.extended().load_redis_data.to_string(),
         set: None,
     },
     field!(
@@ -576,14 +570,14 @@ pub static SETTINGS: &[Setting] = &[
         summary: "With primary, a subscriber gets only the events of keys that its port serves, as \
             in Redis Cluster.",
         kind: Word(&["cluster", "primary"]),
-        get: |s| KEYSPACE_SCOPE.text(s).to_owned(),
-        set: Some(|s, text| KEYSPACE_SCOPE.store(s, text)),
+        get: |s| s.extended().keyspace_scope.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.keyspace_scope, text)),
     },
     Setting {
         name: "otlp-metrics-every-s",
         summary: "Interval at which all metrics are sent to --otlp-endpoint; 0 sends none.",
         kind: OTLP_INTERVAL,
-        get: |s| OTLP_METRICS_EVERY_S.text(s).to_owned(),
+        get: |s| s.extended().otlp_metrics_every_s.to_string(),
         set: None,
     },
     Setting {
@@ -688,8 +682,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Interval between the restore points of a sharded cluster that is backed up or \
             archived; 0 disables them.",
         kind: Count(0, 86_400, "seconds"),
-        get: |s| RESTORE_POINT_EVERY_S.text(s).to_owned(),
-        set: Some(|s, text| RESTORE_POINT_EVERY_S.store(s, text)),
+        get: |s| s.extended().restore_point_every_s.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.restore_point_every_s, text)),
     },
     Setting {
         name: "save",
@@ -760,7 +754,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for \
             half of the available memory.",
         kind: SQL_MEMORY,
-        get: |s| SQL_MEMORY_MIB.text(s).to_owned(),
+        get: |s| s.extended().sql_memory_mib.to_string(),
         set: None,
     },
     switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error).summary(

@@ -12,7 +12,6 @@ use crate::task::{Answer, Open, TaskContext};
 use crate::wal::replicated::{Position, Positions};
 use config::compression::Compression;
 use config::keyring::Keyring;
-use config::settings::extended::DISK_SPILL_ALL;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::incremental::Item;
 use shards::snapshot::{SnapshotItem, Step, Tally};
@@ -175,7 +174,7 @@ impl ShardSnapshot {
             Some((
                 SpillLog::of(state.shard)?,
                 state.shard.feature_level(),
-                DISK_SPILL_ALL.text(state.settings) == "yes",
+                state.settings.extended().spills_all,
             ))
         };
         let (log, level, spills_all) = self.ctx.with_shard(inspect).await?;

@@ -14,7 +14,6 @@ use crate::task::Outcome;
 use base::fault_injection::{SpillBug, spill_bug};
 use base::slot_map::CoreId;
 use config::settings::Settings;
-use config::settings::extended::{DISK_LIMIT, DISK_SPILL_ALL};
 use netio::{Kernel, MonotonicNs, Now};
 use shards::Shard;
 use shards::cold::{SpillOptions, SpillPlan, SpillStep};
@@ -227,8 +226,9 @@ impl Spiller {
         shared: &SharedSpill,
         shard: &mut Shard,
     ) -> Option<Box<Spiller>> {
-        let limit_bytes = DISK_LIMIT.get(settings);
-        let spills_all = DISK_SPILL_ALL.text(settings) == "yes";
+        let extended = settings.extended();
+        let limit_bytes = extended.disk_limit_bytes();
+        let spills_all = extended.spills_all;
         let folder = DataDir::new(settings.dir.as_ref().filter(|_| limit_bytes > 0)?).spill();
         let budget_bytes = settings.memory_bytes_max / READ_BUDGET_DIVISOR / u64::from(core_count);
         let budget_bytes =

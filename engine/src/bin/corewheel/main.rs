@@ -27,7 +27,6 @@ use base::slot_map::CoreId;
 use clap::{CommandFactory, Parser, Subcommand};
 use config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
 use config::baseline::SettingsBaseline;
-use config::settings::extended::DISK_LIMIT;
 use config::settings::{Settings, addresses};
 use daemon::Daemon;
 use engine::memory::capacity_forecast;
@@ -554,7 +553,7 @@ fn fit_ports(settings: &mut Settings) {
 /// their file system.
 fn check_spill_resources(settings: &Settings) -> Result<(), String> {
     const CLIENTS_MIN: u64 = 32;
-    let limit_bytes: u64 = DISK_LIMIT.get(settings);
+    let limit_bytes = settings.extended().disk_limit_bytes();
     let needed = own_descriptors(settings) + CLIENTS_MIN;
     let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else {
         return Ok(());
@@ -581,8 +580,11 @@ fn check_spill_resources(settings: &Settings) -> Result<(), String> {
 fn own_descriptors(settings: &Settings) -> u64 {
     /// Descriptors per core for listeners, io_uring rings and eventfds.
     const RESERVED_PER_CORE: u64 = 32;
-    let spill_files =
-        SpillSpace::new(DISK_LIMIT.get(settings), settings.cpus.len() as u16).segments_max();
+    let spill_files = SpillSpace::new(
+        settings.extended().disk_limit_bytes(),
+        settings.cpus.len() as u16,
+    )
+    .segments_max();
     RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files
 }
 

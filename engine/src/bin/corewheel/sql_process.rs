@@ -2,7 +2,6 @@
 
 use crate::gateway_process::Program;
 use base::host_memory::available_bytes;
-use config::settings::extended::SQL_MEMORY_MIB;
 use config::settings::{Settings, addresses};
 use core::net::SocketAddr;
 use gateway::{Bound, Setup};
@@ -52,7 +51,7 @@ impl SqlProgram {
             "only_tls": gateway.config.only_tls,
             "connections_max": number("sql-max-connections").unwrap_or(1000),
             "query_memory_mib": number("sql-query-memory-mb").unwrap_or(1024),
-            "memory_mib": Some(SQL_MEMORY_MIB.get(settings))
+            "memory_mib": Some(u64::from(settings.extended().sql_memory_mib))
                 .filter(|mib| *mib > 0)
                 .unwrap_or((available_bytes() / 2) >> 20),
             "statement_timeout_s": number("sql-statement-timeout").unwrap_or(600),

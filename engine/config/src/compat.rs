@@ -1,0 +1,132 @@
+//! The released form of [`ExtendedSettings`].
+//!
+//! Released functions take and return a [`Settings`], so it must carry every setting. Those that
+//! have no field there follow the inert parameters in [`Settings::inert`], as name and text. Only
+//! this module reads or writes those entries.
+
+use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
+use crate::settings::{INERT, Settings};
+
+use std::str::FromStr;
+
+#[doc(hidden)]
+impl Settings {
+    /// The settings that have no field in this type.
+    ///
+    /// # Panics
+    /// If a program has put an invalid value for one of them into [`Settings::inert`].
+    pub fn extended(&self) -> ExtendedSettings {
+        let mut extended = ExtendedSettings::default();
+        // In reverse, so that the first of two entries with one name applies.
+        for (name, text) in self.inert.iter().skip(INERT.len()).rev() {
+            match *name {
+                "disk-limit" => extended.disk_limit = Some(parse(name, text)),
+                "disk-spill-all" => extended.spills_all = text == "yes",
+                "history-max-percent" => extended.history_percent_max = parse(name, text),
+                "http-max-connections" => extended.http_connections_max = parse(name, text),
+                "load-redis-data" => extended.load_redis_data = parse(name, text),
+                "maxmemory-policy" => extended.is_lru_adaptive = text == ADAPTIVE,
+                "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text),
+                "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text),
+                "restore-point-every-s" => extended.restore_point_every_s = parse(name, text),
+                "sql-memory-mb" => extended.sql_memory_mib = parse(name, text),
+                _ => {}
+            }
+        }
+        extended
+    }
+
+    /// Replaces the settings that have no field in this type.
+    pub fn set_extended(&mut self, extended: ExtendedSettings) {
+        let defaults = entries(ExtendedSettings::default());
+        for ((name, text), (_, default)) in entries(extended).into_iter().zip(defaults) {
+            self.inert.retain(|(stored, _)| *stored != name);
+            // Defaults are left out, so that a read usually has nothing to parse.
+            if text != default {
+                self.inert.push((name, text));
+            }
+        }
+    }
+
+    /// The names and values of the inert parameters, without the entries that follow them.
+    pub(crate) fn inert_parameters(&self) -> impl Iterator<Item = &(&'static str, String)> {
+        self.inert.iter().take(INERT.len())
+    }
+}
+
+/// The name and text of each field. An absent value or a flag that is off has no text.
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 10] {
+    let ExtendedSettings {
+        disk_limit,
+        spills_all,
+        history_percent_max,
+        http_connections_max,
+        keyspace_scope,
+        load_redis_data,
+        is_lru_adaptive,
+        otlp_metrics_every_s,
+        restore_point_every_s,
+        sql_memory_mib,
+    } = extended;
+    let flag = |is_on: bool, text: &str| {
+        if is_on {
+            text.to_owned()
+        } else {
+            String::new()
+        }
+    };
+    let disk_limit = disk_limit.map_or_else(String::new, |bytes| bytes.to_string());
+    [
+        ("disk-limit", disk_limit),
+        ("disk-spill-all", flag(spills_all, "yes")),
+        ("history-max-percent", history_percent_max.to_string()),
+        ("http-max-connections", http_connections_max.to_string()),
+        ("load-redis-data", load_redis_data.to_string()),
+        ("maxmemory-policy", flag(is_lru_adaptive, ADAPTIVE)),
+        ("notify-keyspace-scope", keyspace_scope.to_string()),
+        ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
+        ("restore-point-every-s", restore_point_every_s.to_string()),
+        ("sql-memory-mb", sql_memory_mib.to_string()),
+    ]
+}
+
+fn parse<T: FromStr>(name: &str, text: &str) -> T {
+    text.parse()
+        .unwrap_or_else(|_| panic!("the kind of {name} admits only values of its type"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::extended::{KeyspaceScope, LoadRedisData};
+
+    #[test]
+    fn extended_settings_survive_the_released_type() {
+        let changed = ExtendedSettings {
+            disk_limit: Some(0),
+            spills_all: true,
+            history_percent_max: 90,
+            http_connections_max: 1_000_000,
+            keyspace_scope: KeyspaceScope::Primary,
+            load_redis_data: LoadRedisData::Partial,
+            is_lru_adaptive: true,
+            otlp_metrics_every_s: 86_400,
+            restore_point_every_s: 0,
+            sql_memory_mib: 16_777_216,
+        };
+        let mut settings = Settings::default();
+        settings.set_extended(changed);
+        assert_eq!(settings.extended(), changed);
+        assert_eq!(settings.inert_parameters().count(), INERT.len());
+        settings.set_extended(ExtendedSettings::default());
+        assert_eq!(settings.inert, Settings::default().inert);
+    }
+
+    #[test]
+    fn an_entry_that_a_program_appends_takes_effect() {
+        let mut settings = Settings::default();
+        settings.inert.push(("disk-limit", "4096".to_owned()));
+        assert_eq!(settings.extended().disk_limit, Some(4096));
+        assert_eq!(settings.value("disk-limit").as_deref(), Some("4096"));
+    }
+}
