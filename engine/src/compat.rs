@@ -3,9 +3,12 @@
 
 #![allow(missing_docs)]
 
+mod fatal_error;
 mod file_owner;
 pub(crate) mod in_capacity_forecast;
 pub(crate) mod in_forward;
+mod key_locks;
+pub(crate) mod messages;
 pub(crate) mod moved;
 
 pub use moved::{auth, clock, config, fault_injection, persistence, telemetry};
@@ -112,7 +115,7 @@ pub mod keys {
 }
 
 pub mod lane {
-    pub use ::base::mesh::spsc::{Receiver, Sender, lane};
+    pub use ::base::mesh::spsc::{Receiver, Sender, queue as lane};
 }
 
 pub mod latency {
@@ -192,7 +195,7 @@ pub mod placement {
 }
 
 pub mod planted {
-    pub use ::base::fault_injection::*;
+    pub use ::base::fault_injection::{is_injected as planted, *};
 }
 
 pub mod prefixes {
@@ -286,88 +289,4 @@ pub(crate) mod in_pubsub {
 /// Re-exported by [`crate::memory`].
 pub(crate) mod in_memory {
     pub use crate::memory::MemoryUsage as Holdings;
-}
-
-/// Lock table methods that the engine no longer calls.
-mod key_locks {
-    use crate::txn::locks::{Busy, KeyLocks, LockRequest, LockScope, Waiter};
-    use ::base::request::{DbKey, ForwardedRequest, Request, TxnId};
-    use ::base::slot_map::CoreId;
-    use netio::ConnId;
-    use shards::Db;
-    use std::collections::VecDeque;
-
-    impl KeyLocks {
-        pub fn wait_to_hold(&mut self, _conflict: &Busy, lock: LockRequest) {
-            self.enqueue(Waiter::Hold(Box::new(lock)));
-        }
-
-        pub fn wait_to_answer(
-            &mut self,
-            from: CoreId,
-            header: ForwardedRequest,
-            db: Db,
-            key: &[u8],
-            request: Request,
-        ) {
-            self.wait(db, key, Waiter::Ask(from, header, request));
-        }
-
-        pub fn in_the_way<'a>(
-            &'a self,
-            from: CoreId,
-            conn: ConnId,
-            held: Option<(Db, &'a [u8])>,
-        ) -> Option<(Db, &'a [u8])> {
-            let awaited = |waiter: &'a Waiter| match waiter {
-                Waiter::Ask(core, header, _) if (*core, header.ticket.conn) == (from, conn) => {
-                    Some((header.db, waiter.footprint().keys.pop()?))
-                }
-                _ => None,
-            };
-            self.queued().find_map(awaited).or(held)
-        }
-
-        pub fn is_asking(&self, from: CoreId, conn: ConnId) -> bool {
-            self.queued()
-                .any(|waiter| waiter.footprint().client == Some((from, conn)))
-        }
-
-        /// Not needed: a request stops counting as waiting when it leaves the queue.
-        pub fn asked_again(&mut self, _from: CoreId, _conn: ConnId) {}
-
-        pub fn release(&mut self, txn: TxnId) -> VecDeque<Waiter> {
-            self.unlock(txn);
-            self.extract(|locks, waiter| !locks.conflicts(&waiter.footprint()))
-        }
-
-        pub fn narrow(&mut self, txn: TxnId, keys: Vec<DbKey>) -> VecDeque<Waiter> {
-            let waiters = self.release(txn);
-            self.hold(txn, &LockScope::Keys(keys))
-                .expect("the operation held the whole shard");
-            waiters
-        }
-
-        pub fn take_impatient(&mut self) -> Vec<Waiter> {
-            self.extract(|_, waiter| !matches!(waiter, Waiter::Hold(lock) if lock.patient))
-                .into()
-        }
-
-        /// Always `None`: `release` returns whole-shard requests like any other waiter.
-        pub fn drained(&mut self) -> Option<LockRequest> {
-            None
-        }
-
-        fn extract(&mut self, is_taken: impl Fn(&KeyLocks, &Waiter) -> bool) -> VecDeque<Waiter> {
-            let mut taken = VecDeque::new();
-            for waiter in self.take_waiters() {
-                if is_taken(self, &waiter) {
-                    taken.push_back(waiter)
-                } else {
-                    self.enqueue(waiter)
-                }
-            }
-            taken
-        }
-    }
 }

@@ -10,6 +10,7 @@
 
 mod api;
 pub mod carrier;
+mod compat;
 mod encoding;
 mod error;
 mod groups;

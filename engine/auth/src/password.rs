@@ -6,6 +6,7 @@
 //! A rule can also give a SCRAM verifier, for SQL clients. Logins with either slow kind run outside
 //! the event loop; see [`super::Verifier`].
 
+use super::compat::Argon2Hash;
 use super::scram::Scram;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
@@ -23,18 +24,22 @@ pub enum Password {
     Argon2id(Argon2Hash),
 }
 
-/// A slow hash with its salt and cost parameters.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Argon2Hash(SlowHash);
+/// A [`Password`] by its hash function.
+pub(crate) enum Scheme<'a> {
+    Sha256(&'a [u8; 32]),
+    Argon2id(&'a Argon2Parts),
+    Scram(&'a Scram),
+}
 
+/// A salted hash that is slow to compute.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum SlowHash {
+pub(crate) enum SlowHash {
     Argon2(Argon2Parts),
     Scram(Scram),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Argon2Parts {
+pub(crate) struct Argon2Parts {
     memory_kib: u32,
     passes: u32,
     lanes: u32,
@@ -77,7 +82,7 @@ impl Password {
             hash: vec![0; HASH_BYTES],
         };
         slow.hash = slow.compute(word);
-        Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow)))
+        Password::slow(SlowHash::Argon2(slow))
     }
 
     /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits,
@@ -89,7 +94,7 @@ impl Password {
             let slow = Argon2Parts::parse(text)
                 .map(SlowHash::Argon2)
                 .or_else(|| Scram::parse(text).map(SlowHash::Scram))?;
-            return Some(Password::Argon2id(Argon2Hash(slow)));
+            return Some(Password::slow(slow));
         }
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -108,16 +113,16 @@ impl Password {
 
     /// The text after `#` in a rule.
     pub fn text(&self) -> String {
-        match self {
-            Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
-            Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.to_string(),
-            Password::Argon2id(Argon2Hash(SlowHash::Argon2(Argon2Parts {
+        match self.scheme() {
+            Scheme::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Scheme::Scram(verifier) => verifier.to_string(),
+            Scheme::Argon2id(Argon2Parts {
                 memory_kib,
                 passes,
                 lanes,
                 salt,
                 hash,
-            }))) => {
+            }) => {
                 let salt = STANDARD_NO_PAD.encode(salt);
                 let hash = STANDARD_NO_PAD.encode(hash);
                 format!("$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${hash}")
@@ -127,7 +132,7 @@ impl Password {
 
     /// Whether this is a SCRAM verifier.
     pub fn is_scram(&self) -> bool {
-        matches!(self, Password::Argon2id(Argon2Hash(SlowHash::Scram(_))))
+        matches!(self.scheme(), Scheme::Scram(_))
     }
 
     /// Compares two SHA-256 hashes in constant time.
@@ -140,12 +145,10 @@ impl Password {
 
     /// Whether this is a hash of `word`. Slow for Argon2id.
     pub fn is_of(&self, word: &[u8]) -> bool {
-        match self {
-            Password::Sha256(_) => self.is_same(&Password::sha256(word)),
-            Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow))) => {
-                constant_time_eq(&slow.hash, &slow.compute(word))
-            }
-            Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.accepts(word),
+        match self.scheme() {
+            Scheme::Sha256(_) => self.is_same(&Password::sha256(word)),
+            Scheme::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(word)),
+            Scheme::Scram(verifier) => verifier.accepts(word),
         }
     }
 }

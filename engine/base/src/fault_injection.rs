@@ -66,19 +66,19 @@ impl Bug {
 /// Whether this fault is in place on this thread.
 #[cfg(not(feature = "planted"))]
 #[inline]
-pub const fn planted(_bug: Bug) -> bool {
+pub const fn is_injected(_bug: Bug) -> bool {
     false
 }
 
 #[cfg(feature = "planted")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this fault is in place on this thread.
 #[cfg(feature = "planted")]
-pub fn planted(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+pub fn is_injected(bug: Bug) -> bool {
+    INJECTED.get() == Some(bug)
 }
 
 /// Does something with this fault in place on this thread, or with none.
@@ -87,10 +87,10 @@ pub fn with<T>(bug: Option<Bug>, what: impl FnOnce() -> T) -> T {
     struct Restore(Option<Bug>);
     impl Drop for Restore {
         fn drop(&mut self) {
-            PLANTED.set(self.0);
+            INJECTED.set(self.0);
         }
     }
-    let _restore = Restore(PLANTED.replace(bug));
+    let _restore = Restore(INJECTED.replace(bug));
     what()
 }
 

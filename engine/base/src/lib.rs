@@ -5,6 +5,7 @@
 #![doc(hidden)]
 
 pub mod clock;
+pub mod compat;
 pub mod coordinator;
 pub mod fault_injection;
 pub mod host_memory;

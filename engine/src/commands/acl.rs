@@ -1,7 +1,7 @@
 //! The `ACL` commands.
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use auth::{Context, DEFAULT_USER, Token, Users};
 use base::request::Request;
 use config::settings::Settings;
@@ -298,7 +298,7 @@ impl<K: Kernel> CommandContext<'_, K> {
                 .change(settings, |users| apply(users, settings))
         }) {
             Ok(result) => self.scatter(
-                ShardQuery::Users,
+                CoreQuery::Users,
                 self.after_users_apply(Box::new(move |_, _, reply| respond(result, reply))),
             ),
             Err(why) => {
@@ -469,7 +469,7 @@ pub(super) fn save<K: Kernel>(
             ctx.shared()
                 .system
                 .set_configured_users(ctx.users().definitions());
-            ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
+            ctx.scatter(CoreQuery::Users, Box::new(|_, _, reply| reply.ok()));
         }
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "ACL SAVE failed");

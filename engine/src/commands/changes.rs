@@ -3,12 +3,12 @@
 
 use super::CommandContext;
 use super::groups::json_reply;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
 use regions::{Node, edits, status};
-use replication::{CallError, Encoding};
-use shards::change_index::{Definition, Sink, SinkCursor, SinkPage};
+use replication::CallError;
+use shards::change_index::{Definition, Sink, SinkCursor};
 use shards::command::{COMMANDS_BY_NUMBER, errors};
 use shards::stores::{Access, KeyRange};
 use shards::wal::FeatureLevel;
@@ -169,7 +169,7 @@ fn edit<K: Kernel>(
     });
     edited.map_err(|why| format!("ERR {why}"))?;
     ctx.scatter(
-        ShardQuery::Settings(ctx.settings().clone()),
+        CoreQuery::Settings(ctx.settings().clone()),
         Box::new(|_, _, reply| reply.ok()),
     );
     Ok(())
@@ -194,7 +194,7 @@ fn resume<K: Kernel>(
         .catalog
         .change(|catalog| catalog.resume(request.db, now));
     ctx.scatter(
-        ShardQuery::Settings(ctx.settings().clone()),
+        CoreQuery::Settings(ctx.settings().clone()),
         Box::new(|_, _, reply| reply.ok()),
     );
     Ok(())
@@ -259,16 +259,14 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
     if ctx.shared().is_suspended(request.db, sink.id.min(issuer)) {
         return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
     }
-    let query = Request::of(
-        request.command,
-        request.db,
-        request.proto,
-        [&cursor.encode()[..]].into_iter(),
-    );
+    let query = CoreQuery::ReadSink {
+        db: request.db,
+        cursor: cursor.encode(),
+    };
     let now = ctx.now_ms();
     let page = |response| {
-        if let ShardResponse::Reply { bytes, .. } = response {
-            SinkPage::decode(&bytes)
+        if let CoreResponse::SinkPage(page) = response {
+            Some(*page)
         } else {
             None
         }
@@ -281,7 +279,7 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
         )
     };
     ctx.scatter(
-        ShardQuery::Run(query, now),
+        query,
         Box::new(|_, responses, reply| then(responses, reply)),
     );
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::commands::{CommandContext, sum_of};
 use crate::exec::blocking::UnblockReason;
-use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{ClientFilter, ClientKind, CoreQuery, CoreResponse};
 use crate::net::connection::Modes;
 use auth::Users;
 use base::request::Request;
@@ -146,11 +146,11 @@ pub(super) fn list<K: Kernel>(
         }
     }
     ctx.scatter(
-        ShardQuery::Clients(filter),
+        CoreQuery::Clients(filter),
         Box::new(|_, responses, reply| {
             let mut lines: Vec<(u64, String)> = Vec::new();
             for response in responses {
-                if let ShardResponse::Clients(some) = response {
+                if let CoreResponse::Clients(some) = response {
                     lines.extend(some);
                 }
             }
@@ -379,7 +379,7 @@ pub(super) fn pause<K: Kernel>(
         .0
         .saturating_add(ms.saturating_mul(1_000_000));
     ctx.scatter(
-        ShardQuery::Pause {
+        CoreQuery::Pause {
             until_ns,
             writes_only,
         },
@@ -393,13 +393,7 @@ pub(super) fn unpause<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(
-        ShardQuery::Pause {
-            until_ns: 0,
-            writes_only: false,
-        },
-        Box::new(|_, _, reply| reply.ok()),
-    );
+    ctx.scatter(CoreQuery::Unpause, Box::new(|_, _, reply| reply.ok()));
 }
 
 /// `CLIENT UNBLOCK client-id [TIMEOUT | ERROR]`
@@ -425,20 +419,19 @@ pub(super) fn unblock<K: Kernel>(
     };
     // The client ID determines the connection's core; see `Core::accept`.
     let conn_core = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
-    let respond = |responses: &[ShardResponse], reply: &mut Reply<'_>| {
-        reply.integer(sum_of(responses) as i64)
-    };
+    let respond =
+        |responses: &[CoreResponse], reply: &mut Reply<'_>| reply.integer(sum_of(responses) as i64);
     ctx.scatter_to(
         &[conn_core],
-        ShardQuery::Unblock(client_id, ending),
+        CoreQuery::Unblock(client_id, ending),
         Box::new(move |ctx, responses, reply| match responses[..] {
             // The keys are on another core, and only that core knows whether the client is still
             // blocked.
-            [ShardResponse::Waits(at, handle)] => {
-                let query = ShardQuery::EndWait {
-                    home: conn_core,
-                    ticket: handle,
-                    ending,
+            [CoreResponse::BlockedOn(at, handle)] => {
+                let query = CoreQuery::EndWait {
+                    conn_core,
+                    handle,
+                    reason: ending,
                 };
                 ctx.scatter_to(
                     &[at],
@@ -467,12 +460,12 @@ pub(super) fn maint_notifications<K: Kernel>(
 impl<K: Kernel> CommandContext<'_, K> {
     fn kill_clients(&mut self, filter: ClientFilter, then: fn(u64, &mut Reply<'_>)) {
         self.scatter(
-            ShardQuery::Kill(filter, self.now().monotonic),
+            CoreQuery::Kill(filter, self.now().monotonic),
             Box::new(move |_, responses, reply| {
                 let killed = responses
                     .iter()
                     .map(|response| {
-                        if let ShardResponse::Killed(count) = response {
+                        if let CoreResponse::Killed(count) = response {
                             *count
                         } else {
                             0

@@ -12,7 +12,7 @@
 mod layout;
 
 use crate::commands::{CommandContext, NO_CLUSTER, replica_set};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Modes;
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -56,7 +56,7 @@ pub(super) fn cluster<K: Kernel>(
                 let owner = ctx.slot_map().core_of(slot);
                 ctx.scatter_to(
                     &[owner],
-                    ShardQuery::CountInSlot(slot),
+                    CoreQuery::CountInSlot(slot),
                     Box::new(|_, responses, reply| reply.integer(super::sum_of(&responses) as i64)),
                 );
             }
@@ -123,10 +123,10 @@ impl<K: Kernel> CommandContext<'_, K> {
         let owner = self.slot_map().core_of(slot);
         self.scatter_to(
             &[owner],
-            ShardQuery::KeysInSlot { slot, count_max },
+            CoreQuery::KeysInSlot { slot, count_max },
             Box::new(
                 move |_, responses, reply| match responses.into_iter().next() {
-                    Some(ShardResponse::Keys(keys)) => then(keys, reply),
+                    Some(CoreResponse::Keys(keys)) => then(keys, reply),
                     _ => unreachable!("the query returns keys"),
                 },
             ),

@@ -1,7 +1,7 @@
 //! `CONFIG`: reading and changing settings, on all cores at once.
 
 use crate::commands::{CommandContext, GatherCallback};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use auth::Users;
 use base::request::Request;
 use config::settings::{HIDDEN, Settings};
@@ -131,7 +131,7 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// `then` replies.
     pub(super) fn after_users_apply(&self, then: GatherCallback<K>) -> GatherCallback<K> {
         if self.settings().dir.is_some() && self.slot_map().core_count() > 1 {
-            return Box::new(|ctx, _, _| ctx.scatter(ShardQuery::Users, then));
+            return Box::new(|ctx, _, _| ctx.scatter(CoreQuery::Users, then));
         }
         Box::new(|ctx, responses, reply| {
             ctx.refresh_users();
@@ -144,7 +144,7 @@ impl<K: Kernel> CommandContext<'_, K> {
         if self.enables_wal(&next) {
             return self.enable_wal(next, then);
         }
-        self.scatter(ShardQuery::Settings(next), then);
+        self.scatter(CoreQuery::Settings(next), then);
     }
 
     /// Applies the changes only if every core can open the new listeners.
@@ -157,10 +157,10 @@ impl<K: Kernel> CommandContext<'_, K> {
         } else {
             ("bind", "Failed to bind to specified addresses")
         };
-        let query = ShardQuery::OpenListeners(Arc::new(next));
+        let query = CoreQuery::OpenListeners(Arc::new(next));
         let opened: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
             let Some(why) = responses.iter().find_map(|response| {
-                if let ShardResponse::Failed(why) = response {
+                if let CoreResponse::Failed(why) = response {
                     Some(why)
                 } else {
                     None
@@ -172,7 +172,7 @@ impl<K: Kernel> CommandContext<'_, K> {
                 "ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}"
             );
             ctx.scatter(
-                ShardQuery::CloseListeners,
+                CoreQuery::CloseListeners,
                 Box::new(move |_, _, reply| reply.error(&error)),
             );
         });
@@ -208,14 +208,14 @@ impl<K: Kernel> CommandContext<'_, K> {
         self.shared().snapshots.need_base();
         let on_wal_enabled: GatherCallback<K> = Box::new(move |ctx, _, _| {
             ctx.scatter(
-                ShardQuery::Stats,
+                CoreQuery::Stats,
                 Box::new(move |ctx, responses, reply| {
                     ctx.shared().snapshots.want_base();
                     then(ctx, responses, reply);
                 }),
             );
         });
-        self.scatter(ShardQuery::Settings(next), on_wal_enabled);
+        self.scatter(CoreQuery::Settings(next), on_wal_enabled);
     }
 }
 
@@ -225,7 +225,7 @@ pub(super) fn resetstat<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(ShardQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter(CoreQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
 }
 
 /// `CONFIG REWRITE`: writes the non-default settings to the configuration file and preserves its
@@ -257,7 +257,7 @@ pub(super) fn rewrite<K: Kernel>(
                 Ok(()) => reply.ok(),
                 Err(why) => reply.error(&format!("ERR The config file was rewritten, but {why}")),
             });
-            ctx.scatter(ShardQuery::Users, respond);
+            ctx.scatter(CoreQuery::Users, respond);
         }
         Err(why) => {
             tracing::warn!(path = %path.display(), %why, "CONFIG REWRITE failed");

@@ -8,7 +8,7 @@ use super::GatherCallback;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::engine_commands::OnGathered;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::migration::Plan;
 use crate::net::admission::AdmissionError;
 use crate::net::connection::{Connection, Modes, Stalls};
@@ -276,7 +276,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// Sends `query` to every core; `then` builds the reply. The connection runs nothing else
     /// meanwhile.
-    pub(super) fn scatter(&mut self, query: ShardQuery, then: GatherCallback<K>) {
+    pub(super) fn scatter(&mut self, query: CoreQuery, then: GatherCallback<K>) {
         let cores: Vec<CoreId> = self.slot_map().cores().collect();
         self.scatter_to(&cores, query, then);
     }
@@ -285,7 +285,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     pub(super) fn scatter_to(
         &mut self,
         cores: &[CoreId],
-        query: ShardQuery,
+        query: CoreQuery,
         then: GatherCallback<K>,
     ) {
         let then: OnGathered<K> = Box::new(|core, conn, responses, reply| {

@@ -1,7 +1,7 @@
 //! `DEBUG`, for tests. Restricted to local clients unless `enable-debug-command` is changed.
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, Population};
 use crate::net::connection::Modes;
 use base::request::Request;
 use netio::Kernel;
@@ -42,7 +42,7 @@ pub(super) fn debug<K: Kernel>(
         (b"sleep", 3) => match seconds_of(args.get(2)) {
             Some(time) => {
                 ctx.scatter(
-                    ShardQuery::Sleep {
+                    CoreQuery::Sleep {
                         ns: time.as_nanos() as u64,
                     },
                     Box::new(|_, _, reply| reply.ok()),
@@ -54,14 +54,14 @@ pub(super) fn debug<K: Kernel>(
         (b"set-active-expire", 3) => {
             let on = args.get(2) != b"0";
             ctx.scatter(
-                ShardQuery::ActiveExpire(on),
+                CoreQuery::ActiveExpire(on),
                 Box::new(|_, _, reply| reply.ok()),
             );
         }
         (b"set-disable-deny-scripts", 3) => {
             let on = args.get(2) != b"0";
             ctx.scatter(
-                ShardQuery::DebugInScripts(on),
+                CoreQuery::DebugInScripts(on),
                 Box::new(|_, _, reply| reply.ok()),
             );
         }
@@ -73,10 +73,10 @@ pub(super) fn debug<K: Kernel>(
             _ => reply.error("ERR the length must be a number up to 16777216"),
         },
         (b"digest", 2) => ctx.scatter(
-            ShardQuery::Digest,
+            CoreQuery::Digest,
             Box::new(|_, responses, reply| {
                 let digest = responses.iter().fold(0, |all, each| {
-                    all ^ if let ShardResponse::Count(part) = each {
+                    all ^ if let CoreResponse::Count(part) = each {
                         *part
                     } else {
                         0
@@ -88,15 +88,15 @@ pub(super) fn debug<K: Kernel>(
         (b"digest-value", _) => {
             let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
             ctx.scatter(
-                ShardQuery::DigestValues(request.db, keys),
+                CoreQuery::DigestValues(request.db, keys),
                 Box::new(|_, responses, reply| write_digests(&responses, reply)),
             );
         }
         (b"reload" | b"loadaof", _) => ctx.scatter(
-            ShardQuery::Reload,
+            CoreQuery::Reload,
             Box::new(|_, responses, reply| {
                 match responses.iter().find_map(|each| {
-                    if let ShardResponse::Failed(why) = each {
+                    if let CoreResponse::Failed(why) = each {
                         Some(why)
                     } else {
                         None
@@ -109,7 +109,7 @@ pub(super) fn debug<K: Kernel>(
         ),
         (b"populate", 3..=5) => match Population::parse(request) {
             Some(population) => ctx.scatter(
-                ShardQuery::Populate(Arc::new(population)),
+                CoreQuery::Populate(Arc::new(population)),
                 Box::new(|_, _, reply| reply.ok()),
             ),
             None => reply.error("ERR value is out of range, must be positive"),
@@ -166,10 +166,10 @@ pub(super) fn pfselftest<K: Kernel>(
 
 /// Replies with each value's digest. Every core returns the digests of its own keys, and zero for
 /// the others.
-fn write_digests(responses: &[ShardResponse], reply: &mut Reply<'_>) {
+fn write_digests(responses: &[CoreResponse], reply: &mut Reply<'_>) {
     let counts = || {
         responses.iter().filter_map(|response| {
-            if let ShardResponse::Counts(counts) = response {
+            if let CoreResponse::Counts(counts) = response {
                 Some(counts)
             } else {
                 None
@@ -316,9 +316,9 @@ impl<K: Kernel> CommandContext<'_, K> {
         let now = self.now_ms();
         self.scatter_to(
             &[owner],
-            ShardQuery::DebugObject(request.clone(), now),
+            CoreQuery::DebugObject(request.clone(), now),
             Box::new(|_, responses, reply| match responses.into_iter().next() {
-                Some(ShardResponse::Reply { bytes, .. }) => reply.raw(&bytes),
+                Some(CoreResponse::Reply(bytes)) => reply.raw(&bytes),
                 _ => unreachable!("the query returns a reply"),
             }),
         );

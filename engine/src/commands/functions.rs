@@ -1,7 +1,7 @@
 //! The `FUNCTION` commands. `FCALL` runs like a script; see [`crate::exec::script`].
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::scripting::functions::{Change, LIBRARY_CORE};
 use base::request::Request;
 use netio::Kernel;
@@ -25,9 +25,9 @@ pub(super) fn change<K: Kernel>(
     }
     ctx.scatter_to(
         &[LIBRARY_CORE],
-        ShardQuery::ChangeLibraries(request.clone()),
+        CoreQuery::ChangeLibraries(request.clone()),
         Box::new(|_, responses, reply| {
-            let Some(ShardResponse::Reply { bytes, .. }) = responses.first() else {
+            let Some(CoreResponse::Reply(bytes)) = responses.first() else {
                 unreachable!("the query returns a reply")
             };
             reply.raw(bytes);
@@ -136,18 +136,18 @@ pub(super) fn stats<K: Kernel>(
     _out: &mut Vec<u8>,
 ) {
     ctx.scatter(
-        ShardQuery::RunningScript,
+        CoreQuery::RunningScript,
         Box::new(|ctx, responses, reply| write_stats(ctx, &responses, reply)),
     );
 }
 
 fn write_stats<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
-    responses: &[ShardResponse],
+    responses: &[CoreResponse],
     reply: &mut Reply<'_>,
 ) {
     let running = responses.iter().find_map(|each| {
-        if let ShardResponse::Running(running) = each {
+        if let CoreResponse::Running(running) = each {
             running.as_deref()
         } else {
             None

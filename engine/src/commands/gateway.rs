@@ -2,7 +2,7 @@
 
 use crate::cluster::report;
 use crate::commands::{CommandContext, config, metrics, stats_of};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Modes;
 use crate::net::login::{PROTECTED, WRONG_PASS};
 use crate::shares::ShareReport;
@@ -244,10 +244,10 @@ pub(super) fn traces<K: Kernel>(
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
     ctx.scatter(
-        ShardQuery::Traces,
+        CoreQuery::Traces,
         Box::new(|_, responses, reply| {
             let found = responses.into_iter().flat_map(|response| {
-                if let ShardResponse::Traces(some) = response {
+                if let CoreResponse::Traces(some) = response {
                     some
                 } else {
                     Vec::new()
@@ -475,7 +475,7 @@ pub(super) fn metrics_text<K: Kernel>(
         _ => return Reply::new(out, request.proto).error("ERR syntax error"),
     };
     ctx.scatter(
-        ShardQuery::Stats,
+        CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| {
             let text = metrics::exposition(ctx, &stats_of(responses), shares, format);
             reply.bulk(text.as_bytes());

@@ -1,7 +1,7 @@
 //! `HOTKEYS` and `BIGKEYS`: the most accessed and the largest keys across all cores.
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
@@ -23,10 +23,10 @@ pub(super) fn hotkeys<K: Kernel>(
         return;
     };
     ctx.scatter(
-        ShardQuery::HotKeys { count_max },
+        CoreQuery::HotKeys { count_max },
         Box::new(move |_, responses, reply| {
             let found = responses.into_iter().flat_map(|each| {
-                if let ShardResponse::HotKeys(some) = each {
+                if let CoreResponse::HotKeys(some) = each {
                     some
                 } else {
                     Vec::new()
@@ -64,10 +64,10 @@ pub(super) fn bigkeys<K: Kernel>(
         return;
     };
     ctx.scatter(
-        ShardQuery::BigKeys { count_max },
+        CoreQuery::BigKeys { count_max },
         Box::new(move |_, responses, reply| {
             let found = responses.into_iter().flat_map(|each| {
-                if let ShardResponse::BigKeys(some) = each {
+                if let CoreResponse::BigKeys(some) = each {
                     some
                 } else {
                     Vec::new()

@@ -6,7 +6,7 @@
 use crate::cluster::report as cluster_report;
 use crate::commands::memory::Usage;
 use crate::commands::{CommandContext, REDIS_VERSION, merged_dbs, stats_of};
-use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
+use crate::mesh::scatter_gather::{CoreQuery, CoreStats, DbStats};
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
 use base::host_memory::{available_bytes, machine_bytes};
@@ -55,7 +55,7 @@ pub(super) fn info<K: Kernel>(
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
     ctx.scatter(
-        ShardQuery::Stats,
+        CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| {
             let view = View::new(ctx, stats_of(responses));
             let mut text = Vec::new();

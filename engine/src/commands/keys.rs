@@ -6,7 +6,7 @@
 
 use super::keyspace::{SCAN_ENDED, core_of_cursor, integer_of, line_bytes};
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::{Connection, Modes};
 use crate::net::shared_output::Piece;
 use base::request::Request;
@@ -97,12 +97,12 @@ impl<K: Kernel> CommandContext<'_, K> {
     }
 
     fn continue_listing(&mut self, cores: &[CoreId], cursor: u64, mut listing: Listing) {
-        let query = ShardQuery::Run(listing.step(cursor), self.now_ms());
+        let query = CoreQuery::Run(listing.step(cursor), self.now_ms());
         let then = move |ctx: &mut CommandContext<'_, K>,
-                         responses: Vec<ShardResponse>,
+                         responses: Vec<CoreResponse>,
                          reply: &mut Reply<'_>| {
             for response in responses {
-                let ShardResponse::Part { bytes, ns, .. } = response else {
+                let CoreResponse::Part { bytes, ns, .. } = response else {
                     unreachable!("the query returns a reply")
                 };
                 if bytes.starts_with(b"-") {

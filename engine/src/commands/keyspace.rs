@@ -3,7 +3,7 @@
 //! see [`crate::txn::coordinator`].
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
@@ -31,12 +31,12 @@ impl<K: Kernel> CommandContext<'_, K> {
         }
         let proto = request.proto;
         self.scatter(
-            ShardQuery::Run(request.clone(), self.now_ms()),
+            CoreQuery::Run(request.clone(), self.now_ms()),
             Box::new(move |ctx, responses, reply| {
                 let (parts, durations): (Vec<Part>, Vec<u64>) = responses
                     .into_iter()
                     .map(|response| match response {
-                        ShardResponse::Part { bytes, keys, ns } => ((bytes, keys), ns),
+                        CoreResponse::Part { bytes, keys, ns } => ((bytes, keys), ns),
                         _ => unreachable!("the query returns a reply"),
                     })
                     .collect();
@@ -65,11 +65,11 @@ impl<K: Kernel> CommandContext<'_, K> {
             placement,
             number::parse_u64(step.args().get(1)).unwrap_or(0),
         );
-        let query = ShardQuery::Run(step, self.now_ms());
+        let query = CoreQuery::Run(step, self.now_ms());
         let then = move |ctx: &mut CommandContext<'_, K>,
-                         responses: Vec<ShardResponse>,
+                         responses: Vec<CoreResponse>,
                          reply: &mut Reply<'_>| {
-            let Some(ShardResponse::Part { bytes, ns, .. }) = responses.into_iter().next() else {
+            let Some(CoreResponse::Part { bytes, ns, .. }) = responses.into_iter().next() else {
                 unreachable!("the query returns a reply")
             };
             found.ns += ns;

@@ -1,7 +1,7 @@
 //! The `LATENCY` commands: latency events and histograms, merged across cores.
 
 use crate::commands::{CommandContext, merged_metrics, sum_of};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
 use shards::command::table::{container_of, find_full};
@@ -83,7 +83,7 @@ pub(super) fn reset<K: Kernel>(
         .map(|name| String::from_utf8_lossy(name).into_owned())
         .collect();
     ctx.scatter(
-        ShardQuery::LatencyReset(names),
+        CoreQuery::LatencyReset(names),
         Box::new(|_, responses, reply| reply.integer(sum_of(&responses) as i64)),
     );
 }
@@ -158,7 +158,7 @@ pub(super) fn histogram<K: Kernel>(
         named.flat_map(with_subcommands).collect()
     });
     ctx.scatter(
-        ShardQuery::Stats,
+        CoreQuery::Stats,
         Box::new(move |_, responses, reply| {
             let metrics = merged_metrics(responses);
             let numbers: Vec<u16> = match wanted {
@@ -217,11 +217,11 @@ fn gather_events<K: Kernel>(
     then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static,
 ) {
     ctx.scatter(
-        ShardQuery::Latency,
+        CoreQuery::Latency,
         Box::new(move |_, responses, reply| {
             let mut merged: Vec<Event> = Vec::new();
             for response in responses {
-                let ShardResponse::Latency(events) = response else {
+                let CoreResponse::Latency(events) = response else {
                     unreachable!("the query returns latency events")
                 };
                 for event in events {

@@ -3,7 +3,7 @@
 use super::CommandContext;
 use super::gateway::NOT_THE_GATEWAY;
 use crate::groups::forward::Client;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use base::clock::NEVER;
 use base::coordinator::{COORDINATOR, Job};
 use base::request::Request;
@@ -56,7 +56,7 @@ pub(super) fn record_stores<K: Kernel>(
         .change(|catalog| catalog.add_stores(request.db, request.args().get(2)))
     {
         Some(count) => ctx.scatter(
-            ShardQuery::Users,
+            CoreQuery::Users,
             Box::new(move |_, _, reply| reply.integer(count.into())),
         ),
         None => Reply::new(out, request.proto).error(errors::SYNTAX),

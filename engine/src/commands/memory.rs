@@ -3,7 +3,7 @@
 use crate::commands::CommandContext;
 use crate::memory::MemoryUsage;
 use crate::memory::transient::MemoryAccounts;
-use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
+use crate::mesh::scatter_gather::{CoreQuery, CoreStats, DbStats};
 use base::host_memory::resident_bytes;
 use base::request::Request;
 use netio::Kernel;
@@ -294,7 +294,7 @@ pub(super) fn purge<K: Kernel>(
 ) {
     ctx.shared().defrag.request_cycle();
     ctx.scatter(
-        ShardQuery::Settings(ctx.settings().clone()),
+        CoreQuery::Settings(ctx.settings().clone()),
         Box::new(|_, _, reply| reply.ok()),
     );
 }
@@ -304,7 +304,7 @@ fn gather_stats<K: Kernel>(
     then: impl FnOnce(&mut CommandContext<'_, K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static,
 ) {
     ctx.scatter(
-        ShardQuery::Stats,
+        CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| then(ctx, super::stats_of(responses), reply)),
     );
 }

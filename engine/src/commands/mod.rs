@@ -45,7 +45,7 @@ pub(crate) use context::CommandContext;
 pub(crate) use debug::debug_in_script;
 pub(crate) use server::write_time;
 
-use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardResponse};
+use crate::mesh::scatter_gather::{CoreResponse, CoreStats, DbStats};
 use base::request::Request;
 pub(crate) use keys::KEYS_SLICE;
 use netio::Kernel;
@@ -70,7 +70,7 @@ pub(crate) type CommandHandler<K> = fn(&mut CommandContext<'_, K>, &Request, &mu
 /// Builds the reply from the cores' responses, which arrive in any order. Writes nothing if it
 /// starts another query.
 pub(crate) type GatherCallback<K> =
-    Box<dyn FnOnce(&mut CommandContext<'_, K>, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
+    Box<dyn FnOnce(&mut CommandContext<'_, K>, Vec<CoreResponse>, &mut Reply<'_>) + Send>;
 
 /// The handlers by command number.
 pub(crate) fn table<K: Kernel>() -> Vec<Option<CommandHandler<K>>> {
@@ -240,11 +240,11 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
 }
 
 /// The statistics of all cores, sorted by core.
-fn stats_of(responses: Vec<ShardResponse>) -> Vec<CoreStats> {
+fn stats_of(responses: Vec<CoreResponse>) -> Vec<CoreStats> {
     let mut cores: Vec<CoreStats> = responses
         .into_iter()
         .map(|response| match response {
-            ShardResponse::Stats(stats) => *stats,
+            CoreResponse::Stats(stats) => *stats,
             _ => unreachable!("the query returns statistics"),
         })
         .collect();
@@ -253,7 +253,7 @@ fn stats_of(responses: Vec<ShardResponse>) -> Vec<CoreStats> {
 }
 
 /// The metrics of all cores, merged.
-fn merged_metrics(responses: Vec<ShardResponse>) -> Metrics {
+fn merged_metrics(responses: Vec<CoreResponse>) -> Metrics {
     let mut metrics = Metrics::default();
     stats_of(responses)
         .iter()
@@ -273,11 +273,11 @@ fn merged_dbs(cores: &[CoreStats]) -> Vec<DbStats> {
 }
 
 /// The sum of the cores' counts.
-fn sum_of(responses: &[ShardResponse]) -> u64 {
+fn sum_of(responses: &[CoreResponse]) -> u64 {
     responses
         .iter()
         .map(|response| {
-            if let ShardResponse::Count(count) = response {
+            if let CoreResponse::Count(count) = response {
                 *count
             } else {
                 0

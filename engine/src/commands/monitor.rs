@@ -1,7 +1,7 @@
 //! `MONITOR`. The feed itself is in [`crate::exec::monitor`].
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::connection::Modes;
 use base::request::Request;
 use netio::Kernel;
@@ -23,5 +23,5 @@ pub(super) fn monitor<K: Kernel>(
         }
         reply.ok();
     };
-    ctx.scatter(ShardQuery::Monitored, Box::new(then));
+    ctx.scatter(CoreQuery::StartMonitorFeed, Box::new(then));
 }

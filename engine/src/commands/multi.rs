@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`. Transactions run in [`crate::txn::multi`].
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::connection::Modes;
 use crate::txn::multi::session::watched_of;
 use base::request::{DbKey, Request};
@@ -115,7 +115,7 @@ pub(super) fn watch<K: Kernel>(
     }
     ctx.scatter_to(
         &cores,
-        ShardQuery::Watch(keys),
+        CoreQuery::Watch(keys),
         Box::new(|ctx, responses, reply| {
             ctx.note_watched(watched_of(responses));
             reply.ok();

@@ -1,8 +1,8 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
 use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
-use crate::mesh::scatter_gather::{DbStats, ShardQuery};
-use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, DbStats};
+use crate::namespaces::sweep::{KeysErased, StoreErasure, StoresErased};
 use auth::Users;
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -86,7 +86,7 @@ pub(super) fn create<K: Kernel>(
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
-    ctx.scatter(ShardQuery::Stats, then);
+    ctx.scatter(CoreQuery::Stats, then);
 }
 
 /// `NAMESPACE CONFIG namespace setting value [setting value ...]`: atomic, and applied on every
@@ -157,7 +157,7 @@ pub(super) fn remove<K: Kernel>(
             ctx.broadcast(
                 next,
                 ctx.after_users_apply(Box::new(move |ctx, _, _| {
-                    ctx.scatter(ShardQuery::DropStores(db), emptied)
+                    ctx.scatter(CoreQuery::DropStores(db), emptied)
                 })),
             );
         }
@@ -184,7 +184,7 @@ pub(super) fn info<K: Kernel>(
             reply,
         );
     });
-    ctx.scatter(ShardQuery::Stats, then);
+    ctx.scatter(CoreQuery::Stats, then);
 }
 
 /// `NAMESPACE LIST`
@@ -204,7 +204,7 @@ pub(super) fn list<K: Kernel>(
             .into_iter()
             .for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
-    ctx.scatter(ShardQuery::Stats, then);
+    ctx.scatter(CoreQuery::Stats, then);
 }
 
 /// A database without keys can still hold versioned stores.
@@ -254,7 +254,7 @@ struct Erasure {
     /// Matching keys in this pass, including locked ones that were skipped.
     matched: u64,
     /// The cursors of the cores that have not finished this pass.
-    places: Vec<(CoreId, Cursor)>,
+    cursors: Vec<(CoreId, Cursor)>,
     /// The cores whose versioned stores this pass has yet to finish, and the position in the last
     /// one's.
     store_cores: Vec<CoreId>,
@@ -297,20 +297,21 @@ pub(super) fn erase<K: Kernel>(
 }
 
 fn erase_keys<K: Kernel>(ctx: &mut CommandContext<'_, K>, erasure: Erasure) {
-    let cores: Vec<CoreId> = erasure.places.iter().map(|(core, _)| *core).collect();
-    let query = ShardQuery::Erase {
+    let cores: Vec<CoreId> = erasure.cursors.iter().map(|(core, _)| *core).collect();
+    let query = CoreQuery::Erase {
         db: erasure.db,
         prefix: erasure.prefix.clone(),
-        places: erasure.places.as_slice().into(),
+        cursors: erasure.cursors.as_slice().into(),
     };
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         let mut erasure = erasure;
-        erasure.places.clear();
-        responses
-            .iter()
-            .filter_map(Erased::of)
-            .for_each(|(erased, documents)| erasure.take(&erased, documents));
-        if erasure.places.is_empty() {
+        erasure.cursors.clear();
+        for response in responses {
+            if let CoreResponse::KeysErased(erased) = response {
+                erasure.take(&erased);
+            }
+        }
+        if erasure.cursors.is_empty() {
             erase_stores(ctx, erasure, reply)
         } else {
             erase_keys(ctx, erasure)
@@ -350,15 +351,17 @@ fn erase_stores<K: Kernel>(
         may_write_all_keys,
         ..
     } = erasure;
-    let query = StoreErasure {
+    let query = CoreQuery::EraseStores(StoreErasure {
         db,
-        prefix: &erasure.prefix,
+        prefix: erasure.prefix.to_vec(),
         may_write_all_keys,
-        position: &erasure.store_position,
-    }
-    .to_query();
+        position: erasure.store_position.clone(),
+    });
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
-        erasure.take_stores(StoresErased::of(&responses));
+        let Some(CoreResponse::StoresErased(erased)) = responses.into_iter().next() else {
+            unreachable!("one worker was asked to erase")
+        };
+        erasure.take_stores(erased);
         erase_stores(ctx, erasure, reply);
     });
     ctx.scatter_to(&[core], query, then);
@@ -366,7 +369,7 @@ fn erase_stores<K: Kernel>(
 
 impl Erasure {
     fn begin_pass<K: Kernel>(&mut self, ctx: &CommandContext<'_, K>) {
-        self.places = ctx
+        self.cursors = ctx
             .slot_map()
             .cores()
             .map(|core| (core, Cursor::default()))
@@ -380,16 +383,16 @@ impl Erasure {
         self.passes += 1;
     }
 
-    fn take(&mut self, erased: &Erased, documents: u64) {
-        self.documents += documents;
+    fn take(&mut self, erased: &KeysErased) {
+        self.documents += erased.documents;
         self.keys
             .iter_mut()
             .zip(erased.keys)
             .for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
-        self.matched += erased.held + documents + erased.keys.iter().sum::<u64>();
+        self.matched += erased.locked + erased.documents + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
-            self.places.push((erased.core, erased.next));
+            self.cursors.push((erased.core, erased.next));
         }
     }
 

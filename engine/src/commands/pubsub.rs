@@ -2,7 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Stalls;
 use crate::pubsub::{ChannelKind, Publication};
 use base::request::{ReplyHandle, Request};
@@ -148,7 +148,10 @@ pub(super) fn channels<K: Kernel>(
     let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
     let space = requested_kind(request);
     ctx.scatter(
-        ShardQuery::Listened { space, pattern },
+        CoreQuery::SubscribedNames {
+            kind: space,
+            pattern,
+        },
         Box::new(|_, responses, reply| {
             let names = distinct(responses);
             reply.array(names.len());
@@ -164,8 +167,8 @@ pub(super) fn numpat<K: Kernel>(
     _out: &mut Vec<u8>,
 ) {
     ctx.scatter(
-        ShardQuery::Listened {
-            space: ChannelKind::Pattern,
+        CoreQuery::SubscribedNames {
+            kind: ChannelKind::Pattern,
             pattern: None,
         },
         Box::new(|_, responses, reply| reply.integer(distinct(responses).len() as i64)),
@@ -180,15 +183,15 @@ pub(super) fn numsub<K: Kernel>(
 ) {
     let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
     ctx.scatter(
-        ShardQuery::Listeners {
-            space: requested_kind(request),
+        CoreQuery::SubscriberCounts {
+            kind: requested_kind(request),
             names: names.clone(),
         },
         Box::new(move |_, responses, reply| {
             reply.array(2 * names.len());
             for (index, name) in names.iter().enumerate() {
                 let count = responses.iter().map(|response| {
-                    if let ShardResponse::Counts(counts) = response {
+                    if let CoreResponse::Counts(counts) = response {
                         counts[index]
                     } else {
                         0
@@ -211,11 +214,11 @@ fn requested_kind(request: &Request) -> ChannelKind {
 }
 
 /// The sorted union of the cores' names. The same name may have subscribers on several cores.
-fn distinct(responses: Vec<ShardResponse>) -> BTreeSet<Vec<u8>> {
+fn distinct(responses: Vec<CoreResponse>) -> BTreeSet<Vec<u8>> {
     responses
         .into_iter()
         .flat_map(|response| {
-            if let ShardResponse::Keys(names) = response {
+            if let CoreResponse::Keys(names) = response {
                 names
             } else {
                 Vec::new()

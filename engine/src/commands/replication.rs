@@ -3,7 +3,7 @@
 
 use crate::commands::server::timeout_of;
 use crate::commands::{CommandContext, replica_set};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Stalls;
 use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaStatus, Stage, SyncRequest};
 use crate::psync::replica::ReplicaControl;
@@ -262,9 +262,10 @@ pub(super) fn failover<K: Kernel>(
     }
     ctx.scatter_to(
         &[CoreId(0)],
-        ShardQuery::Standing,
+        CoreQuery::ReplicationStatus,
         Box::new(move |_, responses, reply| {
-            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else {
+            let Some(CoreResponse::ReplicationStatus(Some(status))) = responses.into_iter().next()
+            else {
                 unreachable!("core 0 has the status")
             };
             reply.error(options.rejection(&status.followers));
@@ -418,9 +419,10 @@ pub(super) fn role<K: Kernel>(
     }
     ctx.scatter_to(
         &[CoreId(0)],
-        ShardQuery::Standing,
+        CoreQuery::ReplicationStatus,
         Box::new(|_, responses, reply| {
-            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else {
+            let Some(CoreResponse::ReplicationStatus(Some(status))) = responses.into_iter().next()
+            else {
                 unreachable!("core 0 has the status")
             };
             let PrimaryStatus {

@@ -2,7 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
-use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, Killed};
 use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};
@@ -120,11 +120,11 @@ pub(super) fn kill<K: Kernel>(
 }
 
 /// Builds the reply to `SCRIPT KILL` or `FUNCTION KILL` from the cores' results.
-fn kill_reply(responses: &[ShardResponse], functions: bool, reply: &mut Reply<'_>) {
+fn kill_reply(responses: &[CoreResponse], functions: bool, reply: &mut Reply<'_>) {
     let any_result = |wanted: Killed| {
         responses
             .iter()
-            .any(|each| matches!(each, ShardResponse::Killing(killed) if *killed == wanted))
+            .any(|each| matches!(each, CoreResponse::ScriptKilled(killed) if *killed == wanted))
     };
     match () {
         () if any_result(Killed::Yes) => reply.ok(),
@@ -144,7 +144,7 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// Kills the long-running script or function on any core, and replies with the result.
     pub(super) fn kill_running_script(&mut self, functions: bool) {
         self.scatter(
-            ShardQuery::KillScript { functions },
+            CoreQuery::KillScript { functions },
             Box::new(move |_, responses, reply| kill_reply(&responses, functions, reply)),
         );
     }

@@ -6,7 +6,7 @@
 mod replica_set;
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage};
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -97,9 +97,10 @@ impl<K: Kernel> CommandContext<'_, K> {
         let run_id = self.shared().run_id.clone();
         self.scatter_to(
             &[CoreId(0)],
-            ShardQuery::Standing,
+            CoreQuery::ReplicationStatus,
             Box::new(move |_, responses, reply| {
-                let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next()
+                let Some(CoreResponse::ReplicationStatus(Some(status))) =
+                    responses.into_iter().next()
                 else {
                     unreachable!("core 0 has it")
                 };

@@ -1,7 +1,7 @@
 //! Server commands: `TIME`, `WAITAOF`, `SHUTDOWN` and `LOLWUT`.
 
 use crate::commands::{CommandContext, stats_of};
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::connection::Stalls;
 use crate::replica_set::WaitTarget;
 use base::clock::NEVER;
@@ -93,7 +93,7 @@ pub(super) fn waitaof<K: Kernel>(
         (0, ..=0) if !logs => write_synced(false, &mut reply),
         // Nothing to wait for, but the reply still reports the current state.
         (0, ..=0) => ctx.scatter(
-            ShardQuery::Stats,
+            CoreQuery::Stats,
             Box::new(|_, responses, reply| {
                 write_synced(
                     stats_of(responses)
@@ -107,7 +107,7 @@ pub(super) fn waitaof<K: Kernel>(
         (0, _) => ctx.wait_for_timeout(until, synced_reply(false, proto)),
         (_, ..=0) => {
             ctx.scatter(
-                ShardQuery::Sync,
+                CoreQuery::Sync,
                 Box::new(|_, _, reply| write_synced(true, reply)),
             );
             ctx.set_gather_timeout(until, synced_reply(false, proto));
@@ -115,7 +115,7 @@ pub(super) fn waitaof<K: Kernel>(
         (_, _) => {
             // The reply is sent at the timeout, and reports whether the WAL was synced by then.
             ctx.scatter(
-                ShardQuery::Sync,
+                CoreQuery::Sync,
                 Box::new(move |ctx, _, _| ctx.wait_for_timeout(until, synced_reply(true, proto))),
             );
             ctx.set_gather_timeout(until, synced_reply(false, proto));

@@ -1,7 +1,7 @@
 //! `SLOWLOG`: the slow requests of all cores, the newest first.
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
 use shards::number;
@@ -58,11 +58,11 @@ fn list<K: Kernel>(
     // Each core retains the full maximum, because the newest entries may all come from one core.
     let count_max = count_max.min(ctx.settings().slowlog_entries_max);
     ctx.scatter(
-        ShardQuery::Slowlog { count_max },
+        CoreQuery::Slowlog { count_max },
         Box::new(move |_, responses, reply| {
             let mut all: Vec<SlowRequest> = Vec::new();
             for response in responses {
-                if let ShardResponse::Slowlog(some) = response {
+                if let CoreResponse::Slowlog(some) = response {
                     all.extend(some);
                 }
             }
@@ -118,7 +118,7 @@ pub(super) fn len<K: Kernel>(
 ) {
     let entries_max = ctx.settings().slowlog_entries_max as u64;
     ctx.scatter(
-        ShardQuery::SlowlogLen,
+        CoreQuery::SlowlogLen,
         Box::new(move |_, responses, reply| {
             reply.integer(super::sum_of(&responses).min(entries_max) as i64)
         }),
@@ -131,5 +131,5 @@ pub(super) fn reset<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(ShardQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter(CoreQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
 }

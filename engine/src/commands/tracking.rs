@@ -1,7 +1,7 @@
 //! Client-side caching commands: `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO` and `GETREDIR`.
 
 use crate::commands::CommandContext;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::pubsub::tracking::{TrackingClient, TrackingOptions, redirect_of};
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -42,10 +42,10 @@ pub(super) fn tracking<K: Kernel>(
     let owner = CoreId((number % u64::from(ctx.slot_map().core_count())) as u16);
     ctx.scatter_to(
         &[owner],
-        ShardQuery::FindClient(number + 1),
+        CoreQuery::FindClient(number + 1),
         Box::new(
             move |ctx, responses, reply| match responses.into_iter().next() {
-                Some(ShardResponse::Client(Some(conn))) => {
+                Some(CoreResponse::Client(Some(conn))) => {
                     let mut options = options;
                     options.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
                     begin(ctx, options, reply);
@@ -130,7 +130,7 @@ fn begin<K: Kernel>(
         conn: ctx.conn_id(),
     };
     ctx.scatter(
-        ShardQuery::Listen(client, prefixes),
+        CoreQuery::TrackPrefixes(client, prefixes),
         Box::new(|_, _, reply| reply.ok()),
     );
 }

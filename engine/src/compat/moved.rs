@@ -67,7 +67,7 @@ pub mod config {
 pub mod fault_injection {
     #[cfg(feature = "planted")]
     pub use ::base::fault_injection::with;
-    pub use ::base::fault_injection::{Bug, planted};
+    pub use ::base::fault_injection::{Bug, is_injected as planted};
 }
 
 pub mod persistence {
@@ -194,7 +194,7 @@ pub(crate) mod in_mesh {
     }
 
     pub mod spsc {
-        pub use ::base::mesh::spsc::{Receiver, Sender, lane};
+        pub use ::base::mesh::spsc::{Receiver, Sender, queue as lane};
     }
 }
 

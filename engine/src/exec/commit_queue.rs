@@ -4,7 +4,7 @@
 //! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID
 //! while the first of them waits.
 
-use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::scatter_gather::CoreResponse;
 use crate::net::connection::{Connection, Pending};
 use crate::pubsub::Publication;
 use crate::pubsub::group::{KeyPush, PushGroup};
@@ -30,7 +30,7 @@ pub(crate) enum CommitWaiter {
     /// The result of another core's transaction.
     Outcome(CoreId, ReplyHandle, Box<Outcome>),
     /// A scatter-gather response.
-    Finding(CoreId, ReplyHandle, Box<ShardResponse>),
+    Finding(CoreId, ReplyHandle, Box<CoreResponse>),
     /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver
     /// count.
     Publication(Option<ReplyHandle>, Publication),

@@ -44,7 +44,7 @@ impl DirectReply {
             && is_plain
             && conn.is_next_reply(handle.sequence)
             && conn.waits_for_one_reply()
-            && let batch = mesh.outbox(to, Channel::Ask)
+            && let batch = mesh.outbox(to, Channel::REQUESTS)
             && batch.len() == 1
             && let Some(socket) = kernel.share_socket(conn.id)
         {

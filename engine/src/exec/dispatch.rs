@@ -6,13 +6,13 @@ use crate::exec::admission::{Admission, Source};
 use crate::exec::pipeline::Route;
 use crate::exec::traces::{Span, Traced};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, MessageBatch};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::message::{CoreMessage, MessageBatch};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::client_list::Listings;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
-use crate::txn::locks::Waiter;
+use crate::txn::locks::ShardTask;
 use crate::txn::multi::session::RunningExec;
 use base::request::{ForwardedRequest, ReplyHandle, Request};
 use base::slot_map::CoreId;
@@ -166,7 +166,8 @@ impl<K: Kernel> Core<K> {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
                 Route::Hop(to) => {
                     if span.is_some() {
-                        self.mesh.put(to, Channel::Ask, MeshMessage::Notice);
+                        self.mesh
+                            .send(to, Channel::REQUESTS, CoreMessage::TraceNext);
                     }
                     self.forward(id, to, request, hash, slot);
                 }
@@ -271,7 +272,8 @@ impl<K: Kernel> Core<K> {
             || self.executor.awaits_disk(command, args, request.db)
         {
             if self.executor.notices_next {
-                self.mesh.put(self.id, Channel::Ask, MeshMessage::Notice);
+                self.mesh
+                    .send(self.id, Channel::REQUESTS, CoreMessage::TraceNext);
             }
             self.forward(id, self.id, request, hash, slot);
             return Lsn(0);
@@ -327,7 +329,7 @@ impl<K: Kernel> Core<K> {
             spans,
         } = request;
         self.mesh
-            .outbox(to, Channel::Ask)
+            .outbox(to, Channel::REQUESTS)
             .put_request(&bytes, &spans, |request, spans| ForwardedRequest {
                 ticket: handle,
                 command,
@@ -342,23 +344,23 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends a message to a core, or handles it directly if that is this core.
-    pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
+    pub(crate) fn send_message(&mut self, to: CoreId, channel: Channel, message: CoreMessage) {
         if to == self.id {
-            self.on_message(to, item, None)
+            self.on_message(to, message, None)
         } else {
-            self.mesh.put(to, way, item)
+            self.mesh.send(to, channel, message)
         }
     }
 
     pub(crate) fn on_message(
         &mut self,
         from: CoreId,
-        item: MeshMessage,
+        item: CoreMessage,
         batch: Option<&MessageBatch>,
     ) {
         self.timers.end_quiet();
         match item {
-            MeshMessage::Ask(request) => {
+            CoreMessage::Request(request) => {
                 let batch = batch.expect("requests travel in batches");
                 self.on_request(
                     from,
@@ -368,120 +370,116 @@ impl<K: Kernel> Core<K> {
                     self.kernel.stamp_ns(),
                 );
             }
-            MeshMessage::Answer {
-                ticket: handle,
-                reply,
-            } => self.complete_reply(
+            CoreMessage::Reply { handle, reply } => self.complete_reply(
                 handle,
                 batch.expect("replies travel in batches").bytes(&reply),
             ),
-            MeshMessage::Notice => self.executor.notice_next(),
-            MeshMessage::Noticed(handle, sample) => {
+            CoreMessage::TraceNext => self.executor.notice_next(),
+            CoreMessage::TraceSample(handle, sample) => {
                 if let Some(conn) = self.clients.get(handle.conn) {
                     self.traces
                         .hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
                 }
             }
-            MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
-            MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
-            MeshMessage::Held(held) => self.on_lock_reply(*held),
-            MeshMessage::Settle(settle) => self.on_commit(*settle, None),
-            MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
-            MeshMessage::Settled {
-                joint: txn_id,
-                reply,
-                ..
-            } => self.on_committed(txn_id, from, reply),
-            MeshMessage::Release(txn) => self.wake_waiters(txn),
-            MeshMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
-            MeshMessage::PartReply(slot, range) => self.on_part_reply(
+            CoreMessage::TraceCompletion(completion) => self.executor.slowlog.complete(*completion),
+            CoreMessage::Lock(lock) => self.schedule(ShardTask::Lock(lock)),
+            CoreMessage::LockReply(reply) => self.on_lock_reply(*reply),
+            CoreMessage::Unlock(commit) => self.on_commit(*commit, None),
+            CoreMessage::Commit(commit, pushes) => self.on_commit(*commit, pushes),
+            CoreMessage::Committed { txn, output } => self.on_committed(txn, from, output),
+            CoreMessage::Release(txn) => self.wake_waiters(txn),
+            CoreMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
+            CoreMessage::PartReply(slot, range) => self.on_part_reply(
                 from,
                 slot,
                 Ok(batch.expect("replies travel in batches").data(range)),
             ),
-            MeshMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
-            MeshMessage::Transaction(handle, transaction) => {
-                self.schedule(Waiter::Transaction(from, handle, transaction))
+            CoreMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
+            CoreMessage::Transaction(handle, transaction) => {
+                self.schedule(ShardTask::Transaction(from, handle, transaction))
             }
-            MeshMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
-            MeshMessage::Unwatch(watched) => self.release_watches(&watched),
-            MeshMessage::Line(step) => self.on_barrier_step(step),
-            MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
-            MeshMessage::Move(message) => self.on_move_message(from, message),
-            MeshMessage::Wait(step) => self.on_wait_step(from, step),
-            MeshMessage::Question(handle, query) if query.is_ordered() => {
-                self.schedule(Waiter::Query(from, handle, query))
+            CoreMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
+            CoreMessage::Unwatch(watched) => self.release_watches(&watched),
+            CoreMessage::Barrier(step) => self.on_barrier_step(step),
+            CoreMessage::Replay(total) => self.schedule(ShardTask::Replay(total)),
+            CoreMessage::Move(message) => self.on_move_message(from, message),
+            CoreMessage::Wait(step) => self.on_wait_step(from, step),
+            CoreMessage::Query(handle, query) if query.is_ordered() => {
+                self.schedule(ShardTask::Query(from, handle, query))
             }
-            MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
-            MeshMessage::Finding(handle, shard_response) => {
+            CoreMessage::Query(handle, shard_query) => self.on_query(from, handle, &shard_query),
+            CoreMessage::QueryResponse(handle, shard_response) => {
                 self.on_response(handle, *shard_response)
             }
-            MeshMessage::Feed(lines) => {
+            CoreMessage::MonitorLines(lines) => {
                 self.monitors
                     .deliver(&lines, &mut self.clients, &self.pubsub)
             }
-            MeshMessage::Replica(note) => self.with_psync(|psync| psync.on_message(from, *note)),
-            MeshMessage::Publication(handle, publication) => {
+            CoreMessage::Psync(message) => {
+                self.with_psync(|psync| psync.on_message(from, *message))
+            }
+            CoreMessage::Publication(handle, publication) => {
                 self.with_pubsub(|pubsub| pubsub.on_publication(from, handle, &publication))
             }
-            MeshMessage::Heard(handle, receivers) => {
+            CoreMessage::ReceiverCount(handle, receivers) => {
                 if let Some(reply) = self.pubsub.add_receivers(handle, receivers) {
                     self.complete_reply(handle, &reply);
                 }
             }
-            MeshMessage::Tracked(handle) => self.tracking.mark(from, handle),
-            MeshMessage::Cached(client, keys) => {
+            CoreMessage::TrackNext(handle) => self.tracking.mark(from, handle),
+            CoreMessage::TrackKeys(client, keys) => {
                 self.with_pubsub(|pubsub| pubsub.remember_keys(client, &keys))
             }
-            MeshMessage::Listen(client, prefixes) => {
+            CoreMessage::TrackPrefixes(client, prefixes) => {
                 self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(client, &prefixes))
             }
-            MeshMessage::Stale(conn, keys, concern) => {
+            CoreMessage::Invalidate(conn, keys, concern) => {
                 self.with_pubsub(|pubsub| pubsub.on_invalidation(conn, keys, concern))
             }
-            MeshMessage::Redirected(conn, client, keys) => {
+            CoreMessage::InvalidateRedirected(conn, client, keys) => {
                 self.with_pubsub(|pubsub| pubsub.on_redirected(conn, client, keys))
             }
-            MeshMessage::RedirectLost(conn) => {
+            CoreMessage::RedirectLost(conn) => {
                 self.with_pubsub(|pubsub| pubsub.on_redirect_lost(conn))
             }
-            MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
-            MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
-            MeshMessage::TrimTracking => self.evict_tracked_keys(),
-            MeshMessage::Emptied => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
-            MeshMessage::Relieve => {
+            CoreMessage::ScriptQuery(query) => self.on_script_query(from, &query),
+            CoreMessage::ScriptResponse(response) => self.scripts.on_response(*response),
+            CoreMessage::TrimTracking => self.evict_tracked_keys(),
+            CoreMessage::Flushed => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
+            CoreMessage::ReclaimMemory => {
                 self.spiller
                     .iter_mut()
                     .for_each(|spiller| spiller.relieve());
                 self.evict_clients();
             }
+            CoreMessage::Taken => unreachable!("a message is handled once"),
         }
     }
 
     /// Answers a scatter-gather query once the writes it observed are durable.
-    pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &ShardQuery) {
+    pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &CoreQuery) {
         if !self.transfer.is_available()
             && !matches!(
                 shard_query,
-                ShardQuery::KillScript { .. } | ShardQuery::RunningScript
+                CoreQuery::KillScript { .. } | CoreQuery::RunningScript
             )
         {
             if self.transfer.is_busy() && shard_query.is_read_only() {
-                return self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
+                return self.send_response(from, handle, Box::new(CoreResponse::Busy), Lsn(0));
             }
             return self.transfer.defer_query(from, handle, shard_query.clone());
         }
-        if matches!(shard_query, ShardQuery::Users | ShardQuery::Settings(_))
+        if matches!(shard_query, CoreQuery::Users | CoreQuery::Settings(_))
             && self.owns_system_records()
         {
             return self.apply_system_change(from, handle, shard_query);
         }
-        if let ShardQuery::Clients(filter) = shard_query
+        if let CoreQuery::Clients(filter) = shard_query
             && Listings::needs_slices(&self.clients)
         {
             return self.listings.begin(from, handle, filter.clone());
         }
-        if let ShardQuery::Index(query) = shard_query {
+        if let CoreQuery::Index(query) = shard_query {
             return self.run_index_slice(|indexes| indexes.begin_query(from, handle, query));
         }
         let response = Box::new(self.answer_query(shard_query));

@@ -3,8 +3,8 @@
 
 use crate::commands::{CommandContext, CommandHandler};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use crate::txn::multi::is_script;
@@ -33,7 +33,7 @@ pub(crate) struct EngineCommands<K: Kernel> {
 /// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts
 /// another query.
 pub(crate) type OnGathered<K> =
-    Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
+    Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<CoreResponse>, &mut Reply<'_>) + Send>;
 
 impl<K: Kernel> EngineCommands<K> {
     pub(crate) fn new() -> EngineCommands<K> {
@@ -118,7 +118,7 @@ impl<K: Kernel> EngineCommands<K> {
 /// A pending scatter-gather query, on the core that started it.
 struct Gather<K: Kernel> {
     waiting: usize,
-    responses: Vec<ShardResponse>,
+    responses: Vec<CoreResponse>,
     /// `None` once the query has timed out.
     then: Option<OnGathered<K>>,
     /// The deadline and the reply to send then.
@@ -178,7 +178,7 @@ impl<K: Kernel> Core<K> {
 
     /// Queries all cores, including this one. The connection stalls until `then` has built the
     /// reply from the responses.
-    pub(crate) fn scatter(&mut self, id: ConnId, query: ShardQuery, then: OnGathered<K>) {
+    pub(crate) fn scatter(&mut self, id: ConnId, query: CoreQuery, then: OnGathered<K>) {
         let cores: Vec<CoreId> = self.placement.cores().collect();
         self.scatter_to(id, &cores, query, then);
     }
@@ -188,7 +188,7 @@ impl<K: Kernel> Core<K> {
         &mut self,
         id: ConnId,
         cores: &[CoreId],
-        query: ShardQuery,
+        query: CoreQuery,
         then: OnGathered<K>,
     ) {
         if let Some((proto, mut script_output)) = self.commands.script_reply.take() {
@@ -226,10 +226,10 @@ impl<K: Kernel> Core<K> {
             if *core == self.id && !query.is_ordered() {
                 own = true;
             } else {
-                self.mesh.put(
+                self.mesh.send(
                     *core,
-                    Channel::Ask,
-                    MeshMessage::Question(handle, Box::new(query.clone())),
+                    Channel::REQUESTS,
+                    CoreMessage::Query(handle, Box::new(query.clone())),
                 );
             }
         }
@@ -247,7 +247,7 @@ impl<K: Kernel> Core<K> {
         self.scatter_to(
             id,
             &[],
-            ShardQuery::Sync,
+            CoreQuery::Sync,
             Box::new(|_, _, _, _| unreachable!("no core was queried")),
         );
         self.commands.set_gather_timeout(id, until, reply);
@@ -297,7 +297,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Collects one core's response, and replies after the last one.
-    pub(crate) fn on_response(&mut self, handle: ReplyHandle, response: ShardResponse) {
+    pub(crate) fn on_response(&mut self, handle: ReplyHandle, response: CoreResponse) {
         let gather = self
             .commands
             .gathers
@@ -323,7 +323,7 @@ impl<K: Kernel> Core<K> {
         let mut reply = Vec::new();
         if responses
             .iter()
-            .any(|response| matches!(response, ShardResponse::Busy))
+            .any(|response| matches!(response, CoreResponse::Busy))
         {
             self.send_unwatch(watched_of(responses));
             reply.extend_from_slice(BUSY);

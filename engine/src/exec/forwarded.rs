@@ -7,10 +7,10 @@ use crate::exec::executor::fused::{Streak, append_value};
 use crate::exec::executor::{Executor, first_key};
 use crate::exec::reply_burst::{BURST_TOO_LARGE, BurstTotal, ReplyBurst};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, MessageBatch};
+use crate::mesh::message::{CoreMessage, MessageBatch};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
-use crate::txn::locks::Waiter;
+use crate::txn::locks::ShardTask;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use base::mesh::batch::Attachment;
@@ -48,8 +48,8 @@ struct Cursor<'a, 'c> {
     /// The current request, the one before it, and the messages that follow.
     request: &'a ForwardedRequest,
     previous: ReplyHandle,
-    following: &'a [MeshMessage],
-    answers: &'c mut Vec<MeshMessage>,
+    following: &'a [CoreMessage],
+    answers: &'c mut Vec<CoreMessage>,
     commit_queue: &'c mut CommitQueue,
     /// The core of the connections, unless it is this one.
     remote: Option<CoreId>,
@@ -94,8 +94,8 @@ impl<'a> Cursor<'a, '_> {
         from: usize,
     ) {
         if executor.depends == Lsn(0) {
-            return self.answers.push(MeshMessage::Answer {
-                ticket: handle,
+            return self.answers.push(CoreMessage::Reply {
+                handle,
                 reply: from as u32..out.len() as u32,
             });
         }
@@ -113,7 +113,7 @@ impl<'a> Cursor<'a, '_> {
 impl<'a> Streak<'a> for Cursor<'a, '_> {
     #[inline(always)]
     fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
-        let (MeshMessage::Ask(next), following) = self.following.split_first()? else {
+        let (CoreMessage::Request(next), following) = self.following.split_first()? else {
             return None;
         };
         if next.command != self.request.command || next.no_touch {
@@ -139,28 +139,28 @@ impl<K: Kernel> Core<K> {
     /// Handles responses from other cores.
     #[inline]
     pub(crate) fn poll_responses(&mut self) {
-        while let Some((from, mut batch)) = self.mesh.next_answers() {
+        while let Some((from, mut batch)) = self.mesh.next_responses() {
             self.poll_pushes();
             let items = self.receive_responses(from, &mut batch);
-            self.mesh.recycle(batch, items);
+            self.mesh.keep_spare(batch, items);
         }
     }
 
     /// Handles the messages of a response batch, and returns their emptied list.
     #[inline(never)]
-    fn receive_responses(&mut self, from: CoreId, batch: &mut MessageBatch) -> Vec<MeshMessage> {
-        let mut items = batch.take_items();
+    fn receive_responses(&mut self, from: CoreId, batch: &mut MessageBatch) -> Vec<CoreMessage> {
+        let mut items = batch.take_messages();
         let mut at = 0;
         while let Some(item) = items.get_mut(at) {
             at += 1;
-            let MeshMessage::Answer {
-                ticket: mut handle,
+            let CoreMessage::Reply {
+                mut handle,
                 ref reply,
             } = *item
             else {
                 self.on_message(
                     from,
-                    std::mem::replace(item, MeshMessage::Notice),
+                    std::mem::replace(item, CoreMessage::Taken),
                     Some(batch),
                 );
                 continue;
@@ -184,8 +184,8 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             conn.settle_reply(handle.sequence, reply, committed);
-            while let Some(MeshMessage::Answer {
-                ticket: next,
+            while let Some(CoreMessage::Reply {
+                handle: next,
                 reply: range,
             }) = items.get(at)
                 && next.conn == handle.conn
@@ -247,7 +247,7 @@ impl<K: Kernel> Core<K> {
             if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
                 return;
             }
-            let Some((from, batch)) = self.mesh.next_asks() else {
+            let Some((from, batch)) = self.mesh.next_requests() else {
                 return;
             };
             self.poll_pushes();
@@ -270,10 +270,10 @@ impl<K: Kernel> Core<K> {
                 .lane
                 .record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
         }
-        let mut items = batch.take_items();
+        let mut items = batch.take_messages();
         // The replies to other requests would wake the sender anyway.
         let offer = batch.take_socket().filter(|_| items.len() == 1);
-        if !matches!(items[..], [MeshMessage::Ask(_)]) {
+        if !matches!(items[..], [CoreMessage::Request(_)]) {
             prefetch_keys(
                 &self.executor.shard,
                 self.id,
@@ -283,10 +283,10 @@ impl<K: Kernel> Core<K> {
         }
         let mut at = 0;
         while at < items.len() {
-            let MeshMessage::Ask(request) = &items[at] else {
+            let CoreMessage::Request(request) = &items[at] else {
                 self.on_message(
                     from,
-                    std::mem::replace(&mut items[at], MeshMessage::Notice),
+                    std::mem::replace(&mut items[at], CoreMessage::Taken),
                     Some(&batch),
                 );
                 at += 1;
@@ -348,7 +348,7 @@ impl<K: Kernel> Core<K> {
         if offer.is_some() {
             self.mesh.return_batch(from, batch, items)
         } else {
-            self.mesh.recycle(batch, items)
+            self.mesh.keep_spare(batch, items)
         }
     }
 
@@ -359,7 +359,7 @@ impl<K: Kernel> Core<K> {
         (from, offer): (CoreId, Option<&SocketOffer>),
         batch: &MessageBatch,
         (fused, request): (&Fused, &ForwardedRequest),
-        following: &[MeshMessage],
+        following: &[CoreMessage],
         started_ns: u64,
     ) -> (usize, Option<u64>) {
         let Core {
@@ -376,11 +376,11 @@ impl<K: Kernel> Core<K> {
         } = self;
         let remote = Some(from).filter(|from| from != id);
         let outbox = if remote.is_some() {
-            mesh.outbox(from, Channel::Answer)
+            mesh.outbox(from, Channel::RESPONSES)
         } else {
             &mut forwarding.local_answers
         };
-        let (out, answers) = outbox.answers_mut();
+        let (out, answers) = outbox.replies_mut();
         let mut cursor = Cursor {
             batch,
             request,
@@ -470,7 +470,7 @@ impl<K: Kernel> Core<K> {
         if let Some(sample) = sample {
             self.send_message(
                 from,
-                Channel::Answer,
+                Channel::RESPONSES,
                 sample_message(handle, *sample, batch.departure, from == self.id, until),
             );
         }
@@ -502,7 +502,7 @@ impl<K: Kernel> Core<K> {
                 ..*header
             };
             let request = header.to_request(args);
-            self.schedule(Waiter::Ask(from, header, request));
+            self.schedule(ShardTask::Request(from, header, request));
             return None;
         }
         self.run_forwarded(from, header, args, departure, started_ns)
@@ -588,7 +588,7 @@ impl<K: Kernel> Core<K> {
         let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
         match &mut held {
             Some(reply) => run(reply),
-            None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
+            None => mesh.outbox(from, Channel::RESPONSES).put_reply(handle, run),
         }
         let until = executor.take_depends();
         let sample = executor.noticed.take();
@@ -606,7 +606,7 @@ impl<K: Kernel> Core<K> {
         if let Some(sample) = sample {
             self.send_message(
                 from,
-                Channel::Answer,
+                Channel::RESPONSES,
                 sample_message(handle, *sample, departure, from == self.id, until),
             );
         }
@@ -621,8 +621,8 @@ impl<K: Kernel> Core<K> {
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
             (false, Lsn(0)) => self
                 .mesh
-                .outbox(conn_core, Channel::Answer)
-                .put_answer(handle, |out| out.extend_from_slice(reply)),
+                .outbox(conn_core, Channel::RESPONSES)
+                .put_reply(handle, |out| out.extend_from_slice(reply)),
             (false, _) => self.after_commit(
                 until,
                 CommitWaiter::Answer(conn_core, handle, reply.to_vec()),
@@ -634,22 +634,22 @@ impl<K: Kernel> Core<K> {
 /// Empties a list in which only messages that own nothing are left, without a destructor call for
 /// each.
 #[inline]
-fn clear_plain(items: &mut Vec<MeshMessage>) {
+fn clear_plain(items: &mut Vec<CoreMessage>) {
     debug_assert!(items.iter().all(|item| matches!(
         item,
-        MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice
+        CoreMessage::Request(_) | CoreMessage::Reply { .. } | CoreMessage::Taken
     )));
     items.drain(..).for_each(std::mem::forget);
 }
 
 /// Prefetches the keys of `items` on the shard of `core`. `keys` is scratch space.
-fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], keys: &mut Vec<HashedKey>) {
+fn prefetch_keys(shard: &Shard, core: CoreId, items: &[CoreMessage], keys: &mut Vec<HashedKey>) {
     for item in items {
         match item {
-            &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => {
+            &CoreMessage::Request(ForwardedRequest { hash, slot, db, .. }) => {
                 keys.push(HashedKey { hash, slot, db })
             }
-            MeshMessage::Part(txn) => txn
+            CoreMessage::Part(txn) => txn
                 .plan
                 .hashed_keys_on(core)
                 .for_each(|part| keys.extend_from_slice(part)),
@@ -678,13 +678,13 @@ fn sample_message(
     departure: Option<Departure>,
     is_local: bool,
     until: Lsn,
-) -> MeshMessage {
+) -> CoreMessage {
     let sample = match departure {
         Some(departure) if is_local => sample.arrived(departure.arrival),
         Some(departure) => sample.with_hop_times(departure),
         None => sample,
     };
-    MeshMessage::Noticed(
+    CoreMessage::TraceSample(
         handle,
         Box::new(TraceSample {
             is_syncing: until > Lsn(0),

@@ -6,7 +6,7 @@
 
 use crate::exec::context::WorkerContext;
 use crate::mesh::channels::{Channel, Mesh};
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use crate::pubsub::Pubsub;
@@ -129,7 +129,11 @@ impl Monitors {
             if mesh.is_congested(core) {
                 self.lines_dropped += feed.split(|byte| *byte == b'\n').count() as u64 - 1;
             } else {
-                mesh.put(core, Channel::Ask, MeshMessage::Feed(feed.clone()));
+                mesh.send(
+                    core,
+                    Channel::REQUESTS,
+                    CoreMessage::MonitorLines(feed.clone()),
+                );
             }
         }
         Some(feed)

@@ -1,7 +1,7 @@
 //! Decides which commands wait during `CLIENT PAUSE` or a long script.
 
 use crate::exec::pipeline::Route;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::clients::Pause;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
@@ -57,7 +57,7 @@ impl<K: Kernel> Core<K> {
             core.serve(id, request, &mut out);
             reply.raw(&out);
         };
-        self.scatter(id, ShardQuery::Ping, Box::new(serve));
+        self.scatter(id, CoreQuery::Ping, Box::new(serve));
     }
 
     /// Whether a request may modify keys or propagate to replicas.

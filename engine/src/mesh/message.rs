@@ -1,7 +1,9 @@
 //! The messages that cores send to each other.
 
+#[doc(hidden)]
+pub use crate::compat::messages::MeshMessage;
 use crate::exec::blocking::WaitStep;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::PsyncMessage;
 use crate::pubsub::Publication;
 use crate::pubsub::group::PushGroup;
@@ -24,112 +26,116 @@ use std::sync::Arc;
 use telemetry::request_trace::{TraceCompletion, TraceSample};
 
 /// One iteration's messages to one core.
-pub type MessageBatch = batch::MessageBatch<MeshMessage>;
+pub type MessageBatch = batch::MessageBatch<CoreMessage>;
 
 /// One message.
-pub enum MeshMessage {
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum CoreMessage {
     /// A request forwarded to the shard that owns its keys.
-    Ask(ForwardedRequest),
-    /// The reply to an [`MeshMessage::Ask`].
-    Answer {
+    Request(ForwardedRequest),
+    /// The reply to a [`CoreMessage::Request`].
+    Reply {
         /// The reply slot.
-        ticket: ReplyHandle,
+        handle: ReplyHandle,
         /// The reply's range in the batch's bytes.
         reply: Range<u32>,
     },
     /// Marks the next request on this queue as traced.
-    Notice,
+    TraceNext,
     /// The trace sample of a forwarded request, whose reply may still await a commit.
-    Noticed(ReplyHandle, Box<TraceSample>),
+    TraceSample(ReplyHandle, Box<TraceSample>),
     /// Final timings for an entry in the receiver's slow log. No response.
-    Fate(Box<TraceCompletion>),
+    TraceCompletion(Box<TraceCompletion>),
     /// A transaction whose keys all belong to the receiver.
     Transaction(ReplyHandle, Box<Transaction>),
-    /// The answer to an [`MeshMessage::Transaction`].
+    /// The answer to a [`CoreMessage::Transaction`].
     Outcome(ReplyHandle, Box<Outcome>),
     /// Stops watching these keys. No response.
     Unwatch(Vec<Watched>),
     /// Requests locks for a cross-shard operation.
-    Hold(Box<LockRequest>),
-    /// The response to [`MeshMessage::Hold`].
-    Held(Box<LockReply>),
-    /// Executes the receiver's part of the operation and releases its locks.
-    Settle(Box<Commit>),
-    /// Like [`MeshMessage::Settle`], with the group that orders the operation's pushes.
-    Apply(Box<Commit>, Option<Arc<PushGroup>>),
-    /// The reply to a [`MeshMessage::Apply`].
-    Settled {
+    Lock(Box<LockRequest>),
+    /// The response to [`CoreMessage::Lock`].
+    LockReply(Box<LockReply>),
+    /// Releases the locks of an operation that has nothing to execute. No response.
+    Unlock(Box<Commit>),
+    /// Executes the receiver's part of the operation and releases its locks. The group orders the
+    /// operation's pushes.
+    Commit(Box<Commit>, Option<Arc<PushGroup>>),
+    /// The response to a [`CoreMessage::Commit`], once the receiver's part is committed.
+    Committed {
         /// The operation.
-        joint: TxnId,
+        txn: TxnId,
         /// This core's part of the reply.
-        reply: Vec<u8>,
-        /// Always `false`.
-        late: bool,
+        output: Vec<u8>,
     },
-    /// No longer sent.
+    /// Releases an operation's locks. Only programs that use the released API send it.
     Release(TxnId),
     /// A transaction that needs no locks. The receiver executes its part.
     Part(Arc<OneHopTxn>),
-    /// The response to [`MeshMessage::Part`]: the transaction's slot, and the output's range in the
+    /// The response to [`CoreMessage::Part`]: the transaction's slot, and the output's range in the
     /// batch's bytes.
     PartReply(usize, Range<usize>),
     /// The response if the part was not executed: the slot and the error.
     PartFailed(usize, &'static [u8]),
     /// A durability barrier step.
-    Line(BarrierStep),
-    /// Concerns a blocked client. Steps sent to its home core use the response channel, as they can
-    /// end a wait.
+    Barrier(BarrierStep),
+    /// Concerns a blocked client. Steps for the connection's core use the response channel, as they
+    /// can end a wait.
     Wait(WaitStep),
     /// A scatter-gather query.
-    Question(ReplyHandle, Box<ShardQuery>),
-    /// The answer to an [`MeshMessage::Question`].
-    Finding(ReplyHandle, Box<ShardResponse>),
+    Query(ReplyHandle, Box<CoreQuery>),
+    /// The answer to a [`CoreMessage::Query`].
+    QueryResponse(ReplyHandle, Box<CoreResponse>),
     /// A query from the script that has the receiver's shard.
-    ScriptQuery(Box<ShardQuery>),
-    /// The response to a [`MeshMessage::ScriptQuery`].
-    ScriptResponse(Box<ShardResponse>),
+    ScriptQuery(Box<CoreQuery>),
+    /// The response to a [`CoreMessage::ScriptQuery`].
+    ScriptResponse(Box<CoreResponse>),
     /// `MONITOR` output. No response.
-    Feed(Arc<[u8]>),
+    MonitorLines(Arc<[u8]>),
     /// A message for the receiver's subscribers. With a handle, the response is their number.
     Publication(Option<ReplyHandle>, Arc<Publication>),
-    /// The answer to an [`MeshMessage::Publication`].
-    Heard(ReplyHandle, u64),
+    /// The answer to a [`CoreMessage::Publication`].
+    ReceiverCount(ReplyHandle, u64),
     /// Marks the next request on this queue as coming from a tracking client.
-    Tracked(ReplyHandle),
+    TrackNext(ReplyHandle),
     /// A tracking client has read these keys, which are still locked for it.
-    Cached(TrackingClient, Vec<Box<[u8]>>),
+    TrackKeys(TrackingClient, Vec<Box<[u8]>>),
     /// Adds to a client's broadcast tracking prefixes. An empty list removes them.
-    Listen(TrackingClient, Vec<Box<[u8]>>),
+    TrackPrefixes(TrackingClient, Vec<Box<[u8]>>),
     /// An invalidation for a tracking client.
-    Stale(ConnId, Invalidation, Concern),
+    Invalidate(ConnId, Invalidation, Concern),
     /// An invalidation for a tracking client's redirect target.
-    Redirected(ConnId, TrackingClient, Invalidation),
+    InvalidateRedirected(ConnId, TrackingClient, Invalidation),
     /// The client's redirect target has disconnected.
     RedirectLost(ConnId),
     /// The server tracks too many keys, and the receiver has the most.
     TrimTracking,
     /// A database was flushed on the sender's shard only.
-    Emptied,
-    /// Memory is over a limit, and the receiver has the largest client or the coldest keys.
-    Relieve,
+    Flushed,
+    /// Memory is over a limit, and the receiver has the largest client, the coldest keys or data
+    /// to spill.
+    ReclaimMemory,
     /// A replication message. No response.
-    Replica(Box<PsyncMessage>),
+    Psync(Box<PsyncMessage>),
     /// On a follower: the point in the request order by which this many batches are replayed.
     Replay(u64),
     /// A step of moving a partition to another group.
     Move(crate::moves::MoveMessage),
+    /// Left in a received batch in place of a message that was moved out. Never sent.
+    Taken,
 }
 
-impl Message for MeshMessage {
+impl Message for CoreMessage {
     #[inline]
     fn request(request: ForwardedRequest) -> Self {
-        MeshMessage::Ask(request)
+        CoreMessage::Request(request)
     }
 
     #[inline]
     fn reply(handle: ReplyHandle, bytes: Range<u32>) -> Self {
-        MeshMessage::Answer {
-            ticket: handle,
+        CoreMessage::Reply {
+            handle,
             reply: bytes,
         }
     }

@@ -1,10 +1,12 @@
 //! Scatter-gather queries and their per-shard responses. These serve control commands, not the data
 //! path.
 
+#[doc(hidden)]
+pub use crate::compat::messages::{ShardQuery, ShardResponse};
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
 use crate::migration::Packed;
-use crate::namespaces::sweep::Erased;
+use crate::namespaces::sweep::{KeysErased, StoreErasure, StoresErased};
 use crate::psync::primary::PrimaryStatus;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::TrackingClient;
@@ -16,6 +18,7 @@ use netio::{ConnId, MonotonicNs};
 #[doc(hidden)]
 pub use persistence::wal::LogStats;
 use shards::Slot;
+use shards::change_index::SinkPage;
 use shards::shard::{Counts, Cursor, Memory};
 use std::sync::Arc;
 use telemetry::hotkeys::{BigKey, HotKey};
@@ -25,8 +28,10 @@ use telemetry::request_trace::Trace;
 use telemetry::slowlog::SlowRequest;
 
 /// A query to one core.
+#[doc(hidden)]
 #[derive(Clone, Debug)]
-pub enum ShardQuery {
+#[non_exhaustive]
+pub enum CoreQuery {
     /// Run this request, which has no key, on the shard.
     Run(base::request::Request, u64),
     /// Returns the core's statistics.
@@ -40,10 +45,10 @@ pub enum ShardQuery {
         /// The keys.
         keys: Vec<DbKey>,
         /// Also lock the keys while they are watched.
-        holds: bool,
+        locks: bool,
     },
     /// Unwatches the local keys among these and deletes those that are unchanged.
-    LetGo(Vec<Watched>),
+    RemoveUnchanged(Vec<Watched>),
     /// Resolves the relative stream IDs of an `XREAD` for local keys.
     Pin(base::request::Request),
     /// Changes the function libraries. Sent to the core that owns them.
@@ -69,11 +74,11 @@ pub enum ShardQuery {
     /// Unblocks a client that is blocked on local keys.
     EndWait {
         /// The core that owns the connection.
-        home: CoreId,
+        conn_core: CoreId,
         /// The reply slot.
-        ticket: ReplyHandle,
+        handle: ReplyHandle,
         /// The reason.
-        ending: UnblockReason,
+        reason: UnblockReason,
     },
     /// Returns the newest slow log entries.
     Slowlog {
@@ -111,12 +116,14 @@ pub enum ShardQuery {
         /// Pause only writes.
         writes_only: bool,
     },
+    /// `CLIENT UNPAUSE`.
+    Unpause,
     /// Returns the latency events.
     Latency,
     /// Resets the named latency events, or all if empty.
     LatencyReset(Vec<String>),
     /// Enables the `MONITOR` feed. The periodic tick disables it when no monitor is left.
-    Monitored,
+    StartMonitorFeed,
     /// Lists the keys of a slot in database 0.
     KeysInSlot {
         /// The slot; a core that does not own it has none.
@@ -146,11 +153,11 @@ pub enum ShardQuery {
     /// Creates the missing local keys of `DEBUG POPULATE`.
     Populate(Arc<Population>),
     /// Returns the replication status. Sent to core 0.
-    Standing,
+    ReplicationStatus,
     /// Lists the subscribed names that match a pattern.
-    Listened {
+    SubscribedNames {
         /// Channels, patterns or shard channels.
-        space: ChannelKind,
+        kind: ChannelKind,
         /// `None` matches all names.
         pattern: Option<Vec<u8>>,
     },
@@ -167,26 +174,39 @@ pub enum ShardQuery {
         /// The key prefix.
         prefix: Arc<[u8]>,
         /// Each core's scan cursor.
-        places: Arc<[(CoreId, Cursor)]>,
+        cursors: Arc<[(CoreId, Cursor)]>,
+    },
+    /// Erases the next slice of a namespace's versioned stores.
+    EraseStores(StoreErasure),
+    /// Reads the changes that follow a cursor, for `SINK READ`.
+    ReadSink {
+        /// The database.
+        db: shards::Db,
+        /// The encoded cursor, which identifies the sink.
+        cursor: Vec<u8>,
     },
     /// Adds to a client's broadcast tracking prefixes.
-    Listen(TrackingClient, Vec<Box<[u8]>>),
+    TrackPrefixes(TrackingClient, Vec<Box<[u8]>>),
     /// Counts the subscribers of each name.
-    Listeners {
+    SubscriberCounts {
         /// Channels, patterns or shard channels.
-        space: ChannelKind,
+        kind: ChannelKind,
         /// Exact names.
         names: Vec<Vec<u8>>,
     },
 }
 
-impl ShardQuery {
+impl CoreQuery {
     /// Whether the query takes a position in the request order: it reads the whole keyspace, or
     /// must follow its client's writes.
     pub(crate) fn is_ordered(&self) -> bool {
         matches!(
             self,
-            ShardQuery::Run(..) | ShardQuery::Index(_) | ShardQuery::Pin(_)
+            CoreQuery::Run(..)
+                | CoreQuery::EraseStores(_)
+                | CoreQuery::ReadSink { .. }
+                | CoreQuery::Index(_)
+                | CoreQuery::Pin(_)
         )
     }
 
@@ -194,19 +214,21 @@ impl ShardQuery {
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            ShardQuery::Run(..)
-                | ShardQuery::Index(_)
-                | ShardQuery::Ping
-                | ShardQuery::Stats
-                | ShardQuery::Watch(_)
-                | ShardQuery::Pack { .. }
-                | ShardQuery::Pin(_)
-                | ShardQuery::Clients(_)
-                | ShardQuery::KeysInSlot { .. }
-                | ShardQuery::CountInSlot(_)
-                | ShardQuery::DebugObject(..)
-                | ShardQuery::Digest
-                | ShardQuery::DigestValues(..)
+            CoreQuery::Run(..)
+                | CoreQuery::EraseStores(_)
+                | CoreQuery::ReadSink { .. }
+                | CoreQuery::Index(_)
+                | CoreQuery::Ping
+                | CoreQuery::Stats
+                | CoreQuery::Watch(_)
+                | CoreQuery::Pack { .. }
+                | CoreQuery::Pin(_)
+                | CoreQuery::Clients(_)
+                | CoreQuery::KeysInSlot { .. }
+                | CoreQuery::CountInSlot(_)
+                | CoreQuery::DebugObject(..)
+                | CoreQuery::Digest
+                | CoreQuery::DigestValues(..)
         )
     }
 }
@@ -269,17 +291,13 @@ impl ClientKind {
     }
 }
 
-/// One core's response to a [`ShardQuery`].
-#[derive(Clone, Debug)]
-pub enum ShardResponse {
-    /// The request's reply.
-    Reply {
-        /// Encoded in the client's protocol version.
-        bytes: Vec<u8>,
-        /// How many keys this core has in the request's database.
-        keys: u64,
-    },
-    /// The response to [`ShardQuery::Run`].
+/// One core's response to a [`CoreQuery`].
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum CoreResponse {
+    /// The request's reply, in the client's protocol version.
+    Reply(Vec<u8>),
+    /// The response to [`CoreQuery::Run`].
     Part {
         /// This shard's reply.
         bytes: Vec<u8>,
@@ -293,7 +311,7 @@ pub enum ShardResponse {
     /// Lines of `CLIENT LIST`, by client id.
     Clients(Vec<(u64, String)>),
     /// The client is blocked on that core's keys.
-    Waits(CoreId, ReplyHandle),
+    BlockedOn(CoreId, ReplyHandle),
     /// The number of clients closed.
     Killed(u64),
     /// Slow requests, the newest first.
@@ -312,19 +330,23 @@ pub enum ShardResponse {
     Pinned(CoreId, Vec<Vec<u8>>),
     /// The long-running script's command and its run time in milliseconds.
     Running(Option<Box<(base::request::Request, u64)>>),
-    /// The result of [`ShardQuery::KillScript`].
-    Killing(Killed),
+    /// The result of [`CoreQuery::KillScript`].
+    ScriptKilled(Killed),
     /// The serialized keys, and the keys that were locked.
     Packed(Vec<Packed>, Vec<DbKey>),
     /// Keys that were changed, and so were not removed.
-    Stayed(Vec<DbKey>),
+    NotRemoved(Vec<DbKey>),
     /// The state of the watched keys.
     Watched(Vec<Watched>),
     /// A number.
     Count(u64),
-    /// No longer produced: [`ShardQuery::Erase`] responds with counts.
-    Erased(Box<Erased>),
-    /// The response to [`ShardQuery::Index`].
+    /// The response to [`CoreQuery::Erase`].
+    KeysErased(Box<KeysErased>),
+    /// The response to [`CoreQuery::EraseStores`].
+    StoresErased(StoresErased),
+    /// The response to [`CoreQuery::ReadSink`].
+    SinkPage(Box<SinkPage>),
+    /// The response to [`CoreQuery::Index`].
     Index {
         /// This core's part of the result.
         result: Box<search::Result<search::Partial>>,
@@ -338,7 +360,7 @@ pub enum ShardResponse {
     /// An error message.
     Failed(String),
     /// The replication status, if this core has it.
-    Standing(Option<Box<PrimaryStatus>>),
+    ReplicationStatus(Option<Box<PrimaryStatus>>),
     /// A long-running script is using the shard.
     Busy,
     /// Done.

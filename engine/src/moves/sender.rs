@@ -3,7 +3,7 @@
 
 use super::protocol::{Call, Chunk, Endpoint, Outcome, decode};
 use crate::groups::Groups;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use replication::{CallError, GroupId, Network};
 use std::sync::Weak;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Sender {
                 .map_or_else(Outcome::from, |()| Outcome::Moved),
             None => Outcome::Interrupted("the source's leader changed".into()),
         };
-        if is_in_doubt && !planted(Bug::MoveAbortedInDoubt) {
+        if is_in_doubt && !is_injected(Bug::MoveAbortedInDoubt) {
             // A target that was declared lost will never serve the partition.
             let is_lost = || {
                 groups

@@ -1,5 +1,7 @@
 //! Incremental scans of a namespace's existing keys, to erase a prefix or to apply retention rules.
 
+#[doc(hidden)]
+pub use crate::compat::messages::Erased;
 use base::slot_map::CoreId;
 use config::namespaces::ttl::Before;
 use config::settings::Settings;
@@ -11,20 +13,23 @@ const KEYS_PER_STEP: usize = 512;
 
 /// The result of one erase step on one worker.
 #[derive(Clone, Copy, Debug)]
-pub struct Erased {
+#[doc(hidden)]
+pub struct KeysErased {
     /// The worker.
     pub core: CoreId,
     /// The cursor for the next step; zero at the end.
     pub next: Cursor,
     /// Erased keys by type, in the order of [`Kind::ALL`].
     pub keys: [u64; Kind::ALL.len()],
+    /// Erased JSON documents.
+    pub documents: u64,
     /// The memory that they used.
     pub bytes: u64,
     /// Keys that were skipped because a cross-shard command had locked them.
-    pub held: u64,
+    pub locked: u64,
 }
 
-impl Erased {
+impl KeysErased {
     /// Scans the next slice of a namespace. Returns an empty result, and the keys with this prefix.
     pub(crate) fn scan(
         core: CoreId,
@@ -33,7 +38,7 @@ impl Erased {
         prefix: &[u8],
         from: Cursor,
         now: u64,
-    ) -> (Erased, Vec<(Vec<u8>, Kind)>) {
+    ) -> (KeysErased, Vec<(Vec<u8>, Kind)>) {
         let mut found = Vec::new();
         let next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
             if record.key.starts_with(prefix) {
@@ -41,32 +46,25 @@ impl Erased {
             }
         });
         (
-            Erased {
+            KeysErased {
                 core,
                 next,
                 keys: [0; Kind::ALL.len()],
+                documents: 0,
                 bytes: 0,
-                held: 0,
+                locked: 0,
             },
             found,
         )
     }
 
-    /// Counts a key that is about to be deleted. A JSON document has no [`Kind`] of its own, and is
-    /// added to `documents`.
-    pub(crate) fn count(
-        &mut self,
-        documents: &mut u64,
-        shard: &Shard,
-        (db, key): (Db, &[u8]),
-        kind: Kind,
-        now: u64,
-    ) {
+    /// Counts a key that is about to be deleted.
+    pub(crate) fn count(&mut self, shard: &Shard, (db, key): (Db, &[u8]), kind: Kind, now: u64) {
         self.bytes += shard
             .inspect(db, &shard.key(key), now)
             .map_or(0, |seen| seen.memory_bytes as u64);
         match kind {
-            Kind::Stream if shard.json_view(db, key, now).is_some() => *documents += 1,
+            Kind::Stream if shard.json_view(db, key, now).is_some() => self.documents += 1,
             _ => {
                 self.keys[Kind::ALL
                     .iter()
@@ -78,16 +76,19 @@ impl Erased {
 }
 
 /// One slice of erasing a worker's versioned stores.
-pub(crate) struct StoreErasure<'a> {
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct StoreErasure {
     pub(crate) db: Db,
-    pub(crate) prefix: &'a [u8],
+    pub(crate) prefix: Vec<u8>,
     pub(crate) may_write_all_keys: bool,
     /// Empty at the start.
-    pub(crate) position: &'a [u8],
+    pub(crate) position: Vec<u8>,
 }
 
 /// The response to a [`StoreErasure`].
-pub(crate) struct StoresErased {
+#[doc(hidden)]
+pub struct StoresErased {
     /// Where to continue. Empty at the end.
     pub(crate) next: Vec<u8>,
     /// In the order of [`shards::stores::Tally::NAMES`].

@@ -1,7 +1,7 @@
 //! This core's share of `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK`.
 
 use crate::exec::blocking::{Ended, UnblockReason};
-use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardResponse};
+use crate::mesh::scatter_gather::{ClientFilter, ClientKind, CoreResponse};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::net::sessions::Sessions;
@@ -79,7 +79,7 @@ impl<K: Kernel> Core<K> {
             None => self.send_response(
                 listing.from,
                 listing.handle,
-                Box::new(ShardResponse::Clients(listing.lines)),
+                Box::new(CoreResponse::Clients(listing.lines)),
                 Lsn(0),
             ),
         }
@@ -118,20 +118,16 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Unblocks a local client, or returns the core that owns its wait.
-    pub(crate) fn unblock_client(
-        &mut self,
-        client_id: u64,
-        ending: UnblockReason,
-    ) -> ShardResponse {
+    pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> CoreResponse {
         let id = self
             .clients
             .iter()
             .find(|conn| conn.client_id == client_id)
             .map(|conn| conn.id);
         match id.map(|id| self.with_waits(|waits| waits.end_early(id, ending))) {
-            Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
-            Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
-            None => ShardResponse::Count(0),
+            Some(Ended::DelegatedTo(at, handle)) => CoreResponse::BlockedOn(at, handle),
+            Some(Ended::Decided(ended)) => CoreResponse::Count(u64::from(ended)),
+            None => CoreResponse::Count(0),
         }
     }
 }

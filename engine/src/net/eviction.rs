@@ -6,7 +6,7 @@
 //! on the victim.
 
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
@@ -98,7 +98,9 @@ impl<K: Kernel> Core<K> {
                     self.close(id);
                 }
                 (Some(core), _) if core != self.id => {
-                    return self.mesh.put(core, Channel::Ask, MeshMessage::Relieve);
+                    return self
+                        .mesh
+                        .send(core, Channel::REQUESTS, CoreMessage::ReclaimMemory);
                 }
                 _ => return,
             }

@@ -87,7 +87,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         if to == self.id {
             self.on_own_message(message)
         } else {
-            self.mesh.put(to, Channel::Ask, M::wrap(message))
+            self.mesh.send(to, Channel::REQUESTS, M::wrap(message))
         }
     }
 

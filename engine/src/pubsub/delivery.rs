@@ -136,9 +136,9 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     ) {
         let receivers = self.deliver_locally(publication);
         if let Some(handle) = handle {
-            self.mesh.put(
+            self.mesh.send(
                 from,
-                Channel::Answer,
+                Channel::RESPONSES,
                 M::wrap(PubsubMessage::Heard(handle, receivers)),
             );
         }

@@ -11,7 +11,7 @@
 //! the core has yet to run.
 
 use crate::runtime::core::Core;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use netio::{Kernel, Now, WallMs};
 
 impl<K: Kernel> Core<K> {
@@ -57,7 +57,7 @@ impl<K: Kernel> Core<K> {
         match self
             .mesh
             .announce_time(now.wall.0)
-            .filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged))
+            .filter(|oldest_ms| *oldest_ms < now.wall.0 && !is_injected(Bug::ClocksNotMerged))
         {
             Some(oldest_ms) => Now {
                 wall: self.now.wall.max(WallMs(oldest_ms)),
@@ -80,7 +80,7 @@ impl<K: Kernel> Core<K> {
 
     /// Advances this core's clock to at least `remote_ms` and returns the time to execute with.
     pub(crate) fn merge_clock(&mut self, remote_ms: u64) -> u64 {
-        if planted(Bug::ClocksNotMerged) {
+        if is_injected(Bug::ClocksNotMerged) {
             return remote_ms.max(self.now_ms());
         }
         if remote_ms > self.now_ms() + 1 {

@@ -2,8 +2,8 @@
 
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::CoreResponse;
 use crate::pubsub::group::Stage;
 use crate::runtime::core::Core;
 use base::request::ReplyHandle;
@@ -32,13 +32,17 @@ impl<K: Kernel> Core<K> {
         &mut self,
         to: CoreId,
         handle: ReplyHandle,
-        response: Box<ShardResponse>,
+        response: Box<CoreResponse>,
         until: Lsn,
     ) {
         if until > self.executor.journal.committed() {
             return self.after_commit(until, CommitWaiter::Finding(to, handle, response));
         }
-        self.send_message(to, Channel::Answer, MeshMessage::Finding(handle, response));
+        self.send_message(
+            to,
+            Channel::RESPONSES,
+            CoreMessage::QueryResponse(handle, response),
+        );
     }
 
     /// Whether WAL backpressure should stop execution.
@@ -56,18 +60,20 @@ impl<K: Kernel> Core<K> {
             match parked {
                 CommitWaiter::Conn(id) => self.release_connection(id, safe),
                 CommitWaiter::Reply(handle, reply) => self.complete_reply(handle, &reply),
-                CommitWaiter::Outcome(from, handle, outcome) => {
-                    self.send_message(from, Channel::Answer, MeshMessage::Outcome(handle, outcome))
-                }
+                CommitWaiter::Outcome(from, handle, outcome) => self.send_message(
+                    from,
+                    Channel::RESPONSES,
+                    CoreMessage::Outcome(handle, outcome),
+                ),
                 CommitWaiter::Answer(from, handle, reply) => {
                     self.mesh
-                        .outbox(from, Channel::Answer)
-                        .put_answer(handle, |out| out.extend_from_slice(&reply));
+                        .outbox(from, Channel::RESPONSES)
+                        .put_reply(handle, |out| out.extend_from_slice(&reply));
                 }
                 CommitWaiter::Finding(from, handle, response) => self.send_message(
                     from,
-                    Channel::Answer,
-                    MeshMessage::Finding(handle, response),
+                    Channel::RESPONSES,
+                    CoreMessage::QueryResponse(handle, response),
                 ),
                 CommitWaiter::Publication(handle, publication) => {
                     self.with_pubsub(|pubsub| pubsub.publish(publication, handle));
@@ -91,12 +97,8 @@ impl<K: Kernel> Core<K> {
                 }
                 CommitWaiter::Settled(txn, reply) => self.send_message(
                     txn.core,
-                    Channel::Answer,
-                    MeshMessage::Settled {
-                        joint: txn,
-                        reply,
-                        late: false,
-                    },
+                    Channel::RESPONSES,
+                    CoreMessage::Committed { txn, output: reply },
                 ),
             }
         }

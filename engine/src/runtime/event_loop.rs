@@ -145,7 +145,8 @@ impl<K: Kernel> Core<K> {
             return Err(FatalError::Log(why));
         }
         if self.spiller.is_some() && !self.timers.is_quiet(self.now.monotonic) {
-            self.handle_cold_damage()?;
+            self.handle_cold_damage()
+                .map_err(FatalError::from_cold_data)?;
         }
         self.execute_requests();
         self.retry_stalled();

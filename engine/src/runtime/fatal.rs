@@ -13,16 +13,10 @@ pub enum FatalError {
     Log(String),
 }
 
-/// A failed read of the spill log, inside [`FatalError::Kernel`].
+/// Cold data is unreadable, and this server may not evict it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct SpillError(String);
-
-impl FatalError {
-    pub(crate) fn spill(why: String) -> FatalError {
-        FatalError::Kernel(io::Error::other(SpillError(why)))
-    }
-}
+pub(crate) struct ColdDataError(pub(crate) String);
 
 impl From<io::Error> for FatalError {
     fn from(error: io::Error) -> FatalError {
@@ -32,14 +26,10 @@ impl From<io::Error> for FatalError {
 
 impl fmt::Display for FatalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(error) = self.as_cold_data() {
+            return error.fmt(f);
+        }
         match self {
-            FatalError::Kernel(error)
-                if error
-                    .get_ref()
-                    .is_some_and(|cause| cause.is::<SpillError>()) =>
-            {
-                error.fmt(f)
-            }
             FatalError::Kernel(error) => write!(f, "I/O polling failed: {error}"),
             FatalError::Log(why) => write!(f, "fatal WAL error: {why}"),
         }

@@ -4,7 +4,7 @@ use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, Stop};
 use crate::runtime::features::member;
 use crate::system;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
 use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
@@ -143,7 +143,7 @@ impl<K: Kernel> Core<K> {
 
     /// Opens the WAL and raises the clock to the highest value in the recovered data.
     fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
-        let clock_floor_ms = if planted(Bug::ClockFloorForgotten) {
+        let clock_floor_ms = if is_injected(Bug::ClockFloorForgotten) {
             0
         } else {
             clock_floor_ms
@@ -184,7 +184,7 @@ impl<K: Kernel> Core<K> {
             self.member
                 .request_confirmation(&self.shared.replica_set, self.id);
         }
-        if planted(Bug::AckedBeforeSync) {
+        if is_injected(Bug::AckedBeforeSync) {
             self.release_committed();
         }
     }

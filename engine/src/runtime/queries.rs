@@ -2,8 +2,7 @@
 
 use crate::exec::blocking::pin;
 use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
-use crate::namespaces::sweep::StoreErasure;
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, CoreStats, DbStats, Population};
 use crate::net::eviction::ClientMemory;
 use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, context};
@@ -18,46 +17,42 @@ use wire::{Args, Proto, Reply};
 
 impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.
-    pub(crate) fn answer_query(&mut self, query: &ShardQuery) -> ShardResponse {
+    pub(crate) fn answer_query(&mut self, query: &CoreQuery) -> CoreResponse {
         match query {
-            ShardQuery::Run(request, _)
-                if properties_of(request.command).action == Action::ReadSink =>
-            {
-                let response = self.with_regions(|regions| read_sink(regions, request));
+            CoreQuery::Run(request, now) => return self.run_everywhere(request, *now),
+            CoreQuery::ReadSink { db, cursor } => {
+                let response = self.with_regions(|regions| read_sink(regions, *db, cursor));
                 self.executor.depend_on_all();
                 return response;
             }
-            ShardQuery::Run(request, now) => match StoreErasure::of(request) {
-                Some(step) => return self.erase_stores(&step),
-                None => return self.run_everywhere(request, *now),
-            },
-            ShardQuery::Stats => return ShardResponse::Stats(Box::new(self.stats())),
-            ShardQuery::ResetStats => {
+            CoreQuery::EraseStores(step) => return self.erase_stores(step),
+            CoreQuery::Stats => return CoreResponse::Stats(Box::new(self.stats())),
+            CoreQuery::ResetStats => {
                 self.executor.metrics.reset();
                 self.executor.quotas.reset_counts();
                 self.executor.shard.reset_counts();
                 self.memory.defrag.reset_stats();
             }
-            ShardQuery::Clients(filter) => {
-                return ShardResponse::Clients(self.sessions().client_lines(filter));
+            CoreQuery::Clients(filter) => {
+                return CoreResponse::Clients(self.sessions().client_lines(filter));
             }
-            ShardQuery::Kill(filter, connected_by) => {
-                return ShardResponse::Killed(self.close_clients(filter, *connected_by));
+            CoreQuery::Kill(filter, connected_by) => {
+                return CoreResponse::Killed(self.close_clients(filter, *connected_by));
             }
-            ShardQuery::Unblock(client_id, ending) => {
-                return self.unblock_client(*client_id, *ending);
+            CoreQuery::Unblock(client_id, reason) => {
+                return self.unblock_client(*client_id, *reason);
             }
-            ShardQuery::EndWait {
-                home: conn_core,
-                ticket: handle,
-                ending,
+            CoreQuery::EndWait {
+                conn_core,
+                handle,
+                reason,
             } => {
-                return ShardResponse::Count(u64::from(
-                    self.end_wait_of(*conn_core, *handle, *ending),
+                return CoreResponse::Count(u64::from(
+                    self.end_wait_of(*conn_core, *handle, *reason),
                 ));
             }
-            ShardQuery::Slowlog { count_max } => {
-                return ShardResponse::Slowlog(
+            CoreQuery::Slowlog { count_max } => {
+                return CoreResponse::Slowlog(
                     self.executor
                         .slowlog
                         .requests()
@@ -66,40 +61,40 @@ impl<K: Kernel> Core<K> {
                         .collect(),
                 );
             }
-            ShardQuery::HotKeys { count_max } => {
-                return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max));
+            CoreQuery::HotKeys { count_max } => {
+                return CoreResponse::HotKeys(self.executor.heat.hottest(*count_max));
             }
-            ShardQuery::BigKeys { count_max } => {
+            CoreQuery::BigKeys { count_max } => {
                 let Executor {
                     heat: key_stats,
                     shard,
                     ..
                 } = &self.executor;
-                return ShardResponse::BigKeys(key_stats.biggest(
+                return CoreResponse::BigKeys(key_stats.biggest(
                     shard,
                     self.now.wall.0,
                     *count_max,
                 ));
             }
-            ShardQuery::Traces => return ShardResponse::Traces(self.traces.take_finished()),
-            ShardQuery::SlowlogLen => {
-                return ShardResponse::Count(self.executor.slowlog.requests().len() as u64);
+            CoreQuery::Traces => return CoreResponse::Traces(self.traces.take_finished()),
+            CoreQuery::SlowlogLen => {
+                return CoreResponse::Count(self.executor.slowlog.requests().len() as u64);
             }
-            ShardQuery::SlowlogReset => self.executor.slowlog.clear(),
-            ShardQuery::Latency => {
-                return ShardResponse::Latency(self.executor.latency.events().to_vec());
+            CoreQuery::SlowlogReset => self.executor.slowlog.clear(),
+            CoreQuery::Latency => {
+                return CoreResponse::Latency(self.executor.latency.events().to_vec());
             }
-            ShardQuery::LatencyReset(names) => {
-                return ShardResponse::Count(self.executor.latency.reset(names) as u64);
+            CoreQuery::LatencyReset(names) => {
+                return CoreResponse::Count(self.executor.latency.reset(names) as u64);
             }
-            ShardQuery::Sync => self.executor.depend_on_all(),
-            ShardQuery::OpenListeners(settings) => {
+            CoreQuery::Sync => self.executor.depend_on_all(),
+            CoreQuery::OpenListeners(settings) => {
                 if let Err(error) = self.listeners.open_all(&mut context!(self), settings) {
-                    return ShardResponse::Failed(error.to_string());
+                    return CoreResponse::Failed(error.to_string());
                 }
             }
-            ShardQuery::CloseListeners => self.listeners.close_unwanted(&mut context!(self)),
-            ShardQuery::Settings(sent) => {
+            CoreQuery::CloseListeners => self.listeners.close_unwanted(&mut context!(self)),
+            CoreQuery::Settings(sent) => {
                 // The settings may have changed again since the query was sent.
                 let settings = self.shared.settings.get(sent);
                 // Acknowledge a durability change only once earlier writes are durable too.
@@ -113,10 +108,10 @@ impl<K: Kernel> Core<K> {
                     ClientMemory::measure_all(&self.clients, bytes_max, self.id, &self.shared);
                 self.evict_clients();
             }
-            ShardQuery::Users => self.refresh_users(),
-            ShardQuery::Ping => {}
-            ShardQuery::Pause { until_ns: 0, .. } => self.unpause_clients(),
-            ShardQuery::Pause {
+            CoreQuery::Users => self.refresh_users(),
+            CoreQuery::Ping => {}
+            CoreQuery::Unpause => self.unpause_clients(),
+            CoreQuery::Pause {
                 until_ns,
                 writes_only,
             } => {
@@ -133,112 +128,114 @@ impl<K: Kernel> Core<K> {
                         .extend_pause(MonotonicNs(*until_ns), *writes_only);
                 }
             }
-            ShardQuery::Monitored => {
+            CoreQuery::StartMonitorFeed => {
                 self.monitors.set_active(true);
                 self.flush_monitor_feed();
             }
-            ShardQuery::CountInSlot(slot) => {
+            CoreQuery::CountInSlot(slot) => {
                 let now = self.now_ms();
-                return ShardResponse::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
+                return CoreResponse::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
             }
-            ShardQuery::Pin(request) => {
+            CoreQuery::Pin(request) => {
                 let pinned = pin(&self.executor.shard, request, self.now_ms());
-                return ShardResponse::Pinned(
+                return CoreResponse::Pinned(
                     self.id,
                     pinned.args().iter_from(0).map(<[u8]>::to_vec).collect(),
                 );
             }
-            ShardQuery::ChangeLibraries(request) => return self.change_libraries(request),
-            ShardQuery::Pack { keys, holds } => return self.pack(keys, *holds),
-            ShardQuery::LetGo(watched) => return self.remove_unchanged(watched),
-            ShardQuery::KillScript { functions } => {
-                return ShardResponse::Killing(self.txn.kill_scripts(*functions));
+            CoreQuery::ChangeLibraries(request) => return self.change_libraries(request),
+            CoreQuery::Pack { keys, locks } => return self.pack(keys, *locks),
+            CoreQuery::RemoveUnchanged(watched) => return self.remove_unchanged(watched),
+            CoreQuery::KillScript { functions } => {
+                return CoreResponse::ScriptKilled(self.txn.kill_scripts(*functions));
             }
-            ShardQuery::RunningScript => {
-                return ShardResponse::Running(
-                    self.txn.running_script(self.now_ms()).map(Box::new),
-                );
+            CoreQuery::RunningScript => {
+                return CoreResponse::Running(self.txn.running_script(self.now_ms()).map(Box::new));
             }
-            ShardQuery::Watch(keys) => {
+            CoreQuery::Watch(keys) => {
                 let placement = self.placement;
                 let id = self.id;
                 let mine = keys
                     .iter()
                     .filter(|(_, key)| placement.core_of(Slot::of(key)) == id)
                     .cloned();
-                return ShardResponse::Watched(self.watch_local_keys(&mine.collect::<Vec<_>>()));
+                return CoreResponse::Watched(self.watch_local_keys(&mine.collect::<Vec<_>>()));
             }
-            ShardQuery::Digest => {
-                return ShardResponse::Count(digest(&self.executor.shard, self.now.wall.0));
+            CoreQuery::Digest => {
+                return CoreResponse::Count(digest(&self.executor.shard, self.now.wall.0));
             }
-            ShardQuery::DigestValues(db, keys) => {
+            CoreQuery::DigestValues(db, keys) => {
                 let now = self.now_ms();
                 let shard = &self.executor.shard;
-                return ShardResponse::Counts(
+                return CoreResponse::Counts(
                     keys.iter()
                         .map(|key| shard.digest_of_value(*db, &shard.key(key), now))
                         .collect(),
                 );
             }
-            ShardQuery::Reload => {
+            CoreQuery::Reload => {
                 let now = self.now_ms();
                 if let Err(error) = self.executor.shard.reload(now) {
-                    return ShardResponse::Failed(error.text().to_owned());
+                    return CoreResponse::Failed(error.text().to_owned());
                 }
             }
-            ShardQuery::Populate(population) => {
+            CoreQuery::Populate(population) => {
                 self.populate(population);
                 self.executor.depend_on_all();
             }
-            ShardQuery::Index(_) => unreachable!("index queries run in slices"),
-            ShardQuery::Standing => {
-                return ShardResponse::Standing(self.replication.status().map(Box::new));
+            CoreQuery::Index(_) => unreachable!("index queries run in slices"),
+            CoreQuery::ReplicationStatus => {
+                return CoreResponse::ReplicationStatus(self.replication.status().map(Box::new));
             }
-            ShardQuery::DropStores(db) => self.executor.drop_stores(*db, self.now.wall.0),
-            ShardQuery::Erase { db, prefix, places } => {
-                let (_, from) = places
+            CoreQuery::DropStores(db) => self.executor.drop_stores(*db, self.now.wall.0),
+            CoreQuery::Erase {
+                db,
+                prefix,
+                cursors,
+            } => {
+                let (_, from) = cursors
                     .iter()
                     .find(|(core, _)| *core == self.id)
                     .expect("every queried core has a cursor");
                 return self.erase_step(*db, prefix, *from);
             }
-            ShardQuery::KeysInSlot { slot, count_max } => {
-                return ShardResponse::Keys(keys_in_slot(
+            CoreQuery::KeysInSlot { slot, count_max } => {
+                return CoreResponse::Keys(keys_in_slot(
                     &mut self.executor.shard,
                     *slot,
                     *count_max,
                     self.now.wall.0,
                 ));
             }
-            ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
-            ShardQuery::ActiveExpire(on) => self.active_expire = *on,
-            ShardQuery::DebugInScripts(on) => self.scripts.allow_debug(*on),
-            ShardQuery::DebugObject(request, now) => {
+            CoreQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
+            CoreQuery::ActiveExpire(on) => self.active_expire = *on,
+            CoreQuery::DebugInScripts(on) => self.scripts.allow_debug(*on),
+            CoreQuery::DebugObject(request, now) => {
                 let now = self.merge_clock(*now);
                 return run_debug_object(&mut self.executor.shard, request, now);
             }
-            ShardQuery::FindClient(client_id) => {
+            CoreQuery::FindClient(client_id) => {
                 let found = self
                     .clients
                     .iter()
                     .find(|conn| conn.client_id == *client_id);
-                return ShardResponse::Client(found.map(|conn| conn.id));
+                return CoreResponse::Client(found.map(|conn| conn.id));
             }
-            ShardQuery::Listen(client, prefixes) => {
+            CoreQuery::TrackPrefixes(client, prefixes) => {
                 self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(*client, prefixes))
             }
-            ShardQuery::Listened { space, pattern } => {
-                return ShardResponse::Keys(self.shared.interest.names(
+            CoreQuery::SubscribedNames { kind, pattern } => {
+                return CoreResponse::Keys(self.shared.interest.names(
                     self.id,
-                    *space,
+                    *kind,
                     pattern.as_deref(),
                 ));
             }
-            ShardQuery::Listeners { space, names } => {
-                return ShardResponse::Counts(self.shared.interest.counts(self.id, *space, names));
+            CoreQuery::SubscriberCounts { kind, names } => {
+                return CoreResponse::Counts(self.shared.interest.counts(self.id, *kind, names));
             }
         }
-        ShardResponse::Done
+        CoreResponse::Done
     }
 
     /// Collects this core's statistics.
@@ -327,13 +324,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs this shard's part of a whole-keyspace request.
-    fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
+    fn run_everywhere(&mut self, request: &Request, now: u64) -> CoreResponse {
         let mut bytes = Vec::new();
         let now = self.merge_clock(now);
         let ns = self
             .runner()
             .run_timed_part(request, false, now, &mut bytes);
-        ShardResponse::Part {
+        CoreResponse::Part {
             bytes,
             keys: self.executor.shard.len(request.db) as u64,
             ns,
@@ -387,7 +384,7 @@ fn digest(shard: &Shard, now: u64) -> u64 {
 }
 
 /// Runs `DEBUG OBJECT` on this core's shard.
-fn run_debug_object(shard: &mut Shard, request: &Request, now: u64) -> ShardResponse {
+fn run_debug_object(shard: &mut Shard, request: &Request, now: u64) -> CoreResponse {
     debug_assert_eq!(properties_of(request.command).action, Action::Debug);
     let mut bytes = Vec::new();
     let args: Args<'_> = request.args();
@@ -403,5 +400,5 @@ fn run_debug_object(shard: &mut Shard, request: &Request, now: u64) -> ShardResp
             reply,
         },
     );
-    ShardResponse::Reply { bytes, keys: 0 }
+    CoreResponse::Reply(bytes)
 }

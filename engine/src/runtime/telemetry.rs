@@ -1,6 +1,6 @@
 //! Connects request traces and `MONITOR` to this core's connections.
 
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::runtime::core::{Core, context};
 use netio::{ConnId, Kernel};
 
@@ -15,7 +15,7 @@ impl<K: Kernel> Core<K> {
             .traces
             .finish(&context!(self), conn, self.iteration_start_ns)
         {
-            self.send_push(core, MeshMessage::Fate(Box::new(completion)), 0);
+            self.send_push(core, CoreMessage::TraceCompletion(Box::new(completion)), 0);
         }
     }
 

@@ -2,10 +2,10 @@
 //! that commits them.
 
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
-use crate::txn::locks::Waiter;
-use base::fault_injection::{Bug, planted};
+use crate::txn::locks::ShardTask;
+use base::fault_injection::{Bug, is_injected};
 use base::request::TxnId;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs};
@@ -37,7 +37,7 @@ impl Barriers {
             return None;
         }
         self.has_written = true;
-        let mode = if planted(Bug::HoldsReleasedEarly) {
+        let mode = if is_injected(Bug::HoldsReleasedEarly) {
             PartMode::Held
         } else {
             PartMode::Cut
@@ -83,7 +83,7 @@ impl Barriers {
 
 /// Starts this core's part of a cross-shard write.
 pub(super) fn begin_part(wal: &mut WalBuffer, tag: PartTag, now: u64) {
-    if !planted(Bug::ClocksNotMerged) {
+    if !is_injected(Bug::ClocksNotMerged) {
         // Recovery recognizes a WAL with unreliable timestamps by a part that advances the clock
         // itself.
         wal.log_clock(now);
@@ -112,9 +112,9 @@ impl<K: Kernel> Core<K> {
             && self.shared.barrier.note_synced()
         {
             let step = BarrierStep::Safe(self.executor.journal.last_barrier().0);
-            self.placement
-                .cores()
-                .for_each(|core| self.send_message(core, Channel::Answer, MeshMessage::Line(step)));
+            self.placement.cores().for_each(|core| {
+                self.send_message(core, Channel::RESPONSES, CoreMessage::Barrier(step))
+            });
         }
         let due = self.txn.barriers.due(
             &self.executor.journal,
@@ -126,9 +126,10 @@ impl<K: Kernel> Core<K> {
         {
             self.txn.barriers.has_written = false;
             let step = BarrierStep::Draw(self.executor.journal.last_barrier().0 + 1);
-            self.placement
-                .cores()
-                .for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Line(step)));
+            self.placement.cores().for_each(|core| {
+                self.mesh
+                    .send(core, Channel::REQUESTS, CoreMessage::Barrier(step))
+            });
         }
     }
 
@@ -146,7 +147,7 @@ impl<K: Kernel> Core<K> {
             self.release_committed();
         }
         if is_draw {
-            self.schedule(Waiter::Barrier);
+            self.schedule(ShardTask::Barrier);
         }
     }
 }

@@ -5,9 +5,9 @@
 //! therefore equivalent to that order, and since work only ever waits for earlier work, there is no
 //! deadlock or starvation.
 
-use crate::txn::locks::{Busy, LockScope, Waiter};
+use crate::txn::locks::{Busy, LockScope, ShardTask};
 use crate::txn::scheduler::ordering_keys;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use base::request::{DbKey, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use netio::ConnId;
@@ -26,7 +26,7 @@ pub struct KeyLocks {
     /// Holders that may log a part of a cross-shard write.
     writers: HashSet<TxnId>,
     /// Bounded by the connections' reply windows.
-    queue: VecDeque<Waiter>,
+    queue: VecDeque<ShardTask>,
     reserved: Reservations,
     /// Some waiter may be able to run.
     needs_retry: bool,
@@ -111,7 +111,7 @@ impl KeyLocks {
 
     /// Locks all of `scope`, or nothing if another lock conflicts. The caller must have checked for
     /// earlier waiters.
-    pub fn hold(&mut self, txn: TxnId, scope: &LockScope) -> Result<(), Busy> {
+    pub(crate) fn try_lock(&mut self, txn: TxnId, scope: &LockScope) -> Result<(), Busy> {
         if self.whole.is_some() {
             return Err(Busy::Whole);
         }
@@ -165,7 +165,7 @@ impl KeyLocks {
         let on_keys = match footprint.reach {
             Reach::Barrier => {
                 return (reserved.part || !self.writers.is_empty())
-                    && !planted(Bug::BarrierOvertakesWrites);
+                    && !is_injected(Bug::BarrierOvertakesWrites);
             }
             _ if self.is_held_whole() => return true,
             Reach::Keys => footprint.keys.iter().any(|key| self.is_contended(key)),
@@ -180,13 +180,13 @@ impl KeyLocks {
     }
 
     /// Appends a waiter and reserves its footprint.
-    pub(crate) fn enqueue(&mut self, waiter: Waiter) {
+    pub(crate) fn enqueue(&mut self, waiter: ShardTask) {
         let footprint = waiter.footprint();
         let reserved = &mut self.reserved;
         reserved.part |= footprint.logs_part;
         reserved.barrier |= footprint.reach == Reach::Barrier;
         reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
-        if !reserved.whole && !planted(Bug::WaitersOvertaken) {
+        if !reserved.whole && !is_injected(Bug::WaitersOvertaken) {
             reserved.clients.extend(footprint.client);
             reserved
                 .keys
@@ -196,7 +196,7 @@ impl KeyLocks {
     }
 
     /// Queues a waiter that has found this key held.
-    pub fn wait(&mut self, _db: Db, key: &[u8], waiter: Waiter) {
+    pub(crate) fn enqueue_for_key(&mut self, key: &[u8], waiter: ShardTask) {
         self.reserved.keys.insert(key.into());
         self.enqueue(waiter);
     }
@@ -213,7 +213,7 @@ impl KeyLocks {
 
     /// Removes all waiters and their reservations. The caller must schedule them again, in order,
     /// before any other work.
-    pub(crate) fn take_waiters(&mut self) -> VecDeque<Waiter> {
+    pub(crate) fn take_waiters(&mut self) -> VecDeque<ShardTask> {
         self.reserved = Reservations::default();
         self.needs_retry = false;
         std::mem::take(&mut self.queue)
@@ -223,14 +223,14 @@ impl KeyLocks {
     /// this core.
     pub fn has_request(&self, from: Option<CoreId>, handle: ReplyHandle) -> bool {
         self.queue.iter().any(|waiter| match waiter {
-            Waiter::Own(own, ..) => from.is_none() && *own == handle,
-            Waiter::Ask(core, request, _) => from == Some(*core) && request.ticket == handle,
+            ShardTask::Blocking(own, ..) => from.is_none() && *own == handle,
+            ShardTask::Request(core, request, _) => from == Some(*core) && request.ticket == handle,
             _ => false,
         })
     }
 
     /// The waiters, oldest first.
-    pub(crate) fn queued(&self) -> impl Iterator<Item = &Waiter> {
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &ShardTask> {
         self.queue.iter()
     }
 }
@@ -256,10 +256,10 @@ mod tests {
         )
     }
 
-    fn waiter(extent: LockScope, write: bool) -> Waiter {
+    fn waiter(extent: LockScope, write: bool) -> ShardTask {
         let txn_id = txn(9);
         let look = ReadKind::Nothing;
-        Waiter::Hold(Box::new(LockRequest {
+        ShardTask::Lock(Box::new(LockRequest {
             joint: txn_id,
             extent,
             wait: true,
@@ -275,12 +275,12 @@ mod tests {
     #[test]
     fn all_keys_are_locked_or_none() {
         let mut locks = KeyLocks::default();
-        locks.hold(txn(1), &keys("a b")).unwrap();
+        locks.try_lock(txn(1), &keys("a b")).unwrap();
         assert_eq!(
-            locks.hold(txn(2), &keys("c b")),
+            locks.try_lock(txn(2), &keys("c b")),
             Err(Busy::Key((Db(0), b"b".as_slice().into())))
         );
-        assert_eq!(locks.hold(txn(2), &LockScope::Whole), Err(Busy::Keys));
+        assert_eq!(locks.try_lock(txn(2), &LockScope::Whole), Err(Busy::Keys));
         assert!(!locks.is_held(Db(0), b"c") && !locks.is_held(Db(1), b"a"));
         locks.unlock(txn(1));
         assert!(locks.is_empty() && !locks.needs_retry());
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn a_waiter_reserves_its_keys_until_it_is_retried() {
         let mut locks = KeyLocks::default();
-        locks.hold(txn(1), &keys("a")).unwrap();
+        locks.try_lock(txn(1), &keys("a")).unwrap();
         locks.enqueue(waiter(keys("a b"), false));
         locks.unlock(txn(1));
         assert!(locks.needs_retry() && locks.is_held(Db(0), b"b") && !locks.is_held(Db(0), b"c"));
@@ -302,11 +302,11 @@ mod tests {
     #[test]
     fn a_barrier_is_ordered_only_with_cross_shard_writes() {
         let mut locks = KeyLocks::default();
-        locks.hold(txn(1), &keys("a")).unwrap();
-        assert!(!locks.conflicts(&Waiter::Barrier.footprint()));
+        locks.try_lock(txn(1), &keys("a")).unwrap();
+        assert!(!locks.conflicts(&ShardTask::Barrier.footprint()));
         locks.enqueue(waiter(keys("a"), true));
-        assert!(locks.conflicts(&Waiter::Barrier.footprint()));
-        locks.enqueue(Waiter::Barrier);
+        assert!(locks.conflicts(&ShardTask::Barrier.footprint()));
+        locks.enqueue(ShardTask::Barrier);
         assert!(
             locks.conflicts(&waiter(keys("b"), true).footprint())
                 && !locks.conflicts(&waiter(keys("b"), false).footprint())

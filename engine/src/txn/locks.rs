@@ -1,11 +1,13 @@
 //! The messages of cross-shard operations under locks, and the kinds of work that can wait for a
 //! lock.
 
+#[doc(hidden)]
+pub use crate::compat::messages::Waiter;
 pub use crate::txn::lock_table::KeyLocks;
 #[doc(hidden)]
 pub use base::request::{DbKey, Request, TxnId};
 
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::pubsub::tracking::KeysRead;
 use crate::txn::dependent::Excerpts;
 use crate::txn::multi::Transaction;
@@ -188,20 +190,20 @@ pub enum Work {
     },
 }
 
-/// A request waiting for a lock.
-pub enum Waiter {
+/// Work that runs on a shard in the request order, and may have to wait for a lock or the disk.
+pub(crate) enum ShardTask {
     /// A blocking request of one of this core's own connections.
-    Own(ReplyHandle, u32, shards::Slot, Request),
+    Blocking(ReplyHandle, u32, shards::Slot, Request),
     /// A request forwarded by the given core, which may be this one.
-    Ask(CoreId, ForwardedRequest, Request),
+    Request(CoreId, ForwardedRequest, Request),
     /// Another operation's lock request.
-    Hold(Box<LockRequest>),
+    Lock(Box<LockRequest>),
     /// The given core's part of a one-hop transaction.
     Part(CoreId, Arc<OneHopTxn>),
     /// A single-shard transaction from the given core.
     Transaction(CoreId, ReplyHandle, Box<Transaction>),
     /// A whole-keyspace read from the given core.
-    Query(CoreId, ReplyHandle, Box<ShardQuery>),
+    Query(CoreId, ReplyHandle, Box<CoreQuery>),
     /// A durability barrier.
     Barrier,
     /// On a follower, replays this many batches in total.

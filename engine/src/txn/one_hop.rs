@@ -13,14 +13,14 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::exec::reply_burst::BURST_TOO_LARGE;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::net::connection::Modes;
 use crate::pubsub::group::{PushGroup, WriteOrder};
 use crate::runtime::core::Core;
 use crate::txn::Transactions;
 use crate::txn::barrier::begin_part;
 use crate::txn::lock_table::{Footprint, KeyLocks};
-use crate::txn::locks::Waiter;
+use crate::txn::locks::ShardTask;
 use crate::txn::multi::exec_abort;
 use crate::txn::shard_transfer::{BUSY, ShardTransfer};
 use crate::txn::split::{SplitPlan, SplitReplies};
@@ -189,9 +189,9 @@ impl OneHopTxn {
     }
 
     /// The part that has arrived on `core` at `now`, ready to be scheduled.
-    pub(crate) fn arrive(self: Arc<Self>, core: CoreId, now: u64) -> Waiter {
+    pub(crate) fn arrive(self: Arc<Self>, core: CoreId, now: u64) -> ShardTask {
         self.ordered_ms.get_or_init(|| now.max(self.now));
-        Waiter::Part(core, self)
+        ShardTask::Part(core, self)
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
@@ -273,7 +273,7 @@ impl KeyLocks {
     #[inline]
     pub(crate) fn expiry_clock_ms(&self, now: u64) -> u64 {
         let oldest = self.queued().find_map(|waiter| {
-            if let Waiter::Part(_, txn) = waiter {
+            if let ShardTask::Part(_, txn) = waiter {
                 txn.ordered_ms.get()
             } else {
                 None
@@ -372,8 +372,8 @@ impl<K: Kernel> Core<K> {
             _ => self.executor.metrics.joints += 1,
         }
         for core in cores {
-            self.mesh.outbox(*core, Channel::Ask).put_heavy(
-                MeshMessage::Part(shared.clone()),
+            self.mesh.outbox(*core, Channel::REQUESTS).put_external(
+                CoreMessage::Part(shared.clone()),
                 shared.plan.request_bytes() / cores.len(),
             );
         }
@@ -409,8 +409,8 @@ impl<K: Kernel> Core<K> {
             drop(txn);
             return self.send_message(
                 conn_core,
-                Channel::Answer,
-                MeshMessage::PartFailed(slot, error),
+                Channel::RESPONSES,
+                CoreMessage::PartFailed(slot, error),
             );
         }
         // Every participant must add its part to a group of pushes.
@@ -419,8 +419,8 @@ impl<K: Kernel> Core<K> {
             drop(txn);
             return self.send_message(
                 conn_core,
-                Channel::Answer,
-                MeshMessage::PartFailed(slot, BURST_TOO_LARGE),
+                Channel::RESPONSES,
+                CoreMessage::PartFailed(slot, BURST_TOO_LARGE),
             );
         }
         let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
@@ -483,8 +483,8 @@ impl<K: Kernel> Core<K> {
         if is_refused {
             self.send_message(
                 conn_core,
-                Channel::Answer,
-                MeshMessage::PartFailed(slot, BURST_TOO_LARGE),
+                Channel::RESPONSES,
+                CoreMessage::PartFailed(slot, BURST_TOO_LARGE),
             );
         } else if until > Lsn(0) {
             self.after_commit(until, CommitWaiter::Part(conn_core, slot, output.clone()));
@@ -499,8 +499,8 @@ impl<K: Kernel> Core<K> {
             return self.on_part_reply(conn_core, slot, Ok(output));
         }
         self.mesh
-            .outbox(conn_core, Channel::Answer)
-            .put_data(output, |range| MeshMessage::PartReply(slot, range));
+            .outbox(conn_core, Channel::RESPONSES)
+            .put_data(output, |range| CoreMessage::PartReply(slot, range));
     }
 
     /// Records a participant's result, and answers the client after the last.

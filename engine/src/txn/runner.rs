@@ -4,7 +4,7 @@
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::{Channel, Mesh};
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::runtime::core::{Core, context};
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
@@ -53,9 +53,10 @@ impl<'a, K: Kernel> Runner<'a, K> {
     /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
     pub(super) fn invalidate_other_cores(&mut self, request: &Request) {
         if request.empties() {
-            self.mesh
-                .others()
-                .for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
+            self.mesh.others().for_each(|core| {
+                self.mesh
+                    .send(core, Channel::REQUESTS, CoreMessage::Flushed)
+            });
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::exec::executor::Executor;
 use crate::replica_set::Member;
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
-use crate::txn::locks::{LockScope, ReadKind, Waiter};
+use crate::txn::locks::{LockScope, ReadKind, ShardTask};
 use crate::txn::multi::{Transaction, is_script};
 use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, Request, TxnId};
@@ -27,7 +27,7 @@ pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item 
 }
 
 impl Transaction {
-    /// See [`Waiter::awaits_disk`]. The keys of other shards are not found in this one, so they
+    /// See [`ShardTask::awaits_disk`]. The keys of other shards are not found in this one, so they
     /// need no filter.
     pub(crate) fn awaits_disk(&self, executor: &Executor) -> bool {
         let waiting = self
@@ -81,15 +81,15 @@ impl Transaction {
     }
 }
 
-impl Waiter {
+impl ShardTask {
     /// Whether it gets `BUSY` instead of waiting for a long-running script.
     fn fails_as_busy(&self, transfer: &ShardTransfer, is_draining: bool) -> bool {
         transfer.is_busy()
             && match self {
-                Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
+                ShardTask::Barrier | ShardTask::Replay(_) | ShardTask::Fence(_) => false,
                 _ if !transfer.is_transferred() => true,
-                Waiter::Hold(lock) => !lock.patient || is_draining,
-                Waiter::Part(core, txn) => txn.may_fail_on(*core),
+                ShardTask::Lock(lock) => !lock.patient || is_draining,
+                ShardTask::Part(core, txn) => txn.may_fail_on(*core),
                 _ => true,
             }
     }
@@ -97,44 +97,44 @@ impl Waiter {
     /// Whether it must wait for cold values or for spilling. Starts the reads of its declared keys.
     fn awaits_disk(&self, executor: &Executor, member: &Member, partitions: &Range<u16>) -> bool {
         match self {
-            Waiter::Own(.., request) | Waiter::Ask(.., request) => {
+            ShardTask::Blocking(.., request) | ShardTask::Request(.., request) => {
                 executor.awaits_disk(request.command, request.args(), request.db)
             }
-            Waiter::Part(core, txn) => {
+            ShardTask::Part(core, txn) => {
                 txn.plan
                     .commands_on(*core)
                     .filter(|(number, args, db)| executor.awaits_disk(*number, *args, *db))
                     .count()
                     > 0
             }
-            Waiter::Transaction(.., transaction) => transaction.awaits_disk(executor),
-            Waiter::Hold(lock) => match &lock.look {
+            ShardTask::Transaction(.., transaction) => transaction.awaits_disk(executor),
+            ShardTask::Lock(lock) => match &lock.look {
                 ReadKind::Loan(transaction)
                 | ReadKind::Admission(_, transaction)
                 | ReadKind::Excerpts(_, transaction) => transaction.awaits_disk(executor),
                 _ => false,
             },
-            Waiter::Replay(total) => {
+            ShardTask::Replay(total) => {
                 executor.shard.spills()
                     && member.replay_awaits_disk(*total, &executor.shard, partitions)
             }
-            Waiter::Query(..) | Waiter::Barrier | Waiter::Fence(_) => false,
+            ShardTask::Query(..) | ShardTask::Barrier | ShardTask::Fence(_) => false,
         }
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let none = Footprint::default();
         match self {
-            Waiter::Own(.., request) => Footprint {
+            ShardTask::Blocking(.., request) => Footprint {
                 keys: ordering_keys(request.command, request.args()).collect(),
                 ..none
             },
-            Waiter::Ask(from, header, request) => Footprint {
+            ShardTask::Request(from, header, request) => Footprint {
                 keys: ordering_keys(request.command, request.args()).collect(),
                 client: Some((*from, header.ticket.conn)),
                 ..none
             },
-            Waiter::Hold(lock) => Footprint {
+            ShardTask::Lock(lock) => Footprint {
                 keys: lock.extent.keys().iter().map(|(_, key)| &**key).collect(),
                 reach: if matches!(lock.extent, LockScope::Whole) {
                     Reach::WritesAll
@@ -149,20 +149,20 @@ impl Waiter {
                     _ => None,
                 },
             },
-            Waiter::Part(core, txn) => txn.footprint(*core),
-            Waiter::Transaction(from, handle, transaction) => Footprint {
+            ShardTask::Part(core, txn) => txn.footprint(*core),
+            ShardTask::Transaction(from, handle, transaction) => Footprint {
                 client: Some((*from, handle.conn)),
                 ..transaction.footprint()
             },
-            Waiter::Query(..) => Footprint {
+            ShardTask::Query(..) => Footprint {
                 reach: Reach::ReadsAll,
                 ..none
             },
-            Waiter::Barrier => Footprint {
+            ShardTask::Barrier => Footprint {
                 reach: Reach::Barrier,
                 ..none
             },
-            Waiter::Replay(_) | Waiter::Fence(_) => Footprint {
+            ShardTask::Replay(_) | ShardTask::Fence(_) => Footprint {
                 reach: Reach::WritesAll,
                 ..none
             },
@@ -179,7 +179,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs `work` now, or after the disk, the locks and the earlier waiters that it must wait for.
-    pub(crate) fn schedule(&mut self, work: Waiter) {
+    pub(crate) fn schedule(&mut self, work: ShardTask) {
         let locks = &self.executor.holds;
         // This comes first, so that the reads of all waiters overlap.
         if let Some(spiller) = &mut self.spiller
@@ -200,7 +200,7 @@ impl<K: Kernel> Core<K> {
             return self.executor.holds.enqueue(work);
         }
         match work {
-            Waiter::Own(reply_handle, hash, slot, request) => {
+            ShardTask::Blocking(reply_handle, hash, slot, request) => {
                 let Request {
                     command,
                     proto,
@@ -227,21 +227,21 @@ impl<K: Kernel> Core<K> {
                     self.kernel.stamp_ns(),
                 );
             }
-            Waiter::Ask(from, header, request) => {
+            ShardTask::Request(from, header, request) => {
                 self.run_forwarded(from, &header, request.args(), None, self.kernel.stamp_ns());
             }
-            Waiter::Hold(lock) => self.grant(&lock),
-            Waiter::Part(_, txn) => self.run_part(txn),
-            Waiter::Transaction(from, handle, transaction) => {
+            ShardTask::Lock(lock) => self.grant(&lock),
+            ShardTask::Part(_, txn) => self.run_part(txn),
+            ShardTask::Transaction(from, handle, transaction) => {
                 self.on_transaction(from, handle, &transaction)
             }
-            Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
-            Waiter::Barrier => self
+            ShardTask::Query(from, handle, query) => self.on_query(from, handle, &query),
+            ShardTask::Barrier => self
                 .txn
                 .barriers
                 .place(&mut self.executor.journal, &self.shared.barrier),
-            Waiter::Replay(total) => self.apply_batches(total),
-            Waiter::Fence(token) => {
+            ShardTask::Replay(total) => self.apply_batches(total),
+            ShardTask::Fence(token) => {
                 if self.moves.count_fence(token) && self.transfer.is_available() {
                     self.with_moves(|moves| moves.advance());
                 }

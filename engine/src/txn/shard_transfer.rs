@@ -11,7 +11,7 @@
 mod commands;
 
 use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::{Effects, PsyncMessage};
 use crate::runtime::core::Core;
 use crate::txn::scratch_shard::empty_shard;
@@ -149,7 +149,7 @@ pub(crate) struct ShardTransfer {
     /// An empty placeholder shard, used only for routing.
     placeholder_shard: Option<Shard>,
     /// Queries deferred until the shard returns.
-    queries: Vec<(CoreId, ReplyHandle, ShardQuery)>,
+    queries: Vec<(CoreId, ReplyHandle, CoreQuery)>,
     /// Deferred replication messages.
     notes: Vec<(CoreId, PsyncMessage)>,
     /// An iteration skipped its shard work during the transfer.
@@ -212,7 +212,7 @@ impl ShardTransfer {
     }
 
     /// Defers a query until the shard returns.
-    pub(crate) fn defer_query(&mut self, from: CoreId, handle: ReplyHandle, query: ShardQuery) {
+    pub(crate) fn defer_query(&mut self, from: CoreId, handle: ReplyHandle, query: CoreQuery) {
         self.queries.push((from, handle, query));
     }
 
@@ -289,7 +289,7 @@ impl<K: Kernel> Core<K> {
             .partition(|(_, _, query)| query.is_read_only());
         self.transfer.queries = waiting;
         for (from, handle, _) in refused {
-            self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
+            self.send_response(from, handle, Box::new(CoreResponse::Busy), Lsn(0));
         }
         self.executor.holds.request_retry();
     }

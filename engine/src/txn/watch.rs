@@ -1,7 +1,7 @@
 //! Adds and removes watchers on the cores that own their keys.
 
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
 pub use crate::watches::Watched;
 use base::request::DbKey;
@@ -45,7 +45,7 @@ impl<K: Kernel> Core<K> {
             let core = owner(last);
             let from = watched.partition_point(|watched| owner(watched) < core);
             let owned = watched.split_off(from);
-            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(owned));
+            self.send_message(core, Channel::REQUESTS, CoreMessage::Unwatch(owned));
         }
     }
 }

@@ -28,8 +28,8 @@ enum Message {
     Release(Arc<dyn BlockingFile>),
 }
 
-/// A reference that may outlive [`Close`](crate::FileRequest::Close). The thread drops it, because the last close
-/// of a deleted file frees its blocks, which takes tens of milliseconds.
+/// A reference that may outlive the request that closes its file. The thread drops it, because the
+/// last close of a deleted file frees its blocks, which takes tens of milliseconds.
 struct SharedFile {
     file: Option<Arc<dyn BlockingFile>>,
     thread: Weak<Sender<Message>>,

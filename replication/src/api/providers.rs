@@ -6,7 +6,7 @@ use crate::platform::Platform;
 use crate::{Handle, PeerSource, parse_peers};
 use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
@@ -24,19 +24,30 @@ pub trait PeerProvider: Send + Sync {
     fn peers<'a>(&'a self, platform: &'a dyn Platform) -> FoundPeers<'a>;
 }
 
+/// Where to look for peers.
+pub(crate) enum Source<'a> {
+    /// One peer.
+    Address(&'a str),
+    /// A list in an object store, which a provider from outside this crate reads.
+    Url(&'a str),
+    File(&'a Path),
+    Dns(&'a str),
+}
+
 /// The providers from outside this crate, by URL.
 #[derive(Default)]
 pub(crate) struct Providers(Mutex<BTreeMap<String, Arc<dyn PeerProvider>>>);
 
 impl Providers {
     pub(crate) fn of(&self, source: &PeerSource) -> Arc<dyn PeerProvider> {
-        match source {
-            PeerSource::Address(address) => lock(&self.0)
-                .get(address)
-                .cloned()
-                .unwrap_or_else(|| Arc::new(Listed(address.clone()))),
-            PeerSource::File(path) => Arc::new(File(path.clone())),
-            PeerSource::Dns(name) => Arc::new(Dns(name.clone())),
+        match source.source() {
+            Source::Address(address) => Arc::new(Listed(address.to_owned())),
+            Source::Url(url) => match lock(&self.0).get(url) {
+                Some(provider) => provider.clone(),
+                None => Arc::new(Unregistered(url.to_owned())),
+            },
+            Source::File(path) => Arc::new(File(path.to_owned())),
+            Source::Dns(name) => Arc::new(Dns(name.to_owned())),
         }
     }
 }
@@ -54,13 +65,18 @@ struct Listed(String);
 impl PeerProvider for Listed {
     fn peers<'a>(&'a self, _: &'a dyn Platform) -> FoundPeers<'a> {
         let Listed(address) = self;
-        let is_bucket = address.contains("://") && crate::socket_path(address).is_none();
-        let found = if is_bucket {
-            Err(format!("{address}: not read yet"))
-        } else {
-            Ok(vec![(address.clone(), address.clone())])
-        };
-        Box::pin(std::future::ready(found))
+        let found = vec![(address.clone(), address.clone())];
+        Box::pin(std::future::ready(Ok(found)))
+    }
+}
+
+/// A URL whose provider has not been added yet.
+struct Unregistered(String);
+
+impl PeerProvider for Unregistered {
+    fn peers<'a>(&'a self, _: &'a dyn Platform) -> FoundPeers<'a> {
+        let Unregistered(url) = self;
+        Box::pin(std::future::ready(Err(format!("{url}: not read yet"))))
     }
 }
 

@@ -1,4 +1,8 @@
 //! Messages between cores, batched per destination and event-loop iteration.
+//!
+//! A batch holds the bytes of its requests and replies in one buffer, and its messages refer to
+//! ranges of it. Forwarding therefore allocates nothing per request, and emptied batches are
+//! reused. Large values travel by reference instead, as an [`Attachment`].
 
 use crate::mesh::direct_reply::SocketOffer;
 use crate::mesh::sequencer::Stamp;
@@ -11,6 +15,12 @@ use wire::{Args, Span};
 
 /// The size at which a batch counts as full. A single request may exceed it.
 pub const BATCH_BYTES_TARGET: usize = 256 * 1024;
+
+/// The number of messages at which a batch counts as full.
+const BATCH_MESSAGES_TARGET: usize = 4096;
+
+/// The largest allocation that an emptied batch keeps for reuse.
+const REUSED_BYTES_MAX: usize = 2 * BATCH_BYTES_TARGET;
 
 /// Batches in flight on one queue before backpressure applies.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
@@ -38,7 +48,7 @@ pub struct Attachment {
 pub struct MessageBatch<M> {
     bytes: Vec<u8>,
     spans: Vec<Span>,
-    items: Vec<M>,
+    messages: Vec<M>,
     /// Boxed, because batches are moved a lot and few have any.
     extras: Option<Box<Extras>>,
     /// Bytes that the messages reference outside this batch.
@@ -62,7 +72,7 @@ impl<M> Default for MessageBatch<M> {
         MessageBatch {
             bytes: Vec::new(),
             spans: Vec::new(),
-            items: Vec::new(),
+            messages: Vec::new(),
             extras: None,
             external_bytes: 0,
             departure: None,
@@ -74,17 +84,18 @@ impl<M> Default for MessageBatch<M> {
 impl<M: Message> MessageBatch<M> {
     /// Whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
-        self.items.is_empty()
+        self.messages.is_empty()
     }
 
     /// The number of messages.
     pub fn len(&self) -> usize {
-        self.items.len()
+        self.messages.len()
     }
 
     /// Whether the batch is full and should be sent.
-    pub fn is_heavy(&self) -> bool {
-        self.weight_bytes() >= BATCH_BYTES_TARGET || self.items.len() >= 4096
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
+        self.weight_bytes() >= BATCH_BYTES_TARGET || self.messages.len() >= BATCH_MESSAGES_TARGET
     }
 
     /// Payload size, including externally referenced bytes.
@@ -97,19 +108,21 @@ impl<M: Message> MessageBatch<M> {
         self.bytes.capacity()
             + self.external_bytes
             + self.spans.capacity() * size_of::<Span>()
-            + self.items.capacity() * size_of::<M>()
+            + self.messages.capacity() * size_of::<M>()
     }
 
     /// Appends a self-contained message.
-    pub fn put(&mut self, item: M) {
-        self.items.push(item);
+    #[doc(hidden)]
+    pub fn put_message(&mut self, message: M) {
+        self.messages.push(message);
     }
 
     /// Appends a message that references `bytes` of external data.
     #[inline]
-    pub fn put_heavy(&mut self, item: M, bytes: usize) {
+    #[doc(hidden)]
+    pub fn put_external(&mut self, message: M, bytes: usize) {
         self.external_bytes += bytes;
-        self.items.push(item);
+        self.messages.push(message);
     }
 
     /// Appends a request. `make_request` builds the message from its byte and span ranges.
@@ -124,25 +137,25 @@ impl<M: Message> MessageBatch<M> {
         let spans_from = self.spans.len() as u32;
         self.bytes.extend_from_slice(request);
         self.spans.extend_from_slice(spans);
-        self.items.push(M::request(make_request(
-            bytes_from..self.bytes.len() as u32,
-            spans_from..self.spans.len() as u32,
-        )));
+        let bytes = bytes_from..self.bytes.len() as u32;
+        let spans = spans_from..self.spans.len() as u32;
+        self.messages.push(M::request(make_request(bytes, spans)));
     }
 
     /// Appends the reply that `write` produces.
-    pub fn put_answer(&mut self, handle: ReplyHandle, write: impl FnOnce(&mut Vec<u8>)) {
+    #[doc(hidden)]
+    pub fn put_reply(&mut self, handle: ReplyHandle, write: impl FnOnce(&mut Vec<u8>)) {
         let from = self.bytes.len() as u32;
         write(&mut self.bytes);
-        self.items
+        self.messages
             .push(M::reply(handle, from..self.bytes.len() as u32));
     }
 
     /// The buffer for replies and the list of messages, for a caller that appends several replies
     /// itself.
     #[inline]
-    pub fn answers_mut(&mut self) -> (&mut Vec<u8>, &mut Vec<M>) {
-        (&mut self.bytes, &mut self.items)
+    pub fn replies_mut(&mut self) -> (&mut Vec<u8>, &mut Vec<M>) {
+        (&mut self.bytes, &mut self.messages)
     }
 
     /// Adds the attachment of the last request or reply.
@@ -178,9 +191,9 @@ impl<M: Message> MessageBatch<M> {
 
     /// Takes the attachment of a request or reply. Call it for each of them, in order.
     pub fn take_attachment(&mut self, handle: ReplyHandle) -> Option<Attachment> {
-        let all = &mut self.extras.as_mut()?.attachments;
-        if all.front()?.handle == handle {
-            all.pop_front()
+        let attachments = &mut self.extras.as_mut()?.attachments;
+        if attachments.front()?.handle == handle {
+            attachments.pop_front()
         } else {
             None
         }
@@ -195,7 +208,7 @@ impl<M: Message> MessageBatch<M> {
     /// Appends `data`, and the message that `describe` builds from its range.
     #[inline]
     pub fn put_data(&mut self, data: &[u8], describe: impl FnOnce(Range<usize>) -> M) {
-        self.items
+        self.messages
             .push(describe(self.bytes.len()..self.bytes.len() + data.len()));
         self.bytes.extend_from_slice(data);
     }
@@ -208,8 +221,9 @@ impl<M: Message> MessageBatch<M> {
 
     /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for
     /// them.
-    pub fn take_items(&mut self) -> Vec<M> {
-        std::mem::take(&mut self.items)
+    #[doc(hidden)]
+    pub fn take_messages(&mut self) -> Vec<M> {
+        std::mem::take(&mut self.messages)
     }
 
     /// The arguments of a forwarded request.
@@ -224,28 +238,22 @@ impl<M: Message> MessageBatch<M> {
         &self.bytes[range.start as usize..range.end as usize]
     }
 
-    /// Clears the batch for reuse, dropping oversized allocations.
-    pub fn recycle(mut self, items: Vec<M>) -> Self {
-        self.reset(items);
-        self
-    }
-
-    /// [`MessageBatch::recycle`] in place.
-    pub fn reset(&mut self, items: Vec<M>) {
-        self.items = items;
-        self.items.clear();
+    /// Clears the batch for reuse, dropping oversized allocations. `messages` is the list that
+    /// [`MessageBatch::take_messages`] returned.
+    pub fn reset(&mut self, messages: Vec<M>) {
+        self.messages = messages;
+        self.messages.clear();
         self.bytes.clear();
         self.spans.clear();
         self.external_bytes = 0;
         self.stamp = None;
-        if self
-            .extras
-            .as_ref()
-            .is_some_and(|extras| extras.socket.is_some() || extras.attachments.capacity() > 0)
-        {
+        // An unused box is kept, so that offering a socket need not allocate it every time.
+        let is_used =
+            |extras: &Extras| extras.socket.is_some() || extras.attachments.capacity() > 0;
+        if self.extras.as_deref().is_some_and(is_used) {
             self.extras = None;
         }
-        if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {
+        if self.memory_bytes() > REUSED_BYTES_MAX {
             *self = MessageBatch::default();
         }
     }

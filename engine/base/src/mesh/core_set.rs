@@ -3,7 +3,8 @@
 use crate::slot_map::{CORE_COUNT_MAX, CoreId};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const WORDS: usize = (CORE_COUNT_MAX as usize).div_ceil(64);
+const WORD_BITS: u16 = u64::BITS as u16;
+const WORDS: usize = CORE_COUNT_MAX.div_ceil(WORD_BITS) as usize;
 
 /// A set of cores.
 #[derive(Clone, Copy, Default)]
@@ -13,9 +14,13 @@ pub(super) struct CoreSet([u64; WORDS]);
 #[derive(Default)]
 pub(super) struct AtomicCoreSet([AtomicU64; WORDS]);
 
+/// The index of a core's word, and its bit in that word.
 #[inline]
 fn word_and_bit(core: CoreId) -> (usize, u64) {
-    (usize::from(core.0) / 64 % WORDS, 1 << (core.0 % 64))
+    // The remainder saves a bounds check, and wraps a cursor that is past the last core.
+    let word = usize::from(core.0) / usize::from(WORD_BITS) % WORDS;
+    let bit = 1 << (core.0 % WORD_BITS);
+    (word, bit)
 }
 
 impl CoreSet {
@@ -43,12 +48,14 @@ impl CoreSet {
             return None;
         }
         let (mut word, bit) = word_and_bit(CoreId(cursor));
-        let mut bits = self.0[word] & !(bit - 1);
+        let below_cursor = bit - 1;
+        let mut bits = self.0[word] & !below_cursor;
+        // The set is not empty, so this ends, at the latest with the lower bits of the same word.
         while bits == 0 {
             word = (word + 1) % WORDS;
             bits = self.0[word];
         }
-        let core = CoreId(word as u16 * 64 + bits.trailing_zeros() as u16);
+        let core = CoreId(word as u16 * WORD_BITS + bits.trailing_zeros() as u16);
         self.remove(core);
         Some(core)
     }
@@ -56,6 +63,8 @@ impl CoreSet {
     /// The cores in ascending order.
     #[inline]
     pub(super) fn iter(self) -> impl Iterator<Item = CoreId> {
+        // Words are shifted down, not indexed, so that the whole set can stay in registers.
+        // `first` is the core of the lowest bit.
         let mut first = 0;
         let mut words = self;
         std::iter::from_fn(move || {
@@ -63,10 +72,11 @@ impl CoreSet {
                 return None;
             }
             while words.0[0] == 0 {
-                first += 64;
+                first += WORD_BITS;
                 words.0 = std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0));
             }
             let core = CoreId(first + words.0[0].trailing_zeros() as u16);
+            // Clears the lowest set bit.
             words.0[0] &= words.0[0] - 1;
             Some(core)
         })
@@ -89,9 +99,11 @@ impl AtomicCoreSet {
             == 0
     }
 
+    /// Moves the cores into `set`.
     #[inline]
     pub(super) fn drain_into(&self, set: &mut CoreSet) {
         for (shared, own) in self.0.iter().zip(&mut set.0) {
+            // A load is much cheaper than a swap, which takes the cache line from the senders.
             if shared.load(Ordering::Relaxed) != 0 {
                 *own |= shared.swap(0, Ordering::Acquire);
             }

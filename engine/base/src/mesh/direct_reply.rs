@@ -5,6 +5,10 @@
 //! until that request is answered. The reply reaches it in exactly one way: the owner marks the
 //! offer as *answered*, or sends what it has not written in an ordinary message. A core that must
 //! be woken for the reply *withdraws* its offer, which forces the second way.
+//!
+//! The two race on one atomic state. Suppose that the owner has written the whole reply, and the
+//! offer is withdrawn just before it is marked as answered. The owner then sends a message with no
+//! bytes: the client gets its reply once, and the connection's core is woken.
 
 use crate::request::ReplyHandle;
 use netio::{Kernel, SharedSocket};
@@ -44,7 +48,12 @@ impl SocketOffer {
         }
         let sent_bytes = kernel.send_shared(&self.socket, reply);
         self.sent_bytes.store(sent_bytes, Ordering::Relaxed);
-        Some(&reply[sent_bytes..]).filter(|rest| !(rest.is_empty() && self.close_as(ANSWERED)))
+        let rest = &reply[sent_bytes..];
+        if rest.is_empty() && self.close_as(ANSWERED) {
+            None
+        } else {
+            Some(rest)
+        }
     }
 
     /// Makes the owner send a message, unless it has answered already.
@@ -64,6 +73,7 @@ impl SocketOffer {
         self.sent_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns `false` if the other core has closed the offer first.
     #[inline]
     fn close_as(&self, state: u8) -> bool {
         self.state

@@ -1,16 +1,24 @@
-//! A global order of request batches, without locks.
+//! The request order: a global order of request batches, without locks.
 //!
 //! A core publishes its request batches for all destinations together, and they share one
-//! [`Stamp`]. It queues them first, then *seals* the stamp with the next value of a shared counter.
-//! A receiver reads the counter as its *horizon*, and executes the batches numbered up to it in
+//! [`Stamp`]. It queues them first, and then gives the stamp the next value of a shared counter. A
+//! receiver reads the counter as its *horizon*, and executes the batches numbered up to it in
 //! order. Those were all queued before they were numbered, so none can arrive late.
 //!
 //! Every shard therefore sees the same order, which makes a publication atomic. The order also
 //! respects real time, provided that a core reads a horizon after it has received a client's
 //! request, and catches up with it before running that request.
 //!
-//! A preempted sender delays no other core: an unsealed stamp will be numbered after any horizon
-//! read so far, and a receiver that finds a sealed stamp without a number assigns one itself.
+//! For example, cores 0 and 1 each publish an `MSET a b`, with `a` on core 2 and `b` on core 3. The
+//! batches may reach those cores in opposite orders, but the stamps get 41 and 42, and both
+//! receivers execute 41 first. So both keys end up with the values of the same `MSET`.
+//!
+//! A preempted sender delays no other core:
+//!
+//! | The sender stops when its stamp is | A receiver that finds one of the batches |
+//! | --- | --- |
+//! | [`OPEN`] | Leaves it queued: it will be numbered after any horizon read so far |
+//! | [`QUEUED`] | Assigns the number itself |
 //!
 //! The counter is a hybrid logical clock: its high bits are the latest time that any core has
 //! announced. A publication thus has one timestamp for all shards, and timestamps follow the order.
@@ -52,6 +60,7 @@ impl Stamp {
 }
 
 impl Sequencer {
+    /// Every batch that is numbered up to this value is in its queue.
     #[inline]
     pub(super) fn horizon(&self) -> u64 {
         self.last.load(SeqCst)
@@ -59,13 +68,9 @@ impl Sequencer {
 
     /// Makes every later number carry at least this Unix time.
     pub(super) fn announce(&self, time_ms: u64) {
-        self.last.fetch_max(
-            time_ms
-                .saturating_add(self.offset_ms.load(SeqCst))
-                .min(TIME_MS_MAX)
-                << COUNT_BITS,
-            SeqCst,
-        );
+        let offset_ms = self.offset_ms.load(SeqCst);
+        let counter_ms = time_ms.saturating_add(offset_ms).min(TIME_MS_MAX);
+        self.last.fetch_max(counter_ms << COUNT_BITS, SeqCst);
     }
 
     /// The Unix time in a number or horizon.
@@ -76,14 +81,14 @@ impl Sequencer {
 
     /// Makes the numbers so far carry at most this Unix time.
     pub(super) fn rewind(&self, time_ms: u64) {
-        self.offset_ms.fetch_max(
-            (self.horizon() >> COUNT_BITS).saturating_sub(time_ms),
-            SeqCst,
-        );
+        let counter_ms = self.horizon() >> COUNT_BITS;
+        let offset_ms = counter_ms.saturating_sub(time_ms);
+        self.offset_ms.fetch_max(offset_ms, SeqCst);
     }
 
     /// Call once all of the stamp's batches are visible to their receivers.
     pub(super) fn mark_queued(&self, stamp: &Stamp) {
+        debug_assert_eq!(stamp.0.load(SeqCst), OPEN, "a stamp is published once");
         stamp.0.store(QUEUED, SeqCst);
         self.number(stamp);
     }
@@ -95,10 +100,12 @@ impl Sequencer {
             return current;
         }
         let next = self.last.fetch_add(1, SeqCst) + 1;
-        stamp
-            .0
-            .compare_exchange(QUEUED, next, SeqCst, SeqCst)
-            .map_or_else(|assigned| assigned, |_| next)
+        match stamp.0.compare_exchange(QUEUED, next, SeqCst, SeqCst) {
+            Ok(_) => next,
+            // Another core was faster. `next` stays unused, which is harmless, because no receiver
+            // waits for a particular number.
+            Err(assigned) => assigned,
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 ///
 /// # Panics
 /// If `capacity` is not a power of two.
-pub fn lane<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
+pub fn queue<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity.is_power_of_two());
     let slots = (0..capacity)
         .map(|_| UnsafeCell::new(MaybeUninit::uninit()))
@@ -76,7 +76,9 @@ impl<T> Drop for Ring<T> {
 /// The producer end.
 pub struct Sender<T> {
     ring: Arc<Ring<T>>,
+    /// A copy of the ring's `tail`.
     tail: usize,
+    /// The ring's `head` when it was last read. It may be behind, which only hides free slots.
     head_seen: usize,
 }
 
@@ -108,7 +110,9 @@ impl<T: Send> Sender<T> {
 /// The consumer end.
 pub struct Receiver<T> {
     ring: Arc<Ring<T>>,
+    /// A copy of the ring's `head`.
     head: usize,
+    /// The ring's `tail` when it was last read. It may be behind, which only hides elements.
     tail_seen: usize,
 }
 
@@ -141,7 +145,7 @@ mod tests {
 
     #[test]
     fn full_queue_returns_the_element() {
-        let (mut sender, mut receiver) = lane(2);
+        let (mut sender, mut receiver) = queue(2);
         assert_eq!(sender.send(1), Ok(()));
         assert_eq!(sender.send(2), Ok(()));
         assert_eq!(sender.send(3), Err(3));
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn elements_cross_threads_in_order_and_none_is_lost() {
         const COUNT: u64 = if cfg!(miri) { 500 } else { 200_000 };
-        let (mut sender, mut receiver) = lane(8);
+        let (mut sender, mut receiver) = queue(8);
         let producer = std::thread::spawn(move || {
             for value in 0..COUNT {
                 let mut element = Box::new(value);
@@ -181,15 +185,15 @@ mod tests {
 
     #[test]
     fn unread_elements_are_dropped_with_the_queue() {
-        let witness = Arc::new(());
-        let (mut sender, receiver) = lane(4);
+        let counted = Arc::new(());
+        let (mut sender, receiver) = queue(4);
         for _ in 0..3 {
             sender
-                .send(witness.clone())
+                .send(counted.clone())
                 .expect("the queue has capacity");
         }
         drop(receiver);
         drop(sender);
-        assert_eq!(Arc::strong_count(&witness), 1);
+        assert_eq!(Arc::strong_count(&counted), 1);
     }
 }

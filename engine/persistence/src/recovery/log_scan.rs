@@ -10,7 +10,7 @@ use crate::task::{Open, TaskContext};
 use crate::wal::scanner::{
     Visitor, WalScanner, first_lsn_hint, new_part, read_header, wrong_key_text,
 };
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use config::keyring::Keyring;
 use netio::{Aligned, FileRequest};
 use shards::wal::{
@@ -175,7 +175,7 @@ impl Reader {
                 at,
                 bytes,
             }),
-            Tail::Damaged { segment, at, .. } if planted(Bug::DamageTakenForTornTail) => {
+            Tail::Damaged { segment, at, .. } if is_injected(Bug::DamageTakenForTornTail) => {
                 Some(Torn {
                     seq: segment,
                     at,
@@ -201,7 +201,7 @@ impl Reader {
                 return Err(self.refused(needed.id, segment, &error));
             }
         };
-        if needed.decided.is_none() && !planted(Bug::TailNotSyncedAfterKill) {
+        if needed.decided.is_none() && !is_injected(Bug::TailNotSyncedAfterKill) {
             self.sync(&files).await?;
         }
         Ok(ScanResult {

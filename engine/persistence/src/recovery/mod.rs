@@ -42,7 +42,7 @@ use crate::server::{Context, Server, ShardState};
 use crate::snapshot::Snapshotter;
 use crate::task::{Outcome, Rest, Task, TaskContext};
 use crate::wal::FileOwner;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use base::slot_map::{CoreId, SlotMap};
 use config::args::human_bytes;
 use config::keyring::Keyring;
@@ -501,7 +501,7 @@ impl Decision {
             .map(|stream| (stream.id, stream.replay_from))
             .collect();
         let parts: Vec<_> = open()
-            .filter(|_| !planted(Bug::HalfTransactionKept))
+            .filter(|_| !is_injected(Bug::HalfTransactionKept))
             .flat_map(|stream| stream.parts.iter().cloned())
             .collect();
         let plan = Plan::since(

@@ -9,7 +9,7 @@ use super::slices::load_slice;
 use crate::codec::DecodeError;
 use crate::server::ShardState;
 use crate::wal::scanner::{Visitor, WalScanner};
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use shards::Shard;
 use shards::key::PARTITION_COUNT;
 use shards::replay::{Divergence, StreamReplay};
@@ -170,7 +170,7 @@ impl ReplayScope {
     fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, is_version_1: bool) -> Replayer {
         // The injected bug writes WALs as format 1 did.
         let is_lenient =
-            is_version_1 || decision.is_repaired(stream.id) || planted(Bug::ClocksNotMerged);
+            is_version_1 || decision.is_repaired(stream.id) || is_injected(Bug::ClocksNotMerged);
         Replayer {
             id: stream.id,
             end: decision.ends[&stream.id],
@@ -272,7 +272,7 @@ impl Visitor for Applier<'_> {
         let is_wanted = |partition: u16| {
             partitions.contains(&partition) && as_of[usize::from(partition)] <= (id.generation, lsn)
         };
-        if planted(Bug::EntryReplayedTwice)
+        if is_injected(Bug::EntryReplayedTwice)
             && lsn.0 + 1 == frame.first_lsn.0 + u64::from(frame.entry_count)
         {
             self.shard.replay(entry, &is_wanted)?;

@@ -8,7 +8,7 @@
 use super::LogCounts;
 use super::buffer::WalBuffer;
 use crate::commit::CommitLog;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use netio::MonotonicNs;
 use replication::{Handle, Payload, Request};
 use shards::PartitionId;
@@ -287,7 +287,9 @@ impl ReplicatedLog {
                     appended(&frame.bytes, frame.count, frame.clock_ms).zip(frame.first.0..);
                 for (entry, _) in entries.filter(|(_, lsn)| lsns.contains(lsn)) {
                     let (_, entry) = entry.expect("this core encoded it");
-                    if !(planted(Bug::MoveTailDropped) && matches!(entry.body, Body::Command(_))) {
+                    if !(is_injected(Bug::MoveTailDropped)
+                        && matches!(entry.body, Body::Command(_)))
+                    {
                         tail.push(&entry, self.hll_sparse_bytes);
                     }
                 }

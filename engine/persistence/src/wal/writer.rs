@@ -11,7 +11,7 @@ use super::disk_space::DiskSpace;
 use crate::codec::Encoder;
 use crate::data_dir::{DataDir, unfinished};
 use crate::wal::buffer::{Payload, WalBuffer};
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use config::compression::Compression;
 use config::keyring::Keyring;
 use netio::{
@@ -448,13 +448,13 @@ impl Writer {
         let frame = Frame {
             last: payload.last(),
             bytes: 0,
-            sync: sync && !planted(Bug::SyncSkipped),
+            sync: sync && !is_injected(Bug::SyncSkipped),
             announces: wal.synced(),
             is_mark: false,
             is_end: false,
         };
         self.counts.payload_bytes += payload.bytes.len() as u64;
-        if planted(Bug::AckedBeforeSync) {
+        if is_injected(Bug::AckedBeforeSync) {
             wal.note_synced(frame.last);
         }
         self.framed_at = now.monotonic;
@@ -617,7 +617,7 @@ impl Writer {
             .in_flight
             .take()
             .expect("a completion has a request in flight");
-        let ignored = planted(Bug::SyncErrorIgnored)
+        let ignored = is_injected(Bug::SyncErrorIgnored)
             && outcome
                 .as_ref()
                 .is_err_and(|failure| failure.step == "sync");
@@ -659,7 +659,7 @@ impl Writer {
         self.counts.bytes += frame.bytes;
         self.counts.frames += 1;
         self.mark_unsynced |= frame.is_mark;
-        if frame.sync || planted(Bug::SyncSkipped) {
+        if frame.sync || is_injected(Bug::SyncSkipped) {
             self.note_synced(frame.last, kernel, wal);
         }
         if frame.is_end {
@@ -718,7 +718,7 @@ impl Writer {
             }
             (Spare::Naming(segment), Ok(_)) => {
                 self.next_seq += 1;
-                if planted(Bug::DirectorySyncForgotten) {
+                if is_injected(Bug::DirectorySyncForgotten) {
                     Spare::Ready(segment)
                 } else {
                     kernel.file(

@@ -3,7 +3,7 @@
 use super::{covers, restricted_user};
 use crate::commands::CommandContext;
 use crate::indexes::source::check_paths;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::CoreQuery;
 use auth::User;
 use base::request::Request;
 use netio::Kernel;
@@ -173,7 +173,7 @@ pub(super) fn change_with_reply<K: Kernel>(
 /// Replies once the system records are durable.
 fn commit<K: Kernel>(ctx: &mut CommandContext<'_, K>, value: Value) {
     ctx.scatter(
-        ShardQuery::Users,
+        CoreQuery::Users,
         Box::new(move |_, _, reply| write_value(&value, reply)),
     );
 }

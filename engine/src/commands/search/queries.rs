@@ -9,7 +9,7 @@ use super::{covers, definitions, replies, restricted_user};
 use crate::commands::{CommandContext, GatherCallback};
 use crate::indexes::cursors::{Opening, Owner};
 use crate::indexes::{IndexQuery, fanout};
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::shared_state::SharedState;
 use base::request::Request;
 use netio::Kernel;
@@ -305,7 +305,7 @@ fn run_on_cores<K: Kernel>(
         readable,
         reader: address,
     });
-    let sent = ShardQuery::Index(query.clone());
+    let sent = CoreQuery::Index(query.clone());
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         if let Err(error) = gather(ctx, &query, next, timing, responses, reply) {
             reply.error(&error.to_string());
@@ -319,7 +319,7 @@ fn gather<K: Kernel>(
     query: &IndexQuery,
     next: Option<Plan>,
     mut timing: Timing,
-    responses: Vec<ShardResponse>,
+    responses: Vec<CoreResponse>,
     reply: &mut Reply<'_>,
 ) -> Result<()> {
     let IndexQuery { request, plan, .. } = query;
@@ -328,7 +328,7 @@ fn gather<K: Kernel>(
     let mut total_ns = 0;
     timing.cores.resize(responses.len(), (0, 0));
     for (response, core) in responses.into_iter().zip(&mut timing.cores) {
-        let ShardResponse::Index { result, busy_ns } = response else {
+        let CoreResponse::Index { result, busy_ns } = response else {
             unreachable!("the query was for an index")
         };
         total_ns += busy_ns;

@@ -5,13 +5,13 @@ use super::stores::append_caller;
 use super::{UnblockReason, only_carries_caller};
 use crate::exec::executor::held_key;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::clients::Clients;
 use crate::net::connection::{Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use crate::txn::locks::Waiter;
+use crate::txn::locks::ShardTask;
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -41,9 +41,9 @@ impl<K: Kernel> Core<K> {
         for action in waits.actions {
             match action {
                 Action::Send(to, step) => {
-                    self.send_message(to, Channel::Ask, MeshMessage::Wait(step))
+                    self.send_message(to, Channel::REQUESTS, CoreMessage::Wait(step))
                 }
-                Action::Push(to, step) => self.send_push(to, MeshMessage::Wait(step), 0),
+                Action::Push(to, step) => self.send_push(to, CoreMessage::Wait(step), 0),
                 Action::Reply(handle, reply) => self.complete_reply(handle, &reply),
                 Action::ReleasePushes(handle) => {
                     self.pubsub.release_pushes(&mut self.clients, handle)
@@ -120,28 +120,18 @@ impl<K: Kernel> Core<K> {
                 if self.clients.is_tracked(id, &request) {
                     self.with_pubsub(|pubsub| pubsub.mark_tracked(pubsub.id, handle));
                 }
-                match held_key(
-                    request.command,
-                    request.args(),
-                    request.db,
-                    &self.executor.holds,
-                )
-                .map(Box::<[u8]>::from)
+                let command = request.command;
+                let locked = held_key(command, request.args(), request.db, &self.executor.holds);
+                if let Some(locked) = locked.map(Box::<[u8]>::from) {
+                    let task = ShardTask::Blocking(handle, hash, slot, request);
+                    self.executor.holds.enqueue_for_key(&locked, task);
+                } else if self
+                    .executor
+                    .awaits_disk(command, request.args(), request.db)
                 {
-                    Some(locked) => self.executor.holds.wait(
-                        request.db,
-                        &locked,
-                        Waiter::Own(handle, hash, slot, request),
-                    ),
-                    None if self.executor.awaits_disk(
-                        request.command,
-                        request.args(),
-                        request.db,
-                    ) =>
-                    {
-                        self.schedule(Waiter::Own(handle, hash, slot, request));
-                    }
-                    None => self.attempt(self.id, handle, request, hash, slot),
+                    self.schedule(ShardTask::Blocking(handle, hash, slot, request));
+                } else {
+                    self.attempt(self.id, handle, request, hash, slot);
                 }
             }
         }
@@ -160,17 +150,17 @@ impl<K: Kernel> Core<K> {
         hash: u32,
         slot: Slot,
     ) {
-        let query = ShardQuery::Pin(request.clone());
+        let query = CoreQuery::Pin(request.clone());
         let then = move |core: &mut Core<K>,
                          id: ConnId,
-                         responses: Vec<ShardResponse>,
+                         responses: Vec<CoreResponse>,
                          _: &mut Reply<'_>| {
             let args = request.args();
             let keys: Vec<usize> =
                 keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
             let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
             for response in responses {
-                let ShardResponse::Pinned(owner, pinned_args) = response else {
+                let CoreResponse::Pinned(owner, pinned_args) = response else {
                     unreachable!("a Pin query returns pinned arguments")
                 };
                 for index in keys

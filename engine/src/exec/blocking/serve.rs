@@ -6,7 +6,7 @@ use super::waitlist::{Client, WaitScope};
 use super::{Answer, UnblockReason, WaitStep};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::pubsub::tracking::keys_read;
 use crate::runtime::core::{Core, context};
 use base::request::{DbKey, ReplyHandle, Request};
@@ -74,7 +74,7 @@ impl<K: Kernel> Core<K> {
     ) {
         let mut sample = None;
         if let Some(request) = served {
-            self.send_push(conn_core, MeshMessage::Wait(WaitStep::Served(handle)), 0);
+            self.send_push(conn_core, CoreMessage::Wait(WaitStep::Served(handle)), 0);
             self.end_tracked(conn_core, handle, || keys_read(&request));
             sample = self
                 .executor
@@ -87,8 +87,8 @@ impl<K: Kernel> Core<K> {
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply)),
             (false, Lsn(0)) => self
                 .mesh
-                .outbox(conn_core, Channel::Answer)
-                .put_answer(handle, |out| out.extend_from_slice(&reply)),
+                .outbox(conn_core, Channel::RESPONSES)
+                .put_reply(handle, |out| out.extend_from_slice(&reply)),
             (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply)),
         }
         if let Some(mut sample) = sample {
@@ -96,8 +96,8 @@ impl<K: Kernel> Core<K> {
             sample.is_syncing = until > Lsn(0);
             self.send_message(
                 conn_core,
-                Channel::Answer,
-                MeshMessage::Noticed(handle, sample),
+                Channel::RESPONSES,
+                CoreMessage::TraceSample(handle, sample),
             );
         }
     }
@@ -121,8 +121,8 @@ impl<K: Kernel> Core<K> {
                     Retry::NoData => {}
                     Retry::Offer(client) => self.send_message(
                         client.conn_core,
-                        Channel::Answer,
-                        MeshMessage::Wait(WaitStep::Offer(client.handle)),
+                        Channel::RESPONSES,
+                        CoreMessage::Wait(WaitStep::Offer(client.handle)),
                     ),
                     Retry::Gone(client) => _ = self.end_wait(client, UnblockReason::Gone),
                     Retry::Answer(answer) => self.answer(answer),

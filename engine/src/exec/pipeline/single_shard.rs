@@ -96,7 +96,7 @@ impl<'a> Cursor<'a, '_> {
             conn: conn.id,
             sequence: conn.reserve_reply(),
         };
-        let outbox = mesh.outbox(to, Channel::Ask);
+        let outbox = mesh.outbox(to, Channel::REQUESTS);
         let mut bytes = &self.bytes[request.start..request.end];
         if let Source::Large(large) = source {
             outbox.attach(Attachment {

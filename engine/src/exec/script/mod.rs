@@ -11,7 +11,7 @@ use crate::exec::admission::{Admission, Source};
 use crate::exec::context::WorkerContext;
 use crate::exec::monitor::Monitors;
 use crate::mesh::channels::Mesh;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::pubsub::Publication;
 use crate::scripting::host::is_function;
 use crate::scripting::reads::ScriptReads;
@@ -48,7 +48,7 @@ pub(crate) trait Server {
     /// Calls the handler of an engine command.
     fn run_handler(&mut self, request: &Request, out: &mut Vec<u8>);
     /// Sends a query to a core. Its response goes to [`LocalScripts::on_response`].
-    fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>);
+    fn send_script_query(&mut self, to: CoreId, query: Box<CoreQuery>);
 }
 
 /// An empty Lua runtime for a core.
@@ -83,9 +83,9 @@ pub(crate) enum ScriptQuery {
     #[default]
     None,
     /// A handler needs the responses to this query, and must be called again with them.
-    Wanted(Box<ShardQuery>),
+    Wanted(Box<CoreQuery>),
     /// The responses so far.
-    Sent(Vec<ShardResponse>),
+    Sent(Vec<CoreResponse>),
 }
 
 impl LocalScripts {
@@ -125,7 +125,7 @@ impl LocalScripts {
     }
 
     /// Collects one core's response to a script's query.
-    pub(crate) fn on_response(&mut self, response: ShardResponse) {
+    pub(crate) fn on_response(&mut self, response: CoreResponse) {
         let ScriptQuery::Sent(responses) = &mut self.query else {
             unreachable!("the script waits for every response")
         };

@@ -3,7 +3,7 @@
 use super::host::ScriptHost;
 use super::{Context, ScriptQuery, Server};
 use crate::exec::context::WorkerContext;
-use crate::mesh::scatter_gather::{CoreStats, ShardResponse};
+use crate::mesh::scatter_gather::{CoreResponse, CoreStats};
 use base::request::Request;
 use scripts::Answer;
 use shards::{Db, Shard};
@@ -27,7 +27,7 @@ impl<S: Server> ScriptHost<'_, S> {
                 return Answer::Later;
             }
             for response in responses {
-                if let ShardResponse::Stats(stats) = response
+                if let CoreResponse::Stats(stats) = response
                     && let Some((_, transferred)) = self
                         .transferred_shards
                         .iter_mut()

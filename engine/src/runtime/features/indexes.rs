@@ -2,7 +2,7 @@
 
 use crate::exec::executor::Executor;
 use crate::indexes::{Context, Response, Slice};
-use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::scatter_gather::CoreResponse;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use search::Error;
@@ -35,7 +35,7 @@ impl<K: Kernel> Core<K> {
             self.send_response(
                 to,
                 handle,
-                Box::new(ShardResponse::Index { result, busy_ns }),
+                Box::new(CoreResponse::Index { result, busy_ns }),
                 until,
             );
         }

@@ -3,7 +3,7 @@
 use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::{DefragSignals, MemoryUsage, Server};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::net::census::Totals;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
@@ -105,8 +105,11 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks();
         }
         while let Some(debtor) = self.executor.shard.take_new_debtor() {
-            self.mesh
-                .put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+            self.mesh.send(
+                CoreId(debtor as u16),
+                Channel::REQUESTS,
+                CoreMessage::ReclaimMemory,
+            );
         }
     }
 
@@ -124,8 +127,11 @@ impl<K: Kernel> Core<K> {
         }
         for debtor in self.shared.headroom.take_new_debtors() {
             if debtor != usize::from(self.id.0) {
-                self.mesh
-                    .put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+                self.mesh.send(
+                    CoreId(debtor as u16),
+                    Channel::REQUESTS,
+                    CoreMessage::ReclaimMemory,
+                );
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::exec::engine_commands::OnGathered;
 use crate::exec::executor::held_key;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::migration::{Idle, Packed, Server, Step};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
@@ -34,7 +34,7 @@ impl<K: Kernel> Core<K> {
                     let mut packed = Vec::new();
                     let mut held = Vec::new();
                     for response in responses {
-                        let ShardResponse::Packed(some, others) = response else {
+                        let CoreResponse::Packed(some, others) = response else {
                             unreachable!("a Pack query returns packed keys")
                         };
                         packed.extend(some);
@@ -42,7 +42,7 @@ impl<K: Kernel> Core<K> {
                     }
                     core.run_migration_step(id, plan.send_or_finish(packed, held), reply);
                 });
-                self.scatter_to(id, &owners, ShardQuery::Pack { keys, holds }, then);
+                self.scatter_to(id, &owners, CoreQuery::Pack { keys, locks: holds }, then);
             }
             Step::Send { plan, packed, left } => {
                 let Some(conn) = self.connection(id) else {
@@ -71,7 +71,7 @@ impl<K: Kernel> Core<K> {
                         ));
                     }
                     let stayed = |response| {
-                        if let ShardResponse::Stayed(keys) = response {
+                        if let CoreResponse::NotRemoved(keys) = response {
                             keys
                         } else {
                             Vec::new()
@@ -83,7 +83,7 @@ impl<K: Kernel> Core<K> {
                         .collect();
                     core.run_migration_step(id, plan.send_or_finish(Vec::new(), left), reply);
                 });
-                self.scatter_to(id, &owners, ShardQuery::LetGo(arrived), then);
+                self.scatter_to(id, &owners, CoreQuery::RemoveUnchanged(arrived), then);
             }
             Step::Finish(plan) => plan.answer(reply),
             Step::Fail(error) => reply.raw(error.as_bytes()),
@@ -118,7 +118,7 @@ impl<K: Kernel> Core<K> {
 
     /// Serializes and watches this core's keys. Locked keys are returned separately, because they
     /// may be partly updated.
-    pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> ShardResponse {
+    pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> CoreResponse {
         let now = self.now_ms();
         let (dump, _) = find(b"dump").expect("DUMP is a command");
         let mut packed = Vec::new();
@@ -155,7 +155,7 @@ impl<K: Kernel> Core<K> {
                         .map(|packed: Packed| packed.watched)
                         .collect::<Vec<_>>(),
                 );
-                return ShardResponse::Failed(why);
+                return CoreResponse::Failed(why);
             }
             let Some(payload) = bulk_of(&reply) else {
                 continue;
@@ -176,7 +176,7 @@ impl<K: Kernel> Core<K> {
                 if self
                     .executor
                     .holds
-                    .hold(hold, &LockScope::Keys(vec![watched.key.clone()]))
+                    .try_lock(hold, &LockScope::Keys(vec![watched.key.clone()]))
                     .is_err()
                 {
                     held.push(watched.key.clone());
@@ -194,12 +194,12 @@ impl<K: Kernel> Core<K> {
         // A lock holder must not wait for a commit, which may need a write that waits for the lock.
         self.executor.depends = if holds { Lsn(0) } else { until };
         self.update_key_hooks();
-        ShardResponse::Packed(packed, held)
+        CoreResponse::Packed(packed, held)
     }
 
     /// Deletes this core's keys that are unchanged or were locked for the migration. Returns the
     /// others.
-    pub(crate) fn remove_unchanged(&mut self, watched: &[Watched]) -> ShardResponse {
+    pub(crate) fn remove_unchanged(&mut self, watched: &[Watched]) -> CoreResponse {
         let now = self.now_ms();
         let (del, _) = find(b"del").expect("DEL is a command");
         let is_mine =
@@ -236,7 +236,7 @@ impl<K: Kernel> Core<K> {
         self.run_key_hooks();
         self.release_watches(&mine);
         self.executor.depends = until;
-        refusal.map_or(ShardResponse::Stayed(stayed), ShardResponse::Failed)
+        refusal.map_or(CoreResponse::NotRemoved(stayed), CoreResponse::Failed)
     }
 }
 
@@ -256,9 +256,9 @@ fn owners_of<'k>(placement: SlotMap, keys: impl Iterator<Item = &'k DbKey>) -> V
 }
 
 /// The first error among the shards' responses.
-fn failure_in(responses: &[ShardResponse]) -> Option<&str> {
+fn failure_in(responses: &[CoreResponse]) -> Option<&str> {
     responses.iter().find_map(|response| {
-        if let ShardResponse::Failed(why) = response {
+        if let CoreResponse::Failed(why) = response {
             Some(&**why)
         } else {
             None

@@ -1,12 +1,12 @@
 //! Connects partition moves to the event loop.
 
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::moves::{self, Context, MoveMessage, Session, Sessions};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
-use crate::txn::locks::Waiter;
+use crate::txn::locks::ShardTask;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -54,7 +54,7 @@ impl<K: Kernel> Core<K> {
                 moves::Action::Broadcast(message) => {
                     self.placement.cores().for_each(|core| {
                         self.mesh
-                            .put(core, Channel::Ask, MeshMessage::Move(message))
+                            .send(core, Channel::REQUESTS, CoreMessage::Move(message))
                     });
                 }
                 moves::Action::Spawn(sender) => {
@@ -125,7 +125,8 @@ impl<K: Kernel> Core<K> {
             && !retry_unserved_waits(self)
             && let Some((owner, fence)) = self.moves.end_drain()
         {
-            self.mesh.put(owner, Channel::Ask, MeshMessage::Move(fence));
+            self.mesh
+                .send(owner, Channel::REQUESTS, CoreMessage::Move(fence));
         }
     }
 
@@ -182,7 +183,7 @@ impl<K: Kernel> Core<K> {
         match message {
             MoveMessage::Wake => {}
             MoveMessage::Drain(token) => self.moves.begin_drain(from, token),
-            MoveMessage::Fence(token) => self.schedule(Waiter::Fence(token)),
+            MoveMessage::Fence(token) => self.schedule(ShardTask::Fence(token)),
         }
     }
 }

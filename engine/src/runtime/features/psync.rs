@@ -3,8 +3,8 @@
 use crate::commands::REDIS_VERSION;
 use crate::exec::blocking::UnblockReason;
 use crate::mesh::channels::{Channel, Mesh};
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
 use crate::psync::primary::{
@@ -180,7 +180,7 @@ impl<K: Kernel> Core<K> {
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
         self.scatter(
             id,
-            ShardQuery::Settings(settings),
+            CoreQuery::Settings(settings),
             Box::new(|_, _, _, reply| reply.ok()),
         );
     }
@@ -250,11 +250,11 @@ impl Connections for Clients {
 
 impl<W: Wake> Queues for Mesh<W> {
     fn has_capacity(&mut self, to: CoreId) -> bool {
-        self.has_room(to)
+        self.can_publish_to(to)
     }
 
     fn send(&mut self, to: CoreId, message: PsyncMessage) {
-        self.put(to, Channel::Ask, MeshMessage::Replica(Box::new(message)));
+        self.send(to, Channel::REQUESTS, CoreMessage::Psync(Box::new(message)));
     }
 }
 

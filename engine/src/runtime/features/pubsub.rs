@@ -1,7 +1,7 @@
 //! Connects pub/sub, keyspace notifications and client tracking to the event loop.
 
 use crate::exec::commit_queue::CommitWaiter;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{Concern, TrackingClient};
 use crate::pubsub::{Action, Context, Envelope, FLUSHES_PER_ITERATION, PubsubMessage};
@@ -12,23 +12,27 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::PartitionId;
 
-impl Envelope for MeshMessage {
+impl Envelope for CoreMessage {
     #[inline]
-    fn wrap(message: PubsubMessage) -> MeshMessage {
+    fn wrap(message: PubsubMessage) -> CoreMessage {
         match message {
             PubsubMessage::Publication(handle, publication) => {
-                MeshMessage::Publication(handle, publication)
+                CoreMessage::Publication(handle, publication)
             }
-            PubsubMessage::Heard(handle, receivers) => MeshMessage::Heard(handle, receivers),
-            PubsubMessage::Tracked(handle) => MeshMessage::Tracked(handle),
-            PubsubMessage::Cached(client, keys) => MeshMessage::Cached(client, keys),
-            PubsubMessage::Listen(client, prefixes) => MeshMessage::Listen(client, prefixes),
-            PubsubMessage::Stale(conn, keys, concern) => MeshMessage::Stale(conn, keys, concern),
+            PubsubMessage::Heard(handle, receivers) => {
+                CoreMessage::ReceiverCount(handle, receivers)
+            }
+            PubsubMessage::Tracked(handle) => CoreMessage::TrackNext(handle),
+            PubsubMessage::Cached(client, keys) => CoreMessage::TrackKeys(client, keys),
+            PubsubMessage::Listen(client, prefixes) => CoreMessage::TrackPrefixes(client, prefixes),
+            PubsubMessage::Stale(conn, keys, concern) => {
+                CoreMessage::Invalidate(conn, keys, concern)
+            }
             PubsubMessage::Redirected(conn, client, keys) => {
-                MeshMessage::Redirected(conn, client, keys)
+                CoreMessage::InvalidateRedirected(conn, client, keys)
             }
-            PubsubMessage::RedirectLost(conn) => MeshMessage::RedirectLost(conn),
-            PubsubMessage::TrimTracking => MeshMessage::TrimTracking,
+            PubsubMessage::RedirectLost(conn) => CoreMessage::RedirectLost(conn),
+            PubsubMessage::TrimTracking => CoreMessage::TrimTracking,
         }
     }
 }
@@ -38,7 +42,7 @@ impl<K: Kernel> Core<K> {
     #[inline(never)]
     pub(crate) fn with_pubsub<R>(
         &mut self,
-        step: impl FnOnce(&mut Context<'_, K, MeshMessage>) -> R,
+        step: impl FnOnce(&mut Context<'_, K, CoreMessage>) -> R,
     ) -> R {
         self.timers.end_quiet();
         let shared = &*self.shared;
@@ -118,7 +122,7 @@ impl<K: Kernel> Core<K> {
 
     /// Sends another subsystem's message through a core's push queue, or handles it directly if
     /// that is this core.
-    pub(crate) fn send_push(&mut self, to: CoreId, message: MeshMessage, bytes: usize) {
+    pub(crate) fn send_push(&mut self, to: CoreId, message: CoreMessage, bytes: usize) {
         if to == self.id {
             self.on_message(to, message, None)
         } else {

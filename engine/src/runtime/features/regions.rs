@@ -1,15 +1,14 @@
 //! Connects links between regions, and sinks, to the event loop.
 
-use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::scatter_gather::CoreResponse;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
-use base::request::Request;
 use netio::Kernel;
 use persistence::records::cluster_map::View;
 use persistence::spill::policy::delays_maintenance;
 use regions::status::Reports;
 use regions::{Context, Node};
-use replication::{Encoding, Handle};
+use replication::Handle;
 use shards::{Db, PartitionId};
 use std::sync::Arc;
 
@@ -47,17 +46,14 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// One core's part of `SINK READ`, whose only argument here is the cursor.
-pub(crate) fn read_sink(cx: &mut Context<'_>, request: &Request) -> ShardResponse {
-    let page =
-        cx.host
-            .shard()
-            .read_sink(request.db, request.args().get(0), cx.is_served, cx.now_ms);
+/// One core's part of `SINK READ`.
+pub(crate) fn read_sink(cx: &mut Context<'_>, db: Db, cursor: &[u8]) -> CoreResponse {
+    let page = cx
+        .host
+        .shard()
+        .read_sink(db, cursor, cx.is_served, cx.now_ms);
     cx.host.log_changes(cx.now_ms);
-    ShardResponse::Reply {
-        bytes: page.unwrap_or_default().encode(Vec::new()),
-        keys: 0,
-    }
+    CoreResponse::SinkPage(Box::new(page.unwrap_or_default()))
 }
 
 impl Node for SharedState {

@@ -3,8 +3,8 @@
 use crate::exec::commit_queue::CommitWaiter;
 use crate::groups::publish_view;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::connection::{Connection, Modes, Pending, Stalls};
 use crate::psync::replica::state::READ_ONLY;
 use crate::replica_set::{Access, Client, Clients, Refusal, Replay, Step, WaitTarget};
@@ -83,7 +83,7 @@ impl<K: Kernel> Core<K> {
         if let Some(total) = member!(self).offer_batches() {
             self.placement.cores().for_each(|core| {
                 self.mesh
-                    .put(core, Channel::Ask, MeshMessage::Replay(total))
+                    .send(core, Channel::REQUESTS, CoreMessage::Replay(total))
             });
         }
         if self.member.is_passive() {
@@ -453,7 +453,7 @@ impl<K: Kernel> Core<K> {
                 core.member.add_wait(handle, index, target);
             }
         };
-        self.scatter(id, ShardQuery::Sync, Box::new(on_commit));
+        self.scatter(id, CoreQuery::Sync, Box::new(on_commit));
         self.commands.set_gather_timeout(id, until, none());
     }
 

@@ -6,8 +6,8 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::exec::script::{Context, ScriptQuery, Server, new_runtime};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::message::CoreMessage;
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::runtime::core::{Core, context};
 use crate::scripting::functions::{Change, LIBRARY_CORE};
 use base::request::Request;
@@ -40,30 +40,27 @@ impl<K: Kernel> Server for Core<K> {
         self.serve_script(request, out);
     }
 
-    fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>) {
+    fn send_script_query(&mut self, to: CoreId, query: Box<CoreQuery>) {
         // Cores always poll the response channel, even under backpressure.
-        self.send_message(to, Channel::Answer, MeshMessage::ScriptQuery(query));
+        self.send_message(to, Channel::RESPONSES, CoreMessage::ScriptQuery(query));
     }
 }
 
 impl<K: Kernel> Core<K> {
     /// The responses to a query made on behalf of a script, or `None` if they must be gathered
     /// first.
-    pub(crate) fn responses_for_script(
-        &mut self,
-        query: &ShardQuery,
-    ) -> Option<Vec<ShardResponse>> {
+    pub(crate) fn responses_for_script(&mut self, query: &CoreQuery) -> Option<Vec<CoreResponse>> {
         let cores = self.placement.cores();
         let interest = &self.shared.interest;
         Some(match (query, std::mem::take(&mut self.scripts.query)) {
             (_, ScriptQuery::Sent(responses)) => responses,
-            (ShardQuery::Listened { space, pattern }, _) => cores
-                .map(|core| ShardResponse::Keys(interest.names(core, *space, pattern.as_deref())))
+            (CoreQuery::SubscribedNames { kind, pattern }, _) => cores
+                .map(|core| CoreResponse::Keys(interest.names(core, *kind, pattern.as_deref())))
                 .collect(),
-            (ShardQuery::Listeners { space, names }, _) => cores
-                .map(|core| ShardResponse::Counts(interest.counts(core, *space, names)))
+            (CoreQuery::SubscriberCounts { kind, names }, _) => cores
+                .map(|core| CoreResponse::Counts(interest.counts(core, *kind, names)))
                 .collect(),
-            (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
+            (CoreQuery::Stats | CoreQuery::Slowlog { .. } | CoreQuery::SlowlogLen, _)
                 if self.placement.core_count() > 1 || self.transfer.is_transferred() =>
             {
                 self.scripts.query = ScriptQuery::Wanted(Box::new(query.clone()));
@@ -74,13 +71,17 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Answers the script that has this core's shard.
-    pub(crate) fn on_script_query(&mut self, from: CoreId, query: &ShardQuery) {
+    pub(crate) fn on_script_query(&mut self, from: CoreId, query: &CoreQuery) {
         let response = Box::new(self.answer_query(query));
-        self.send_message(from, Channel::Answer, MeshMessage::ScriptResponse(response));
+        self.send_message(
+            from,
+            Channel::RESPONSES,
+            CoreMessage::ScriptResponse(response),
+        );
     }
 
     /// Changes the libraries on behalf of a client of any core. The reply waits for the commit.
-    pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
+    pub(crate) fn change_libraries(&mut self, request: &Request) -> CoreResponse {
         assert_eq!(self.id, LIBRARY_CORE, "only the owner changes libraries");
         let now = self.now_ms();
         let mut bytes = Vec::new();
@@ -88,10 +89,7 @@ impl<K: Kernel> Core<K> {
             .executor
             .admit(Demand::part(std::slice::from_ref(request), None), now)
         {
-            return ShardResponse::Reply {
-                bytes: why.to_vec(),
-                keys: 0,
-            };
+            return CoreResponse::Reply(why.to_vec());
         }
         let Executor {
             shard,
@@ -106,10 +104,7 @@ impl<K: Kernel> Core<K> {
             self.placement.core_count(),
             settings.memory_bytes_max,
         ) {
-            return ShardResponse::Reply {
-                bytes: OUT_OF_MEMORY.to_vec(),
-                keys: 0,
-            };
+            return CoreResponse::Reply(OUT_OF_MEMORY.to_vec());
         }
         let steps = self.functions.apply(
             &change,
@@ -134,7 +129,7 @@ impl<K: Kernel> Core<K> {
         }
         // An error also reveals the current libraries, so it waits too.
         self.executor.depends = self.functions.uncommitted_lsn(&self.executor.journal);
-        ShardResponse::Reply { bytes, keys: 0 }
+        CoreResponse::Reply(bytes)
     }
 
     pub(crate) fn load_script(&mut self, id: ConnId, text: &[u8]) -> Result<Digest, String> {

@@ -3,10 +3,10 @@
 use crate::exec::executor::Executor;
 use crate::memory::MemoryBudget;
 use crate::mesh::channels::{Channel, Mesh};
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
 use crate::runtime::event_loop::Timers;
-use crate::runtime::fatal::FatalError;
+use crate::runtime::fatal::ColdDataError;
 use crate::txn::shard_transfer::ShardTransfer;
 use netio::{Kernel, Now};
 use persistence::spill::DamageResponse;
@@ -68,7 +68,7 @@ impl<K: Kernel> SpillHost<'_, K> {
         }
         if actions.wakes_other_cores {
             mesh.others()
-                .for_each(|other| mesh.put(other, Channel::Ask, MeshMessage::Relieve));
+                .for_each(|other| mesh.send(other, Channel::REQUESTS, CoreMessage::ReclaimMemory));
         }
         if actions.retries_waiters || actions.wakes_other_cores || spiller.due().is_some() {
             timers.end_quiet();
@@ -80,11 +80,11 @@ impl<K: Kernel> SpillHost<'_, K> {
 impl<K: Kernel> Core<K> {
     /// Evicts the keys whose cold value is unreadable, or fails if this server must not.
     #[inline(never)]
-    pub(crate) fn handle_cold_damage(&mut self) -> Result<(), FatalError> {
+    pub(crate) fn handle_cold_damage(&mut self) -> Result<(), ColdDataError> {
         let response = self.damage_response();
         // The WAL exists once replay is over and the policies of the namespaces are in force.
         if self.wal.exists() && self.has_lost_protected_keys() {
-            return Err(FatalError::spill(LOST_PROTECTED_KEYS.to_owned()));
+            return Err(ColdDataError(LOST_PROTECTED_KEYS.to_owned()));
         }
         let Some(spiller) = &mut self.spiller else {
             return Ok(());
@@ -96,7 +96,7 @@ impl<K: Kernel> Core<K> {
                 response,
                 self.now,
             )
-            .map_err(FatalError::spill)?;
+            .map_err(ColdDataError)?;
         if has_shard && response == DamageResponse::Evict {
             self.executor.tell_removed(self.now.wall.0);
             self.run_key_hooks();

@@ -1,7 +1,7 @@
 //! Connects system records to the event loop.
 
 use crate::exec::commit_queue::CommitWaiter;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
@@ -42,7 +42,7 @@ impl<K: Kernel> Core<K> {
                 Action::Respond(to, handle) => self.send_response(
                     to,
                     handle,
-                    Box::new(ShardResponse::Done),
+                    Box::new(CoreResponse::Done),
                     self.executor.journal.last(),
                 ),
             }
@@ -56,7 +56,7 @@ impl<K: Kernel> Core<K> {
         &mut self,
         from: CoreId,
         handle: ReplyHandle,
-        query: &ShardQuery,
+        query: &CoreQuery,
     ) {
         // Log first: new settings may open a gap in the WAL.
         let is_logged = self.with_system(|system| system.log_changes());

@@ -10,7 +10,7 @@ mod participant;
 
 use crate::exec::blocking::{is_null_reply, may_wait};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::group::PushGroup;
@@ -235,7 +235,7 @@ impl<K: Kernel> Core<K> {
                 now,
             };
             self.mesh
-                .put(core, Channel::Ask, MeshMessage::Hold(Box::new(lock)));
+                .send(core, Channel::REQUESTS, CoreMessage::Lock(Box::new(lock)));
         }
         let op = CrossShardOp {
             handle,
@@ -431,7 +431,11 @@ impl<K: Kernel> Core<K> {
                 loan: transferred_shard,
                 read: None,
             };
-            self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(commit)));
+            self.send_message(
+                core,
+                Channel::REQUESTS,
+                CoreMessage::Unlock(Box::new(commit)),
+            );
         }
     }
 
@@ -505,12 +509,12 @@ impl<K: Kernel> Core<K> {
                 loan: transferred_shard,
                 read: read.remove(&core),
             };
-            let message = MeshMessage::Apply(Box::new(commit), pushes.clone());
+            let message = CoreMessage::Commit(Box::new(commit), pushes.clone());
             // The work runs at the timestamp of its publication, on this shard too.
             if has_key_locks {
-                self.mesh.put(core, Channel::Ask, message)
+                self.mesh.send(core, Channel::REQUESTS, message)
             } else {
-                self.send_message(core, Channel::Ask, message)
+                self.send_message(core, Channel::REQUESTS, message)
             }
         }
     }

@@ -4,7 +4,7 @@ use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::pubsub::group::PushGroup;
 use crate::runtime::core::Core;
 use crate::txn::barrier::begin_part;
@@ -35,8 +35,8 @@ impl<K: Kernel> Core<K> {
         };
         self.send_message(
             lock.joint.core,
-            Channel::Answer,
-            MeshMessage::Held(Box::new(reply)),
+            Channel::RESPONSES,
+            CoreMessage::LockReply(Box::new(reply)),
         );
     }
 
@@ -44,7 +44,7 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         self.executor
             .holds
-            .hold(lock.joint, &lock.extent)
+            .try_lock(lock.joint, &lock.extent)
             .expect("the scheduler found no conflict");
         if let Some(rejection) = self.rejection(lock, now) {
             self.wake_waiters(lock.joint);
@@ -174,12 +174,8 @@ impl<K: Kernel> Core<K> {
             (Work::Nothing, _) => {}
             (_, Lsn(0)) => self.send_message(
                 txn.core,
-                Channel::Answer,
-                MeshMessage::Settled {
-                    joint: txn,
-                    reply: output,
-                    late: false,
-                },
+                Channel::RESPONSES,
+                CoreMessage::Committed { txn, output },
             ),
             _ => self.after_commit(until, CommitWaiter::Settled(txn, output)),
         }

@@ -233,7 +233,7 @@ impl<K: Kernel> Core<K> {
                 };
                 self.executor
                     .holds
-                    .hold(hold, &LockScope::Whole)
+                    .try_lock(hold, &LockScope::Whole)
                     .expect("the caller checked for conflicting locks");
                 // The atomic group moves with the shard.
                 let transcript = self.executor.journal.detach_group();

@@ -5,7 +5,7 @@ use super::{Outcome, Ran, Transaction};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
+use crate::mesh::message::CoreMessage;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use base::request::ReplyHandle;
@@ -26,10 +26,10 @@ impl<K: Kernel> Core<K> {
             self.with_pubsub(|pubsub| pubsub.mark_tracked(core, handle));
         }
         self.executor.metrics.hops += u64::from(core != self.id);
-        self.mesh.put(
+        self.mesh.send(
             core,
-            Channel::Ask,
-            MeshMessage::Transaction(handle, Box::new(transaction)),
+            Channel::REQUESTS,
+            CoreMessage::Transaction(handle, Box::new(transaction)),
         );
     }
 
@@ -90,8 +90,8 @@ impl<K: Kernel> Core<K> {
         }
         self.send_message(
             conn_core,
-            Channel::Answer,
-            MeshMessage::Outcome(handle, Box::new(outcome)),
+            Channel::RESPONSES,
+            CoreMessage::Outcome(handle, Box::new(outcome)),
         );
     }
 }

@@ -15,7 +15,7 @@ use crate::condition::Condition;
 use crate::exec::admission::shard::Demand;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::memory::reserve::{reserve_bytes, write_bytes_max};
-use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::scatter_gather::CoreResponse;
 use crate::namespaces::rules::TOO_MUCH_MEMORY;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
@@ -337,10 +337,10 @@ impl<K: Kernel> Core<K> {
 }
 
 /// Collects the watched keys from the cores' responses.
-pub(crate) fn watched_of(responses: Vec<ShardResponse>) -> Vec<Watched> {
-    let watched_in = |response: ShardResponse| match response {
-        ShardResponse::Watched(watched) => watched,
-        ShardResponse::Packed(packed, _) => {
+pub(crate) fn watched_of(responses: Vec<CoreResponse>) -> Vec<Watched> {
+    let watched_in = |response: CoreResponse| match response {
+        CoreResponse::Watched(watched) => watched,
+        CoreResponse::Packed(packed, _) => {
             packed.into_iter().map(|packed| packed.watched).collect()
         }
         _ => Vec::new(),

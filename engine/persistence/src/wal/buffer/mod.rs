@@ -13,7 +13,7 @@ mod stores;
 pub use parts::PartTag;
 
 use crate::commit::CommitLog;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use base::request::Job;
 use base::slot_map::CoreId;
 use config::durability::{DurabilityPolicy, Level};
@@ -732,7 +732,7 @@ impl WalBuffer {
             self.ages.push_back((self.last, self.now));
         }
         filling.count += 1;
-        if planted(Bug::ClocksNotMerged) {
+        if is_injected(Bug::ClocksNotMerged) {
             self.clock_ms
         } else {
             now
@@ -793,7 +793,7 @@ impl WalBuffer {
         };
         if matches!(level, Level::None)
             || (!wrote && !self.parks_reads)
-            || (!wrote && planted(Bug::ReadNotParked))
+            || (!wrote && is_injected(Bug::ReadNotParked))
         {
             return Lsn(0);
         }

@@ -3,7 +3,7 @@
 
 use super::WalBuffer;
 use crate::wal::barrier::barrier_delay_ns;
-use base::fault_injection::{Bug, planted};
+use base::fault_injection::{Bug, is_injected};
 use base::request::TxnId;
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
@@ -78,7 +78,7 @@ impl WalBuffer {
     #[inline]
     pub fn safe(&self) -> Lsn {
         match self.cuts.first() {
-            Some((first, _)) if *first <= self.synced && !planted(Bug::CutTakenForSafe) => {
+            Some((first, _)) if *first <= self.synced && !is_injected(Bug::CutTakenForSafe) => {
                 Lsn(first.0 - 1)
             }
             _ => self.synced,
