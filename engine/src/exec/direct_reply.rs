@@ -8,6 +8,7 @@ use crate::exec::executor::Executor;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
+use crate::runtime::core::Core;
 use base::mesh::direct_reply::SocketOffer;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
@@ -57,18 +58,14 @@ impl DirectReply {
     }
 
     #[inline]
-    pub(crate) fn is_offered(&self) -> bool {
+    fn is_offered(&self) -> bool {
         self.0.is_some()
     }
 
     /// Ends the offer once its reply has arrived in either way. Returns a reply that was sent while
     /// other work waited for it; the caller completes it with no bytes.
     #[inline(never)]
-    pub(crate) fn poll(
-        &mut self,
-        clients: &mut Clients,
-        executor: &mut Executor,
-    ) -> Option<ReplyHandle> {
+    fn poll(&mut self, clients: &mut Clients, executor: &mut Executor) -> Option<ReplyHandle> {
         let offer = self.0.take()?;
         let handle = offer.handle;
         let is_answered = offer.is_answered();
@@ -92,7 +89,7 @@ impl DirectReply {
     /// the owner may just have answered. Anything but a quiet iteration may have begun to wait for
     /// the reply.
     #[inline]
-    pub(crate) fn withdraw_if_awaited(
+    fn withdraw_if_awaited(
         &mut self,
         clients: &mut Clients,
         executor: &mut Executor,
@@ -117,5 +114,31 @@ impl Connection {
     fn waits_for_one_reply(&self) -> bool {
         self.pending.len() == 1
             && !(self.stalls.any() || self.ended || self.modes.has(Modes::CLOSE_AFTER_REPLY))
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Ends the open offer, if there is one and its reply has arrived.
+    #[inline(always)]
+    pub(crate) fn poll_direct_reply(&mut self) {
+        if self.direct_reply.is_offered()
+            && let Some(handle) = self
+                .direct_reply
+                .poll(&mut self.clients, &mut self.executor)
+        {
+            self.complete_reply(handle, b"");
+        }
+    }
+
+    /// Call at the end of an iteration; see [`DirectReply::withdraw_if_awaited`].
+    #[inline(always)]
+    pub(crate) fn withdraw_awaited_offer(&mut self) {
+        let is_quiet = self.timers.is_quiet(self.now.monotonic);
+        let answered =
+            self.direct_reply
+                .withdraw_if_awaited(&mut self.clients, &mut self.executor, is_quiet);
+        if let Some(handle) = answered {
+            self.complete_reply(handle, b"");
+        }
     }
 }

@@ -39,10 +39,7 @@ impl<K: Kernel> Core<K> {
         self.timers.end_quiet();
         let conn = self.connection(id)?;
         let command = Some(request.command).filter(|_| route != Route::Unresolved);
-        // A reply would corrupt a replica's stream.
-        if conn.modes.has(Modes::REPLICA)
-            && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig)
-        {
+        if is_invalid_from_replica(conn, command) {
             tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
             self.close(id);
             return None;
@@ -267,6 +264,8 @@ impl<K: Kernel> Core<K> {
         let locks = &self.executor.holds;
         let command = request.command;
         let args = request.args();
+        // A request that must wait goes through this core's queue to itself. That gives it a place
+        // in the request order, and keeps it behind its connection's earlier requests.
         if !self.runs_directly(id)
             || (!locks.is_empty() && locks.blocks(command, args))
             || self.executor.awaits_disk(command, args, request.db)
@@ -447,9 +446,9 @@ impl<K: Kernel> Core<K> {
             CoreMessage::TrimTracking => self.evict_tracked_keys(),
             CoreMessage::Flushed => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
             CoreMessage::ReclaimMemory => {
-                self.spiller
-                    .iter_mut()
-                    .for_each(|spiller| spiller.relieve());
+                if let Some(spiller) = &mut self.spiller {
+                    spiller.request_poll();
+                }
                 self.evict_clients();
             }
             CoreMessage::Taken => unreachable!("a message is handled once"),
@@ -538,6 +537,14 @@ impl<K: Kernel> Core<K> {
             self.unstall(id, Stalls::ORDER);
         }
     }
+}
+
+/// Whether a replica has sent anything but `REPLCONF`. A reply would corrupt its replication
+/// stream. `command` is `None` if it is unknown.
+#[inline]
+fn is_invalid_from_replica(conn: &Connection, command: Option<u16>) -> bool {
+    conn.modes.has(Modes::REPLICA)
+        && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig)
 }
 
 impl Connection {

@@ -367,7 +367,8 @@ impl Executor {
     }
 
     /// Whether a request must wait for cold values or for spilling, and so must be
-    /// [scheduled](crate::txn::scheduler). Starts its reads.
+    /// [scheduled](crate::txn::scheduler). Starts its reads, so the call has an effect. See
+    /// `runtime::features::spill` for the whole path.
     #[inline(always)]
     pub(crate) fn awaits_disk(&self, command: u16, args: Args<'_>, db: Db) -> bool {
         self.shard.spills()

@@ -20,7 +20,6 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::commit::CommitLog;
 use shards::Key;
-use shards::Shard;
 use shards::command::fused::{Fused, SharedBytes};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::shard::HashedKey;
@@ -29,13 +28,13 @@ use telemetry::request_trace::TraceSample;
 use wire::Args;
 
 /// The capacity that the list of keys to prefetch keeps between batches.
-const HASHED_KEYS_KEPT: usize = 4096;
+const HASHED_KEYS_RETAINED: usize = 4096;
 
 /// State that is kept between batches.
 #[derive(Default)]
 pub(crate) struct ForwardingBuffers {
     /// The replies to requests that this core has queued for itself.
-    local_answers: MessageBatch,
+    local_replies: MessageBatch,
     /// The keys to prefetch.
     hashed_keys: Vec<HashedKey>,
     pub(super) burst: ReplyBurst,
@@ -49,7 +48,7 @@ struct Cursor<'a, 'c> {
     request: &'a ForwardedRequest,
     previous: ReplyHandle,
     following: &'a [CoreMessage],
-    answers: &'c mut Vec<CoreMessage>,
+    replies: &'c mut Vec<CoreMessage>,
     commit_queue: &'c mut CommitQueue,
     /// The core of the connections, unless it is this one.
     remote: Option<CoreId>,
@@ -86,7 +85,7 @@ impl<'a> Cursor<'a, '_> {
 
     /// Sends the reply `out[from..]`, now or once it is committed.
     #[inline(always)]
-    fn answer(
+    fn send_reply(
         &mut self,
         handle: ReplyHandle,
         executor: &mut Executor,
@@ -94,7 +93,7 @@ impl<'a> Cursor<'a, '_> {
         from: usize,
     ) {
         if executor.depends == Lsn(0) {
-            return self.answers.push(CoreMessage::Reply {
+            return self.replies.push(CoreMessage::Reply {
                 handle,
                 reply: from as u32..out.len() as u32,
             });
@@ -131,7 +130,7 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
 
     #[inline(always)]
     fn replied(&mut self, executor: &mut Executor, out: &mut Vec<u8>, from: usize) {
-        self.answer(self.previous, executor, out, from);
+        self.send_reply(self.previous, executor, out, from);
     }
 }
 
@@ -141,26 +140,26 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_responses(&mut self) {
         while let Some((from, mut batch)) = self.mesh.next_responses() {
             self.poll_pushes();
-            let items = self.receive_responses(from, &mut batch);
-            self.mesh.keep_spare(batch, items);
+            let messages = self.receive_responses(from, &mut batch);
+            self.mesh.keep_spare(batch, messages);
         }
     }
 
     /// Handles the messages of a response batch, and returns their emptied list.
     #[inline(never)]
     fn receive_responses(&mut self, from: CoreId, batch: &mut MessageBatch) -> Vec<CoreMessage> {
-        let mut items = batch.take_messages();
+        let mut messages = batch.take_messages();
         let mut at = 0;
-        while let Some(item) = items.get_mut(at) {
+        while let Some(message) = messages.get_mut(at) {
             at += 1;
             let CoreMessage::Reply {
                 mut handle,
                 ref reply,
-            } = *item
+            } = *message
             else {
                 self.on_message(
                     from,
-                    std::mem::replace(item, CoreMessage::Taken),
+                    std::mem::replace(message, CoreMessage::Taken),
                     Some(batch),
                 );
                 continue;
@@ -187,7 +186,7 @@ impl<K: Kernel> Core<K> {
             while let Some(CoreMessage::Reply {
                 handle: next,
                 reply: range,
-            }) = items.get(at)
+            }) = messages.get(at)
                 && next.conn == handle.conn
             {
                 handle = *next;
@@ -197,8 +196,8 @@ impl<K: Kernel> Core<K> {
             }
             self.after_replies(handle, reply);
         }
-        clear_plain(&mut items);
-        items
+        clear_plain(&mut messages);
+        messages
     }
 
     /// Completes the reply that consists of `header`, a large value and a line ending.
@@ -270,23 +269,18 @@ impl<K: Kernel> Core<K> {
                 .lane
                 .record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
         }
-        let mut items = batch.take_messages();
+        let mut messages = batch.take_messages();
         // The replies to other requests would wake the sender anyway.
-        let offer = batch.take_socket().filter(|_| items.len() == 1);
-        if !matches!(items[..], [CoreMessage::Request(_)]) {
-            prefetch_keys(
-                &self.executor.shard,
-                self.id,
-                &items,
-                &mut self.forwarding.hashed_keys,
-            );
+        let offer = batch.take_socket().filter(|_| messages.len() == 1);
+        if !matches!(messages[..], [CoreMessage::Request(_)]) {
+            self.prefetch_messages(&messages);
         }
         let mut at = 0;
-        while at < items.len() {
-            let CoreMessage::Request(request) = &items[at] else {
+        while at < messages.len() {
+            let CoreMessage::Request(request) = &messages[at] else {
                 self.on_message(
                     from,
-                    std::mem::replace(&mut items[at], CoreMessage::Taken),
+                    std::mem::replace(&mut messages[at], CoreMessage::Taken),
                     Some(&batch),
                 );
                 at += 1;
@@ -295,13 +289,10 @@ impl<K: Kernel> Core<K> {
             };
             let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
             if let Some(fused) = Fused::numbered(request.command)
-                && may_fuse(&self.executor, fused, request)
-                && !(batch.has_attachments()
-                    || self.transfer.is_busy()
-                    || self.tracking.has_marks())
+                && self.may_fuse_forwarded(fused, request, &batch)
                 && !self.is_burst_exhausted(from, request.ticket.conn)
             {
-                let following = &items[at + 1..];
+                let following = &messages[at + 1..];
                 let (left, ended_ns) = self.run_forwarded_streak(
                     (from, offer.as_deref()),
                     &batch,
@@ -309,7 +300,7 @@ impl<K: Kernel> Core<K> {
                     following,
                     started_ns,
                 );
-                at = items.len() - left;
+                at = messages.len() - left;
                 stamp_ns = ended_ns;
                 continue;
             }
@@ -344,12 +335,49 @@ impl<K: Kernel> Core<K> {
             };
             at += 1;
         }
-        clear_plain(&mut items);
+        clear_plain(&mut messages);
         if offer.is_some() {
-            self.mesh.return_batch(from, batch, items)
+            self.mesh.return_batch(from, batch, messages)
         } else {
-            self.mesh.keep_spare(batch, items)
+            self.mesh.keep_spare(batch, messages)
         }
+    }
+
+    /// Prefetches the buckets and records of the keys in a batch.
+    fn prefetch_messages(&mut self, messages: &[CoreMessage]) {
+        let keys = &mut self.forwarding.hashed_keys;
+        for message in messages {
+            match message {
+                &CoreMessage::Request(ForwardedRequest { hash, slot, db, .. }) => {
+                    keys.push(HashedKey { hash, slot, db })
+                }
+                CoreMessage::Part(txn) => txn
+                    .plan
+                    .hashed_keys_on(self.id)
+                    .for_each(|part| keys.extend_from_slice(part)),
+                _ => {}
+            }
+        }
+        self.executor.shard.prefetch_keys(keys);
+        keys.clear();
+        keys.shrink_to(HASHED_KEYS_RETAINED);
+    }
+
+    /// Whether a forwarded request may take the fused path, which checks none of these conditions.
+    #[inline]
+    fn may_fuse_forwarded(
+        &self,
+        fused: &Fused,
+        request: &ForwardedRequest,
+        batch: &MessageBatch,
+    ) -> bool {
+        let executor = &self.executor;
+        // Notifications must enter the commit queue before the reply does.
+        let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
+        executor.may_fuse(fused)
+            && executor.holds.is_empty()
+            && !(request.no_touch || executor.notices_next || has_logged_hooks)
+            && !(batch.has_attachments() || self.transfer.is_busy() || self.tracking.has_marks())
     }
 
     /// Runs a fused request and some of the `following` messages. Returns how many of those are
@@ -378,15 +406,15 @@ impl<K: Kernel> Core<K> {
         let outbox = if remote.is_some() {
             mesh.outbox(from, Channel::RESPONSES)
         } else {
-            &mut forwarding.local_answers
+            &mut forwarding.local_replies
         };
-        let (out, answers) = outbox.replies_mut();
+        let (out, replies) = outbox.replies_mut();
         let mut cursor = Cursor {
             batch,
             request,
             previous: request.ticket,
             following,
-            answers,
+            replies,
             commit_queue,
             remote,
             now: now.wall.0,
@@ -399,17 +427,14 @@ impl<K: Kernel> Core<K> {
             true,
             (started_ns, || kernel.stamp_ns()),
         );
-        let deliver_local_answers = |core: &mut Self| {
-            let mut answers = std::mem::take(&mut core.forwarding.local_answers);
-            let items = core.receive_responses(from, &mut answers);
-            answers.reset(items);
-            core.forwarding.local_answers = answers;
-        };
+
+        // The streak has stopped at a request that awaits the disk. The replies before it are
+        // complete, and it joins the lock queue.
         if end.is_deferred {
             let request = cursor.request;
             let left = cursor.following.len();
             if remote.is_none() {
-                deliver_local_answers(self);
+                self.deliver_local_replies();
             }
             self.timers.end_quiet();
             return (
@@ -453,7 +478,7 @@ impl<K: Kernel> Core<K> {
         }
         // A large reply ends its streak, so the earlier ones need not be counted.
         let copied_bytes = out.len() - end.from;
-        cursor.answer(handle, executor, out, end.from);
+        cursor.send_reply(handle, executor, out, end.from);
         if let Some(bytes) = end.value {
             outbox.attach(Attachment {
                 handle,
@@ -465,14 +490,10 @@ impl<K: Kernel> Core<K> {
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if remote.is_none() {
-            deliver_local_answers(self);
+            self.deliver_local_replies();
         }
         if let Some(sample) = sample {
-            self.send_message(
-                from,
-                Channel::RESPONSES,
-                sample_message(handle, *sample, batch.departure, from == self.id, until),
-            );
+            self.send_sample(from, handle, *sample, batch.departure, until);
         }
         (
             left,
@@ -493,6 +514,7 @@ impl<K: Kernel> Core<K> {
         let is_blocked = !locks.is_empty()
             && (locks.blocks(header.command, args)
                 || locks.has_waiter_of(from, header.ticket.conn));
+        // The batch will be reused, so a request that must wait copies its arguments.
         if is_blocked || self.executor.awaits_disk(header.command, args, header.db) {
             // A deferred request must not pass its trace flag on to the next one.
             self.executor.notices_next = false;
@@ -604,13 +626,38 @@ impl<K: Kernel> Core<K> {
             self.txn.recycle_buffer(reply);
         }
         if let Some(sample) = sample {
-            self.send_message(
-                from,
-                Channel::RESPONSES,
-                sample_message(handle, *sample, departure, from == self.id, until),
-            );
+            self.send_sample(from, handle, *sample, departure, until);
         }
         (!has_hooks).then_some(ended_ns)
+    }
+
+    /// Delivers the replies to requests that this core has queued for itself.
+    #[inline]
+    fn deliver_local_replies(&mut self) {
+        let mut replies = std::mem::take(&mut self.forwarding.local_replies);
+        let messages = self.receive_responses(self.id, &mut replies);
+        replies.reset(messages);
+        self.forwarding.local_replies = replies;
+    }
+
+    /// Sends the trace sample of a forwarded request to its connection's core.
+    #[cold]
+    fn send_sample(
+        &mut self,
+        from: CoreId,
+        handle: ReplyHandle,
+        sample: TraceSample,
+        departure: Option<Departure>,
+        until: Lsn,
+    ) {
+        let mut sample = match departure {
+            Some(departure) if from == self.id => sample.arrived(departure.arrival),
+            Some(departure) => sample.with_hop_times(departure),
+            None => sample,
+        };
+        sample.is_syncing = until > Lsn(0);
+        let message = CoreMessage::TraceSample(handle, Box::new(sample));
+        self.send_message(from, Channel::RESPONSES, message);
     }
 
     /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
@@ -634,61 +681,10 @@ impl<K: Kernel> Core<K> {
 /// Empties a list in which only messages that own nothing are left, without a destructor call for
 /// each.
 #[inline]
-fn clear_plain(items: &mut Vec<CoreMessage>) {
-    debug_assert!(items.iter().all(|item| matches!(
-        item,
+fn clear_plain(messages: &mut Vec<CoreMessage>) {
+    debug_assert!(messages.iter().all(|message| matches!(
+        message,
         CoreMessage::Request(_) | CoreMessage::Reply { .. } | CoreMessage::Taken
     )));
-    items.drain(..).for_each(std::mem::forget);
-}
-
-/// Prefetches the keys of `items` on the shard of `core`. `keys` is scratch space.
-fn prefetch_keys(shard: &Shard, core: CoreId, items: &[CoreMessage], keys: &mut Vec<HashedKey>) {
-    for item in items {
-        match item {
-            &CoreMessage::Request(ForwardedRequest { hash, slot, db, .. }) => {
-                keys.push(HashedKey { hash, slot, db })
-            }
-            CoreMessage::Part(txn) => txn
-                .plan
-                .hashed_keys_on(core)
-                .for_each(|part| keys.extend_from_slice(part)),
-            _ => {}
-        }
-    }
-    shard.prefetch_keys(keys);
-    keys.clear();
-    keys.shrink_to(HASHED_KEYS_KEPT);
-}
-
-#[inline]
-fn may_fuse(executor: &Executor, fused: &Fused, request: &ForwardedRequest) -> bool {
-    // Notifications must enter the commit queue before the reply does.
-    let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
-    executor.may_fuse(fused)
-        && executor.holds.is_empty()
-        && !(request.no_touch || executor.notices_next || has_logged_hooks)
-}
-
-/// The trace sample of a forwarded request, for its connection's core.
-#[cold]
-fn sample_message(
-    handle: ReplyHandle,
-    sample: TraceSample,
-    departure: Option<Departure>,
-    is_local: bool,
-    until: Lsn,
-) -> CoreMessage {
-    let sample = match departure {
-        Some(departure) if is_local => sample.arrived(departure.arrival),
-        Some(departure) => sample.with_hop_times(departure),
-        None => sample,
-    };
-    CoreMessage::TraceSample(
-        handle,
-        Box::new(TraceSample {
-            is_syncing: until > Lsn(0),
-            ..sample
-        }),
-    )
+    messages.drain(..).for_each(std::mem::forget);
 }

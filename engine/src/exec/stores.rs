@@ -4,7 +4,6 @@ use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
 use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
-use persistence::spill::policy::delays_maintenance;
 use shards::Db;
 use shards::stores::Stores;
 
@@ -17,7 +16,7 @@ impl<K: Kernel> Core<K> {
         }
         // First, so that compaction cannot overtake a blocked watcher.
         self.serve_store_waiters();
-        if self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()) {
+        if self.may_maintain_stores() {
             let now = self.now_ms();
             self.executor
                 .shard
@@ -38,9 +37,7 @@ impl<K: Kernel> Core<K> {
         let own_ms = if stores.has_garbage() {
             Some(0)
         } else {
-            stores
-                .due()
-                .filter(|_| self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()))
+            stores.due().filter(|_| self.may_maintain_stores())
         };
         let own = own_ms.map_or(NEVER, |due_ms| {
             let ns = due_ms
@@ -59,6 +56,12 @@ impl<K: Kernel> Core<K> {
         } else {
             NEVER
         }
+    }
+
+    /// Whether background work may write. It also pauses while spilling is behind.
+    #[inline]
+    pub(crate) fn may_maintain_stores(&self) -> bool {
+        self.may_write_stores() && !self.is_waiting_for_spill()
     }
 
     /// Whether deadlines, compaction and woken commands may write.

@@ -87,8 +87,15 @@ impl<K: Kernel> Core<K> {
     /// so.
     #[inline]
     pub(crate) fn evict_clients(&mut self) {
+        if self.executor.settings.client_bytes_max() > 0 {
+            self.evict_largest_clients();
+        }
+    }
+
+    #[inline(never)]
+    fn evict_largest_clients(&mut self) {
         let bytes_max = self.executor.settings.client_bytes_max();
-        while bytes_max > 0 && self.shared.client_bytes() > bytes_max {
+        while self.shared.client_bytes() > bytes_max {
             let (bytes, largest) = self.client_memory.largest(&self.clients).unzip();
             self.shared
                 .publish_largest_client(self.id, bytes.unwrap_or(0));

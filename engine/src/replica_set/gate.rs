@@ -194,11 +194,14 @@ impl Member {
             .map(|(_, handle)| handle)
     }
 
-    /// Gives up on the outstanding confirmation, and stops relying on the last one. Returns the
-    /// connections that waited.
-    pub(crate) fn take_unconfirmed(&mut self) -> impl Iterator<Item = ConnId> + use<> {
+    /// Stops waiting for the outstanding confirmation, and stops relying on the last one.
+    pub(crate) fn reset_confirmations(&mut self) {
         self.confirmations.received = self.confirmations.sent;
         self.confirmations.received_at = None;
+    }
+
+    /// Takes the connections that wait for a confirmation, which will not come.
+    pub(crate) fn take_unconfirmed(&mut self) -> impl Iterator<Item = ConnId> + use<> {
         std::mem::take(&mut self.confirmations.placeholders)
             .into_iter()
             .map(|(_, handle)| handle.conn)

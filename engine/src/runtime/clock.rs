@@ -15,6 +15,11 @@ use base::fault_injection::{Bug, is_injected};
 use netio::{Kernel, Now, WallMs};
 
 impl<K: Kernel> Core<K> {
+    /// Ignores the system clock while it is past `ceiling_ms`.
+    pub(crate) fn limit_clock(&mut self, ceiling_ms: u64) {
+        self.entry_clock.set_ceiling(ceiling_ms);
+    }
+
     /// Returns to the system clock. The caller ensures that no expired key comes back.
     pub(crate) fn rewind_clock(&mut self) {
         self.now = self.kernel.now();

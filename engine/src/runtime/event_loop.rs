@@ -8,12 +8,10 @@
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::exec::pipeline::Batch;
-use crate::net::connection::Stalls;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
 use crate::runtime::features::memory::Reclaim;
-use crate::runtime::features::spill::SpillHost;
 use base::request::Arrival;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now, Wait};
@@ -155,42 +153,10 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
-        // While data is loaded, read buffers and the cores' shares of memory change too quickly for
-        // the periodic tick.
-        if let Core {
-            spiller: Some(spiller),
-            kernel,
-            executor,
-            transfer,
-            timers,
-            memory,
-            wal,
-            mesh,
-            now,
-            ..
-        } = self
-            && ((SpillHost {
-                kernel,
-                executor,
-                transfer,
-                timers,
-                memory,
-                wal,
-                mesh,
-                now: *now,
-            })
-            .poll(spiller)
-                || self.is_loading())
-        {
-            self.share_memory();
+        if self.spiller.is_some() {
+            self.poll_spill();
         }
-        if let Some(handle) = self.direct_reply.withdraw_if_awaited(
-            &mut self.clients,
-            &mut self.executor,
-            self.timers.is_quiet(self.now.monotonic),
-        ) {
-            self.complete_reply(handle, b"");
-        }
+        self.withdraw_awaited_offer();
         if worked {
             self.timers.worked_at = self.now.monotonic;
             let ns = self
@@ -228,9 +194,7 @@ impl<K: Kernel> Core<K> {
             self.flush_wal();
         }
         self.send_replies();
-        if self.executor.settings.client_bytes_max() > 0 {
-            self.evict_clients();
-        }
+        self.evict_clients();
         if !self.mesh.is_unused() || self.tracking.has_pending_broadcasts() {
             self.publish_messages();
         }
@@ -268,13 +232,7 @@ impl<K: Kernel> Core<K> {
     fn execute_requests(&mut self) {
         self.check_memory();
         if !self.mesh.is_unused() || self.executor.holds.needs_retry() {
-            if self.direct_reply.is_offered()
-                && let Some(handle) = self
-                    .direct_reply
-                    .poll(&mut self.clients, &mut self.executor)
-            {
-                self.complete_reply(handle, b"");
-            }
+            self.poll_direct_reply();
             self.poll_pushes();
             self.poll_responses();
             self.poll_requests();
@@ -299,18 +257,7 @@ impl<K: Kernel> Core<K> {
 
     /// Resumes clients that waited for a rate limit, a timeout or a background thread.
     fn resume_waiting_clients(&mut self) {
-        if self
-            .executor
-            .quotas
-            .due()
-            .is_some_and(|due| due <= self.now.monotonic)
-        {
-            self.executor
-                .quotas
-                .call(self.now.monotonic)
-                .into_iter()
-                .for_each(|id| self.unstall(id, Stalls::RATE));
-        }
+        self.resume_throttled();
         if self.now.monotonic >= self.blocked.due() {
             self.expire_waits();
         }

@@ -244,15 +244,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
         let (owner, number) = FileOwner::of(token);
         match owner {
-            FileOwner::Spill => {
-                if self
-                    .spiller
-                    .as_mut()
-                    .is_some_and(|spiller| spiller.take_file(&mut self.kernel, number, outcome))
-                {
-                    self.executor.holds.request_retry();
-                }
-            }
+            FileOwner::Spill => self.on_spill_file_done(number, outcome),
             FileOwner::Graph => self.indexes.take_file(number, outcome),
             FileOwner::Snapshot | FileOwner::Keeper => {
                 if let Some(snapshotter) = &mut self.snapshotter {

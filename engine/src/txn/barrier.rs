@@ -95,9 +95,9 @@ impl<K: Kernel> Core<K> {
     /// Whether this core neither needs a barrier nor has one to finish.
     pub(crate) fn barriers_are_settled(&self) -> bool {
         let needs_final_barrier = self.is_draining() && self.txn.barriers.has_written;
-        !(self.executor.journal.has_open_cut()
-            || needs_final_barrier
-            || self.shared.barrier.is_running())
+        !self.executor.journal.has_open_cut()
+            && !needs_final_barrier
+            && !self.shared.barrier.is_running()
     }
 
     /// Reports this core's sync, and starts a barrier if one is due.

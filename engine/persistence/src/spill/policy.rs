@@ -123,12 +123,6 @@ pub struct Actions {
     pub measures_overhead: bool,
 }
 
-/// Whether background writes must wait. It changes only between iterations, so that waiting
-/// requests cannot starve them.
-pub fn delays_maintenance(spiller: Option<&Spiller>) -> bool {
-    spiller.is_some_and(|spiller| spiller.was_behind)
-}
-
 impl Account {
     fn new(log: SpillLog) -> Account {
         Account {
@@ -286,6 +280,13 @@ impl Spiller {
         }
     }
 
+    /// Whether background writes must wait. It changes only between iterations, so that waiting
+    /// requests cannot starve them.
+    #[inline]
+    pub fn delays_maintenance(&self) -> bool {
+        self.was_behind
+    }
+
     /// Call when a request starts to wait for the disk.
     pub fn note_waiter(&mut self, shard: &Shard) {
         if shard.is_spill_behind() && !std::mem::replace(&mut self.has_stalled_writes, true) {
@@ -305,7 +306,7 @@ impl Spiller {
     }
 
     /// Call when another core is short of memory.
-    pub fn relieve(&mut self) {
+    pub fn request_poll(&mut self) {
         self.driver.review();
     }
 

@@ -9,6 +9,7 @@ use crate::shared_state::SharedState;
 use config::settings::Settings;
 use netio::Kernel;
 use persistence::raft_log::Changed;
+use persistence::records::cluster_map::View;
 use replication::{GroupId, GroupRequest, Topology};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::properties::Attribute;
@@ -20,6 +21,15 @@ use std::sync::Arc;
 const ADDRESSES_MAX: usize = 3;
 
 impl<K: Kernel> Core<K> {
+    /// Publishes the map in the shard's system records, which the first group must have committed.
+    pub(crate) fn publish_stored_view(&mut self) {
+        match View::read(self.executor.shard.system_records()) {
+            Ok(Some(view)) => groups::publish_view(&self.shared, self.placement, view),
+            Ok(None) => {}
+            Err(error) => self.wal.fail(error.to_string()),
+        }
+    }
+
     /// Lends the control plane its context.
     pub(super) fn with_groups<R>(&mut self, step: impl FnOnce(&mut Context<'_, K>) -> R) -> R {
         step(&mut Context {

@@ -73,6 +73,17 @@ impl<K: Kernel> Core<K> {
         self.update_memory_pressure(true);
     }
 
+    /// Resumes throttled connections whose namespace has rate budget again.
+    #[inline]
+    pub(crate) fn resume_throttled(&mut self) {
+        let now = self.now.monotonic;
+        if self.executor.quotas.due().is_some_and(|due| due <= now) {
+            for id in self.executor.quotas.call(now) {
+                self.unstall(id, Stalls::RATE);
+            }
+        }
+    }
+
     /// Scans the next slice of a namespace and deletes the keys with this prefix.
     pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> CoreResponse {
         let now = self.now_ms();

@@ -5,7 +5,6 @@ use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use netio::Kernel;
 use persistence::records::cluster_map::View;
-use persistence::spill::policy::delays_maintenance;
 use regions::status::Reports;
 use regions::{Context, Node};
 use replication::Handle;
@@ -16,9 +15,7 @@ impl<K: Kernel> Core<K> {
     /// Lends the links their context, and sends their replies.
     #[inline(never)]
     pub(crate) fn with_regions<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
-        let may_write = self.may_write_stores()
-            && !self.groups.awaits_map()
-            && !delays_maintenance(self.spiller.as_deref());
+        let may_write = self.may_maintain_stores();
         let partitions = self.placement.partitions_of(self.id);
         let is_member = self.member.is_member();
         let mut context = Context {

@@ -1,7 +1,6 @@
 //! Connects a replica set member's roles to the event loop.
 
 use crate::exec::commit_queue::CommitWaiter;
-use crate::groups::publish_view;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::mesh::scatter_gather::CoreQuery;
@@ -14,7 +13,6 @@ use base::request::Request;
 use config::settings::Settings;
 use netio::{ConnId, Kernel, MonotonicNs};
 use persistence::raft_log::Changed;
-use persistence::records::cluster_map::View;
 use replication::{Event, Handle, Synced};
 use shards::PartitionId;
 use shards::command::COMMANDS_BY_NUMBER;
@@ -125,8 +123,7 @@ impl<K: Kernel> Core<K> {
     /// Keeps a wrong system clock out of the entry clock, and returns a follower to one that was
     /// corrected.
     fn guard_clock(&mut self) {
-        let ceiling_ms = self.raft().clock_ceiling_ms();
-        self.entry_clock.set_ceiling(ceiling_ms);
+        self.limit_clock(self.raft().clock_ceiling_ms());
         if member!(self).must_rewind_clock(&self.kernel) {
             self.rewind_clock();
             self.executor.shard.rewind_expiry();
@@ -232,7 +229,10 @@ impl<K: Kernel> Core<K> {
                 }
             }
             Step::ReportDrained => member!(self).send(replication::Request::Drained),
-            Step::CloseUnconfirmed => self.member.take_unconfirmed().for_each(|id| self.close(id)),
+            Step::CloseUnconfirmed => {
+                self.member.reset_confirmations();
+                self.member.take_unconfirmed().for_each(|id| self.close(id));
+            }
             Step::AbandonUncommitted => {
                 self.txn.abort_scripts();
                 self.commit_queue.retain(|waiter| match waiter {
@@ -333,11 +333,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if changed.system_records || changed.cluster_map {
-            match View::read(self.executor.shard.system_records()) {
-                Ok(Some(view)) => publish_view(&self.shared, self.placement, view),
-                Ok(None) => {}
-                Err(error) => self.wal.fail(error.to_string()),
-            }
+            self.publish_stored_view();
         }
     }
 

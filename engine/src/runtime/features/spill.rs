@@ -1,83 +1,122 @@
-//! Connects spilling to the event loop.
+//! Connects the [spill log](persistence::spill) to the event loop.
+//!
+//! # A cold read
+//!
+//! A client sends `GET k`. The record of `k` is a *stub*, which holds the ID of an entry in this
+//! core's spill log. The core never blocks for it:
+//!
+//! 1. The request is admitted and routed like any other. On the owner's shard, the fused `GET`
+//!    finds the stub in its one lookup; any other command asks [`Executor::awaits_disk`] first.
+//!    Either way, `Spill::prefetch` queues a read of the entry, and the request does not run.
+//! 2. [`Core::schedule`] puts the request in the lock queue. There it reserves `k` and its
+//!    connection, so that a later `SET k`, or a later request of that connection, waits behind it.
+//!    A request of one of this core's connections gets there through the core's queue to itself.
+//! 3. At the end of the iteration, [`Core::poll_spill`] has the log's driver submit the read.
+//! 4. In a later iteration, [`Core::on_spill_file_done`] passes the completion to the driver, which
+//!    decrypts and verifies the entry and keeps the value. The lock queue is marked for a retry.
+//! 5. [`Core::retry_waiters`] schedules all waiters again, in order. The value is now in memory, so
+//!    the request runs. `Shard::record` resolves the stub, and the handler sees an ordinary record.
+//! 6. The reply fills the slot that the connection has reserved. The value replaces its stub only
+//!    if the shard decides to promote it.
+//!
+//! If the read fails, step 4 marks the entry as damaged and the request keeps waiting.
+//! [`Core::handle_cold_damage`] then evicts `k`, so that the `GET` finds no key, or stops the node.
+//!
+//! A write that finds memory over its limit waits in the same queue, until step 3 has spilled
+//! enough.
+//!
+//! [`Executor::awaits_disk`]: crate::exec::executor::Executor::awaits_disk
 
-use crate::exec::executor::Executor;
-use crate::memory::MemoryBudget;
-use crate::mesh::channels::{Channel, Mesh};
+use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
-use crate::runtime::event_loop::Timers;
 use crate::runtime::fatal::ColdDataError;
-use crate::txn::shard_transfer::ShardTransfer;
-use netio::{Kernel, Now};
+use netio::{FileDone, FileFailure, Kernel};
 use persistence::spill::DamageResponse;
 use persistence::spill::policy::{Context, Spiller};
-use persistence::wal::Wal;
+
+/// Stands in for a `maxmemory` of zero. Sums that involve it cannot overflow.
+const UNLIMITED_BYTES: usize = usize::MAX / 2;
 
 const LOST_PROTECTED_KEYS: &str = "cannot read cold data: the WAL changes a damaged value that \
     this server may not evict; check the disk, and run `corewheel check` on the data directory \
     before a restart";
 
-/// The parts of a core that its spiller works with.
-pub(crate) struct SpillHost<'a, K: Kernel> {
-    pub(crate) kernel: &'a mut K,
-    pub(crate) executor: &'a mut Executor,
-    pub(crate) transfer: &'a ShardTransfer,
-    pub(crate) timers: &'a mut Timers,
-    pub(crate) memory: &'a MemoryBudget,
-    pub(crate) wal: &'a Wal,
-    pub(crate) mesh: &'a mut Mesh<K::Waker>,
-    pub(crate) now: Now,
-}
-
-impl<K: Kernel> SpillHost<'_, K> {
-    /// Runs at the end of an event-loop iteration. Returns whether the core must measure its
-    /// overhead again.
+impl<K: Kernel> Core<K> {
+    /// Spills if memory is short, and starts the log's I/O. Call at the end of an iteration, on a
+    /// core that has a spill log.
     #[inline(never)]
-    pub(crate) fn poll(self, spiller: &mut Spiller) -> bool {
-        let SpillHost {
-            kernel,
-            executor,
-            transfer,
-            timers,
-            memory,
-            wal,
-            mesh,
-            now,
-        } = self;
-        if timers.is_quiet(now.monotonic) && !spiller.has_work(&executor.shard) {
+    pub(crate) fn poll_spill(&mut self) {
+        let needs_measurement = self.run_spiller();
+        // While data is loaded, read buffers and the cores' shares of memory change too quickly for
+        // the periodic tick.
+        if needs_measurement || self.is_loading() {
+            self.share_memory();
+        }
+    }
+
+    /// Returns whether the core must measure its overhead again.
+    #[inline]
+    fn run_spiller(&mut self) -> bool {
+        let Some(spiller) = &mut self.spiller else {
+            return false;
+        };
+        let executor = &mut self.executor;
+        if self.timers.is_quiet(self.now.monotonic) && !spiller.has_work(&executor.shard) {
             return false;
         }
-        let limit_bytes = Some(executor.settings.memory_bytes_max as usize)
-            .filter(|bytes| *bytes > 0)
-            .unwrap_or(usize::MAX / 2);
-        let shard = transfer.is_available().then_some(&mut executor.shard);
-        let has_waiters = !executor.holds.is_empty();
-        let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
-        let cx = Context {
-            kernel,
-            shard,
-            limit_bytes,
-            overhead_bytes: memory.storage_bytes,
-            wal_backlog_bytes,
-            has_waiters,
-            now,
+        let limit_bytes = match executor.settings.memory_bytes_max {
+            0 => UNLIMITED_BYTES,
+            bytes => bytes as usize,
         };
-        let actions = spiller.poll(cx);
+        let actions = spiller.poll(Context {
+            kernel: &mut self.kernel,
+            shard: self.transfer.is_available().then_some(&mut executor.shard),
+            limit_bytes,
+            overhead_bytes: self.memory.storage_bytes,
+            wal_backlog_bytes: self.wal.backlog_bytes(&executor.journal),
+            has_waiters: !executor.holds.is_empty(),
+            now: self.now,
+        });
         if actions.retries_waiters {
             executor.holds.request_retry();
         }
         if actions.wakes_other_cores {
-            mesh.others()
-                .for_each(|other| mesh.send(other, Channel::REQUESTS, CoreMessage::ReclaimMemory));
+            for core in self.mesh.others() {
+                self.mesh
+                    .send(core, Channel::REQUESTS, CoreMessage::ReclaimMemory);
+            }
         }
+        // A quiet iteration would not notice the retry, the messages or the spiller's deadline.
         if actions.retries_waiters || actions.wakes_other_cores || spiller.due().is_some() {
-            timers.end_quiet();
+            self.timers.end_quiet();
         }
         actions.measures_overhead
     }
-}
 
-impl<K: Kernel> Core<K> {
+    /// Takes the completion of one of the spill log's file requests.
+    pub(crate) fn on_spill_file_done(
+        &mut self,
+        number: u64,
+        outcome: Result<FileDone, FileFailure>,
+    ) {
+        let Some(spiller) = &mut self.spiller else {
+            return;
+        };
+        let must_retry = spiller.take_file(&mut self.kernel, number, outcome);
+        if must_retry {
+            self.executor.holds.request_retry();
+        }
+    }
+
+    /// Whether background writes must wait, because memory is over its limit.
+    #[inline]
+    pub(crate) fn is_waiting_for_spill(&self) -> bool {
+        self.spiller
+            .as_deref()
+            .is_some_and(Spiller::delays_maintenance)
+    }
+
     /// Evicts the keys whose cold value is unreadable, or fails if this server must not.
     #[inline(never)]
     pub(crate) fn handle_cold_damage(&mut self) -> Result<(), ColdDataError> {
@@ -90,12 +129,9 @@ impl<K: Kernel> Core<K> {
             return Ok(());
         };
         let has_shard = self.transfer.is_available();
+        let shard = has_shard.then_some(&mut self.executor.shard);
         spiller
-            .handle_damage(
-                has_shard.then_some(&mut self.executor.shard),
-                response,
-                self.now,
-            )
+            .handle_damage(shard, response, self.now)
             .map_err(ColdDataError)?;
         if has_shard && response == DamageResponse::Evict {
             self.executor.tell_removed(self.now.wall.0);
@@ -115,20 +151,19 @@ impl<K: Kernel> Core<K> {
     /// Unlike other evictions, these continue while writes are paused, because a final snapshot may
     /// be waiting for the value.
     fn damage_response(&self) -> DamageResponse {
-        if self.member.is_replica(&self.executor.settings)
-            || !self.member.is_leading()
-            || self.wal.is_closing()
-        {
+        // Only a primary may drop a key, and only while its WAL can record that.
+        let may_evict = !self.member.is_replica(&self.executor.settings)
+            && self.member.is_leading()
+            && !self.wal.is_closing();
+        if !may_evict {
             DamageResponse::Stop
-        } else if self.is_loading() {
-            // A member replays a log that the others have applied in full.
-            if self.member.is_member() {
-                DamageResponse::Stop
-            } else {
-                DamageResponse::Postpone
-            }
-        } else {
+        } else if !self.is_loading() {
             DamageResponse::Evict
+        } else if self.member.is_member() {
+            // A member replays a log that the others have applied in full.
+            DamageResponse::Stop
+        } else {
+            DamageResponse::Postpone
         }
     }
 }
