@@ -38,7 +38,7 @@ use persistence::records::catalog::SharedCatalog;
 use persistence::recovery::RecoveryState;
 use persistence::server::Server;
 use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
-use persistence::spill::policy::SharedSpill;
+use persistence::spill::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
 use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;

@@ -14,7 +14,7 @@ use base::request::Request;
 use config::replica_set::topology::connected_followers;
 use config::settings::Origin;
 use netio::Kernel;
-use persistence::spill::policy::SpillReport;
+use persistence::spill::SpillReport;
 use persistence::wal::LogStats;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::shard::Counts;

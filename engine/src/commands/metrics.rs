@@ -9,7 +9,7 @@ use crate::psync::primary::ReplicaStatus;
 use crate::shares::ShareReport;
 use config::namespaces::Namespace;
 use netio::Kernel;
-use persistence::spill::policy::SpillReport;
+use persistence::spill::SpillReport;
 use persistence::wal::LogStats;
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;

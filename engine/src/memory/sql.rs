@@ -6,7 +6,7 @@
 use super::pressure::{Scope, fair_share, limit_of};
 use base::slot_map::CoreId;
 use config::settings::Settings;
-use persistence::spill::policy::SharedSpill;
+use persistence::spill::SharedSpill;
 use shards::stores::{TransientBudget, TransientUsage};
 use shards::{Db, Shard};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(crate) struct Disk {
     used_bytes: usize,
     bytes_max: usize,
     /// False also if what is left in memory cannot be spilled.
-    has_relief: bool,
+    can_spill: bool,
 }
 
 impl Disk {
@@ -46,7 +46,7 @@ impl Disk {
         Disk {
             used_bytes: used_bytes as usize,
             bytes_max: bytes_max as usize,
-            has_relief: spill.has_relief(),
+            can_spill: spill.can_spill(),
         }
     }
 }
@@ -157,7 +157,7 @@ fn budget(
         .values()
         .map(|usage| usage.used_bytes.saturating_sub(usage.history_bytes))
         .sum();
-    let free_disk_bytes = if disk.has_relief {
+    let free_disk_bytes = if disk.can_spill {
         without_margin(disk.bytes_max).saturating_sub(disk.used_bytes)
     } else {
         0

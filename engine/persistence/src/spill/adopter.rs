@@ -1,16 +1,22 @@
 //! Opens the segments of a snapshot file that is being loaded, and makes them part of the core's
 //! log where possible.
 //!
-//! The entries of an *adopted* segment stay on disk. Those of any other segment must be read.
+//! The entries of an *adopted* segment stay on disk: it is linked into the spill folder, and each
+//! entry gets a new ID. Those of any other segment must be read. That is the case if the server has
+//! no log or too small a one, if several cores divide the file, or if the link fails.
+//!
+//! An adopted segment starts without live entries, and gains them as the snapshot's items arrive.
+//! Until the adopter is dropped it is marked as *loading*, so that it is not deleted as empty.
 
 use super::linker::is_intact;
-use super::segment::{Segment, SegmentFile, buffer_for, file_name, stored_bytes};
+use super::segment::{Segment, SegmentFile, file_name, stored_bytes};
 use super::{SpillLog, SpillSpace};
 use crate::data_dir::DataDir;
 use crate::recovery::{RecoveryError, RecoveryState, UNLOGGED_ADVICE};
 use crate::task::{Open, TaskContext};
 use base::fault_injection::{SpillBug, spill_bug};
-use netio::{FileDone, FileFailure, FileRequest};
+use netio::{FileDone, FileFailure};
+use shards::Shard;
 use shards::cold::{Location, SpillId, SpillOptions};
 use shards::snapshot::incremental::SegmentItem;
 use shards::wal::Links;
@@ -21,6 +27,9 @@ use std::sync::{Arc, Once};
 
 /// Above the largest segment with the largest last entry.
 const FILE_BYTES_MAX: u64 = 128 << 20;
+/// The snapshot of a full server can be slightly above its capacity. It is still adopted if the
+/// excess is within this fraction of the disk limit.
+const EXCESS_DIVISOR: u64 = 32;
 /// The memory for cold values during a dry run.
 const DRY_RUN_BUFFER_BYTES: usize = 1 << 20;
 
@@ -34,6 +43,7 @@ pub(crate) struct Adopter {
     log: Option<Arc<SpillLog>>,
     /// Their numbers in the log.
     adopted: BTreeMap<u32, u32>,
+    /// The segments that are not adopted.
     others: BTreeMap<u32, (Arc<SegmentFile>, Open)>,
 }
 
@@ -49,25 +59,13 @@ impl Adopter {
         let is_dry_run = task.is_read_only();
         let log = task.with_shard(move |state| {
             if is_dry_run && !state.shard.spills() {
-                let log = SpillLog::new(
-                    Arc::new(SpillSpace::new(u64::MAX, 1)),
-                    0,
-                    DRY_RUN_BUFFER_BYTES,
-                );
-                state.shard.attach_spill(
-                    Arc::new(log),
-                    SpillOptions {
-                        spills_all: false,
-                        copies_bytes_max: DRY_RUN_BUFFER_BYTES,
-                    },
-                );
+                attach_dry_run_log(state.shard);
             }
             (SpillLog::of(state.shard), state.settings.memory_bytes_max)
         });
         let (log, memory_bytes_max) = log.await;
-        // The snapshot of a full server can be slightly above its capacity.
         let fits = |space: &SpillSpace| {
-            links.live_bytes <= space.live_bytes_max() + space.limit_bytes / 32
+            links.live_bytes <= space.live_bytes_max() + space.limit_bytes / EXCESS_DIVISOR
         };
         let log = log.filter(|log| is_dry_run || fits(&log.lock().space));
         if log.is_none() && links.live_bytes > 0 && memory_bytes_max > 0 {
@@ -82,15 +80,15 @@ impl Adopter {
             });
         }
         let log = log.filter(|_| is_dry_run || is_only_reader);
-        let (adopted, others) = Default::default();
+
         Adopter {
             task: task.clone(),
             directory: directory.clone(),
             folder: folder.to_owned(),
             links,
             log,
-            adopted,
-            others,
+            adopted: BTreeMap::new(),
+            others: BTreeMap::new(),
         }
     }
 
@@ -112,14 +110,11 @@ impl Adopter {
         };
         let bytes = open.traits.bytes;
         let expected = u64::from(item.file.bytes);
-        if !(expected.max(1)..=FILE_BYTES_MAX).contains(&bytes)
-            && !spill_bug(SpillBug::TruncatedSegmentAdopted)
-        {
-            return Err(self.damage(
-                &path,
-                bytes.min(expected),
-                &format!("it has {bytes} bytes instead of {expected}"),
-            ));
+        // A file is preallocated, so it may be longer than its contents.
+        let has_valid_size = (expected.max(1)..=FILE_BYTES_MAX).contains(&bytes);
+        if !has_valid_size && !spill_bug(SpillBug::TruncatedSegmentAdopted) {
+            let why = format!("it has {bytes} bytes instead of {expected}");
+            return Err(self.damage(&path, bytes.min(expected), &why));
         }
         // A dry run reads the values of a damaged segment, to find those that are lost.
         let is_usable = !self.task.is_read_only()
@@ -139,21 +134,15 @@ impl Adopter {
             && let Some(log) = &self.log
             && let Ok((number, link)) = self.link(log, &path).await
         {
-            let end = item.file.bytes;
-            let crc32c = item.file.crc32c;
-            let entry_bytes = item.entry_bytes;
-            let empty = Segment::new(file(link), item.file.id, bytes as u32);
-            log.lock().segments.insert(
-                number,
-                Segment {
-                    end,
-                    crc32c,
-                    entry_bytes,
-                    is_durable: true,
-                    is_loading: true,
-                    ..empty
-                },
-            );
+            let segment = Segment {
+                end: item.file.bytes,
+                crc32c: item.file.crc32c,
+                entry_bytes: item.entry_bytes,
+                is_durable: true,
+                is_loading: true,
+                ..Segment::new(file(link), item.file.id, bytes as u32)
+            };
+            log.lock().segments.insert(number, segment);
             self.adopted.insert(item.number, number);
             // A dry run has no driver to close the file, and uses only the blocking handle.
             if !self.task.is_read_only() {
@@ -180,29 +169,30 @@ impl Adopter {
     /// Gives a segment a number and a name in the log.
     async fn link(&self, log: &SpillLog, path: &Path) -> Result<(u32, PathBuf), FileFailure> {
         let number = log.lock().next_segment_number();
-        let link = self
-            .directory
-            .spill()
-            .join(file_name(log.lock().core, number));
+        let name = file_name(log.lock().core, number);
+        let link = self.directory.spill().join(name);
         if self.adopted.is_empty() {
             self.task.make_directory(&self.directory.spill()).await?;
         }
-        self.task.link(path, &link).await.map(|()| (number, link))
+        self.task.link(path, &link).await?;
+        Ok((number, link))
     }
 
     /// Adds an entry to the log. `None` unless it is within an adopted segment.
     pub(crate) fn adopt(&self, location: Location) -> Option<SpillId> {
         let number = *self.adopted.get(&location.segment)?;
         let state = &mut *self.log.as_ref()?.lock();
-        let segment = state
-            .segments
-            .get_mut(&number)
-            .filter(|segment| end_of(location) <= segment.end.into())?;
+        let segment = state.segments.get_mut(&number)?;
+        // The location comes from the disk, so it is checked, not asserted.
+        if end_of(location) > segment.end.into() {
+            return None;
+        }
         let stored = stored_bytes(location.len);
-        let id = state
-            .slots
-            .next_id()
-            .filter(|_| segment.live_bytes + stored <= segment.end)?;
+        // More live bytes than the segment holds would mean that entries overlap.
+        if segment.live_bytes + stored > segment.end {
+            return None;
+        }
+        let id = state.slots.next_id()?;
         segment.add(id, stored);
         state.stats.live_bytes += u64::from(stored);
         Some(state.slots.insert(Location {
@@ -217,18 +207,15 @@ impl Adopter {
         &self,
         location: Location,
     ) -> Option<impl Future<Output = Result<Result<Vec<u8>, PathBuf>, FileFailure>> + use<>> {
-        let (file, _) = self
-            .others
-            .get(&location.segment)
-            .filter(|(_, open)| end_of(location) <= open.traits.bytes)?;
-        let (file, extent) = (file.clone(), file.extent(location));
-        let answer = self.task.begin(FileRequest::Read {
-            file: file.id,
-            at: extent.start.into(),
-            buffer: buffer_for(&extent),
-        });
+        let (file, open) = self.others.get(&location.segment)?;
+        if end_of(location) > open.traits.bytes {
+            return None;
+        }
+        let file = file.clone();
+        let extent = file.extent(location);
+        let completion = self.task.begin(file.read_request(&extent));
         Some(async move {
-            let FileDone::Read { buffer } = answer.await? else {
+            let FileDone::Read { buffer } = completion.await? else {
                 unreachable!("the request was a read")
             };
             Ok(file
@@ -248,6 +235,7 @@ impl Drop for Adopter {
             .values_mut()
             .filter(|segment| segment.is_loading)
         {
+            // The files exist already, so they count even beyond the limit.
             state.space.take(segment.file_bytes, true);
             state.stats.file_bytes += u64::from(segment.file_bytes);
             segment.is_loading = false;
@@ -255,6 +243,18 @@ impl Drop for Adopter {
             state.needs_review = true;
         }
     }
+}
+
+/// Gives a dry run's shard a log without a limit or a driver, so that cold data need not fit in
+/// memory.
+fn attach_dry_run_log(shard: &mut Shard) {
+    let space = Arc::new(SpillSpace::new(u64::MAX, 1));
+    let log = SpillLog::new(space, 0, DRY_RUN_BUFFER_BYTES);
+    let options = SpillOptions {
+        spills_all: false,
+        copies_bytes_max: DRY_RUN_BUFFER_BYTES,
+    };
+    shard.attach_spill(Arc::new(log), options);
 }
 
 /// The end of an entry whose location has not been validated.

@@ -3,9 +3,14 @@
 //! A damaged entry stays in the log, and requests for it keep waiting, until its owner releases it.
 //! The shard searches its keys for the owner and evicts it if the policy allows. An entry that
 //! outlives a whole search belongs to data that must not be lost.
+//!
+//! For example, a `GET` waits for entry 7, whose checksum is wrong. Under `allkeys-lru`, the search
+//! finds its key and evicts it. That is logged, releases the entry and cancels the read, and the
+//! `GET` then finds no key. Under `noeviction`, entry 7 remains, and the server stops.
 
 use super::SpillLog;
-use super::log::{State, read_error};
+use super::log::read_error;
+use super::state::State;
 use shards::Shard;
 use shards::cold::{DamageLog, DamageSearch, SpillId};
 use std::collections::BTreeSet;
@@ -67,9 +72,13 @@ impl DamageHandler {
         now_ms: u64,
     ) -> Result<(), String> {
         let Some(shard) = shard else { return Ok(()) };
-        if self.response.replace(response) != Some(response) {
-            let damage_log =
-                (response != DamageResponse::Stop).then(|| log.clone() as Arc<dyn DamageLog>);
+        if self.response != Some(response) {
+            self.response = Some(response);
+            // With a damage log, a blocking read reports damage instead of stopping the server.
+            let damage_log: Option<Arc<dyn DamageLog>> = match response {
+                DamageResponse::Evict | DamageResponse::Postpone => Some(log.clone()),
+                DamageResponse::Stop => None,
+            };
             shard.set_damage_log(damage_log, response == DamageResponse::Postpone);
         }
         let Some(search) = &mut self.search else {
@@ -78,18 +87,15 @@ impl DamageHandler {
         let is_over = match response {
             DamageResponse::Evict => shard.search_damaged(&mut search.position, now_ms),
             DamageResponse::Postpone => false,
+            // Nothing may be evicted, so there is no need to find the owners.
             DamageResponse::Stop => true,
         };
         if is_over {
             let state = log.lock();
             if let Some(id) = search.wanted.intersection(&state.damaged).next() {
                 let segment = &state.segments[&state.location(*id).segment];
-                return Err(read_error(
-                    segment
-                        .damage
-                        .as_deref()
-                        .expect("a damaged entry is never moved"),
-                ));
+                let why = segment.damage.as_deref();
+                return Err(read_error(why.expect("a damaged entry is never moved")));
             }
             self.search = None;
         }
@@ -104,6 +110,7 @@ impl State {
     pub(super) fn note_damage(&mut self, id: SpillId, why: String) {
         self.damaged.insert(id);
         let number = self.location(id).segment;
+        // Only a finished segment can be compacted.
         if self.active == Some(number) {
             self.end_segment();
         }
@@ -126,9 +133,13 @@ impl DamageLog for SpillLog {
         if self.is_damaged(id) {
             return None;
         }
-        self.read_blocking(id)
-            .map_err(|why| self.lock_for_work().note_damage(id, why))
-            .ok()
+        match self.read_blocking(id) {
+            Ok(value) => Some(value),
+            Err(why) => {
+                self.lock_for_work().note_damage(id, why);
+                None
+            }
+        }
     }
 
     fn is_damaged(&self, id: SpillId) -> bool {

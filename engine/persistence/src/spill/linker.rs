@@ -3,6 +3,11 @@
 //! The snapshot refers to a segment only once it is linked, synced and read back. It copies the
 //! values of any other segment, so a failure here costs only time, and compaction never waits for a
 //! snapshot.
+//!
+//! Requests and compaction go on at every `await`. Suppose that segment 3 is linked, and compaction
+//! then moves its entries to segment 9 and deletes it. Entries that the snapshot has already
+//! written refer to its own link, which keeps the file. Later ones are found in segment 9, and are
+//! copied unless that is linked too.
 
 use super::SpillLog;
 use super::segment::{SegmentFile, stored_bytes};
@@ -28,10 +33,12 @@ pub(crate) struct Linker {
     folder: PathBuf,
     /// Read back even the segments that an earlier snapshot has verified.
     verifies_all: bool,
-    /// The numbers of the segments that were tried, and of those that remain of the last listing.
+    /// The numbers of the segments that have been queued.
     tried: BTreeSet<u32>,
+    /// Those that have yet to be linked.
     queue: Vec<u32>,
     has_warned: bool,
+    /// The links that exist in `folder`, by segment number.
     linked: BTreeMap<u32, LinkedSegment>,
     /// The bytes that the current section refers to, by segment.
     section: BTreeMap<u32, u64>,
@@ -52,18 +59,18 @@ impl Linker {
         if ends_segment {
             log.lock_for_work().end_segment();
         }
-        let (tried, queue, linked, section, used) = Default::default();
+
         Linker {
             task,
             log,
             folder,
             verifies_all,
-            tried,
-            queue,
+            tried: BTreeSet::new(),
+            queue: Vec::new(),
             has_warned: false,
-            linked,
-            section,
-            used,
+            linked: BTreeMap::new(),
+            section: BTreeMap::new(),
+            used: Links::default(),
         }
     }
 
@@ -72,17 +79,7 @@ impl Linker {
     /// snapshot.
     pub(crate) async fn link_next(&mut self, out: &mut Vec<u8>) -> bool {
         if self.queue.is_empty() {
-            let state = self.log.lock();
-            let eligible = state
-                .finished_segments()
-                .filter(|(_, segment)| segment.live_bytes > 0 && state.may_share(segment));
-            let numbers = eligible.map(|(number, _)| number).chain(
-                state
-                    .active
-                    .filter(|_| spill_bug(SpillBug::OpenSegmentLinked)),
-            );
-            self.queue
-                .extend(numbers.filter(|number| self.tried.insert(*number)));
+            self.queue_untried();
         }
         if let Some(number) = self.queue.pop() {
             self.link(number, out).await;
@@ -90,25 +87,52 @@ impl Linker {
         !self.queue.is_empty()
     }
 
+    fn queue_untried(&mut self) {
+        let state = self.log.lock();
+        let eligible = state
+            .finished_segments()
+            .filter(|(_, segment)| segment.live_bytes > 0 && state.may_share(segment))
+            .map(|(number, _)| number);
+        let unfinished = state
+            .active
+            .filter(|_| spill_bug(SpillBug::OpenSegmentLinked));
+        for number in eligible.chain(unfinished) {
+            if self.tried.insert(number) {
+                self.queue.push(number);
+            }
+        }
+    }
+
+    /// Makes a segment usable by the snapshot, and appends its item to `out`. Returns `None` if its
+    /// values must be copied instead.
     async fn link(&mut self, number: u32, out: &mut Vec<u8>) -> Option<()> {
-        let (source, file, is_durable) = self
-            .log
-            .lock()
-            .segments
-            .get(&number)
-            .map(|found| (found.file.clone(), found.as_linked(), found.is_durable))?;
+        let (source, file, is_durable) = {
+            let state = self.log.lock();
+            // It may have been deleted since it was queued.
+            let segment = state.segments.get(&number)?;
+            (
+                segment.file.clone(),
+                segment.as_linked(),
+                segment.is_durable,
+            )
+        };
         let path = self.folder.join(file.name());
         self.create_link(&source, &path).await?;
+        // From here on, `finish` removes the link unless an item uses it.
         self.linked.insert(number, file);
         let is_trusted =
             (is_durable && !self.verifies_all) || spill_bug(SpillBug::OpenSegmentLinked);
         let is_sound = is_trusted
-            || self
-                .make_durable(&path, file)
-                .await
-                .inspect_err(|failure| tracing::warn!("{failure}"))
-                .unwrap_or(false);
+            || match self.make_durable(&path, file).await {
+                Ok(is_intact) => is_intact,
+                Err(failure) => {
+                    tracing::warn!("{failure}");
+                    false
+                }
+            };
+
         let state = &mut *self.log.lock_for_work();
+        // Or it may have been deleted while it was verified.
         let segment = state.segments.get_mut(&number)?;
         if !is_sound {
             tracing::warn!(
@@ -120,20 +144,21 @@ impl Linker {
             state.needs_review = true;
             return None;
         }
+        assert!(
+            segment.as_linked() == file || spill_bug(SpillBug::OpenSegmentLinked),
+            "a linked segment never changes"
+        );
         segment.is_durable = true;
         segment.is_linked = true;
-        state
-            .space
-            .retained
-            .lock()
-            .insert(file.id, segment.file_bytes.into());
-        Item::Segment(SegmentItem {
+        let file_bytes = u64::from(segment.file_bytes);
+        state.space.retained.lock().insert(file.id, file_bytes);
+        let item = SegmentItem {
             number,
             entry_bytes: segment.entry_bytes,
             file,
             key: &source.key,
-        })
-        .encode(out);
+        };
+        Item::Segment(item).encode(out);
         Some(())
     }
 
@@ -181,12 +206,10 @@ impl Linker {
 
     /// Removes the links that no counted item uses, and makes the others durable.
     pub(crate) async fn finish(&mut self) -> Result<Links, FileFailure> {
-        for unused in self
-            .linked
-            .values()
-            .filter(|file| !self.used.segments.contains(file))
-        {
-            self.task.unlink(&self.folder.join(unused.name())).await?;
+        for file in self.linked.values() {
+            if !self.used.segments.contains(file) {
+                self.task.unlink(&self.folder.join(file.name())).await?;
+            }
         }
         self.task.sync_directory(&self.folder).await?;
         Ok(std::mem::take(&mut self.used))
@@ -197,10 +220,9 @@ impl Drop for Linker {
     fn drop(&mut self) {
         let mut state = self.log.lock();
         state.is_linking = false;
-        state
-            .segments
-            .values_mut()
-            .for_each(|segment| segment.is_linked = false);
+        for segment in state.segments.values_mut() {
+            segment.is_linked = false;
+        }
     }
 }
 

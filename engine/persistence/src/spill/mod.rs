@@ -1,12 +1,27 @@
 //! The per-core spill log: files for data that does not fit in memory. See
-//! `docs/internals/spill.md`.
+//! `docs/internals/spill.md` for the invariants, and the engine's `runtime::features::spill` for
+//! the path of a request that reads a cold value.
 //!
 //! A [`SpillLog`] holds the state, and is used by whichever core has the shard. Its [`SpillDriver`]
-//! stays with the owning core and does all asynchronous I/O. A segment becomes durable only when a
-//! snapshot [links](linker) it. Each start deletes the log's own names, and [adopts](adopter) the
-//! segments of the snapshot that it loads.
+//! stays with the owning core and does all asynchronous I/O. The log is not needed for recovery:
+//! the WAL and the snapshots have all of its data.
+//!
+//! # The life of an entry
+//!
+//! | Step | Module | What happens |
+//! | --- | --- | --- |
+//! | Spill | [`policy`] | Memory is short, so the shard appends a value and keeps only its ID. |
+//! | Append | `blocks` | The value is encrypted into a block of the active segment, in memory. |
+//! | Write | `driver` | The block is written. Only then is its memory freed. |
+//! | Read | `reads` | A request prefetches the entry, waits, and then takes the value. |
+//! | Move | `compaction` | The entry is copied out of a mostly empty segment, and keeps its ID. |
+//! | Link | `linker` | A snapshot links and syncs the segment, and stores the entry's location. |
+//! | Adopt | `adopter` | A restart links the segment back, and gives the entry a new ID. |
+//! | Release | `log` | The owner frees the ID. A segment without live entries is deleted. |
 
+mod accounts;
 mod adopter;
+mod blocks;
 mod compaction;
 mod damage;
 mod driver;
@@ -18,8 +33,10 @@ mod retained;
 mod segment;
 mod slots;
 mod space;
+mod state;
 mod stats;
 
+pub use accounts::{SharedSpill, SpillReport};
 pub(crate) use adopter::Adopter;
 pub use damage::DamageResponse;
 pub use driver::SpillDriver;
@@ -41,13 +58,12 @@ pub(crate) async fn delete_files(
     task: &TaskContext,
     directory: &DataDir,
 ) -> Result<(), FileFailure> {
-    for file in task
-        .list(&directory.spill())
-        .await?
-        .iter()
-        .filter(|file| is_file_name(&file.name))
-    {
-        task.unlink(&directory.spill().join(&file.name)).await?;
+    let folder = directory.spill();
+    for file in task.list(&folder).await? {
+        // A user's file in this folder stays.
+        if is_file_name(&file.name) {
+            task.unlink(&folder.join(&file.name)).await?;
+        }
     }
     Ok(())
 }

@@ -1,4 +1,14 @@
 //! Prefetched entries, from the request to read one until its value is taken.
+//!
+//! ```text
+//! request --> queued --next_queued--> in flight --complete--> has a value --take--> gone
+//! ```
+//!
+//! [`Reads::take`] cancels a read at any earlier stage. A failed read stays incomplete until its
+//! entry is released.
+//!
+//! The log does not know who waits. It only tells the event loop when
+//! [a retry is due](Reads::take_retry), and every waiter then prefetches its entries again.
 
 use shards::cold::{Reader, SpillId};
 use std::collections::{BTreeMap, VecDeque};
@@ -8,12 +18,12 @@ const CHARGE_BYTES_MIN: usize = 512;
 /// Periodic ticks after which a value that has not been requested again is dropped.
 const IDLE_TICKS_MAX: u8 = 10;
 
-/// Waiters ask again once this fraction of the incomplete reads is done. Each asks for all its
+/// Waiters retry once this fraction of the incomplete reads is done. Each prefetches all its
 /// values, so doing it after every read would take quadratic time.
-const NEWS_DIVISOR: usize = 4;
+const RETRY_DIVISOR: usize = 4;
 
-/// Names one read. An ID alone does not, because it may be released and reused while the read is in
-/// flight.
+/// Names one read. An entry's ID alone does not: entry 7 may be released while its read is in
+/// flight, and a new entry 7 be requested. The old completion then has the wrong serial number.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadId {
     pub(super) entry: SpillId,
@@ -36,11 +46,13 @@ pub(super) struct Reads {
     queue: VecDeque<ReadId>,
     /// By [`Reader`].
     charged_bytes: [usize; 2],
+    /// Reads without a value.
     incomplete: usize,
+    /// That of the newest read.
     serial: u64,
-    /// Reads that have completed or were cancelled since [`Reads::take_news`] last returned `true`.
-    news: usize,
-    /// It has done so since the last tick.
+    /// Reads that have completed or were cancelled since the last retry.
+    ended: usize,
+    /// There has been a retry since the last tick.
     has_retried: bool,
 }
 
@@ -56,37 +68,39 @@ impl Reads {
         Some(read.value.is_some())
     }
 
-    /// Queues a read if the reader's budget allows it. Returns whether any read is incomplete, so
-    /// that there will be news.
+    /// Whether a read has yet to end, so that a retry will follow.
+    pub(super) fn has_incomplete(&self) -> bool {
+        self.incomplete > 0
+    }
+
+    /// Queues a read of an entry that has none, if the reader's budget allows it.
     pub(super) fn request(
         &mut self,
         entry: SpillId,
         len: usize,
         reader: Reader,
         budget_bytes: usize,
-    ) -> bool {
-        let charged = &mut self.charged_bytes[reader as usize];
+    ) {
+        let charged_bytes = &mut self.charged_bytes[reader as usize];
         let charge_bytes = len.max(CHARGE_BYTES_MIN);
-        if *charged == 0 || *charged + charge_bytes <= budget_bytes {
-            *charged += charge_bytes;
-            self.serial += 1;
-            self.incomplete += 1;
-            self.reads.insert(
-                entry,
-                Read {
-                    serial: self.serial,
-                    reader,
-                    charge_bytes,
-                    idle_ticks: 0,
-                    value: None,
-                },
-            );
-            self.queue.push_back(ReadId {
-                entry,
-                serial: self.serial,
-            });
+        // A first read is always allowed, since an entry may be larger than the whole budget.
+        if *charged_bytes > 0 && *charged_bytes + charge_bytes > budget_bytes {
+            return;
         }
-        self.incomplete > 0
+        *charged_bytes += charge_bytes;
+        self.serial += 1;
+        self.incomplete += 1;
+        let serial = self.serial;
+        let read = Read {
+            serial,
+            reader,
+            charge_bytes,
+            idle_ticks: 0,
+            value: None,
+        };
+        let earlier = self.reads.insert(entry, read);
+        debug_assert!(earlier.is_none(), "an entry has one read at a time");
+        self.queue.push_back(ReadId { entry, serial });
     }
 
     /// The next read to submit.
@@ -108,21 +122,22 @@ impl Reads {
 
     /// Stores the result of a read that [is wanted](Reads::is_wanted).
     pub(super) fn complete(&mut self, id: ReadId, value: Vec<u8>) {
-        self.reads
-            .get_mut(&id.entry)
-            .expect("the read is wanted")
-            .value = Some(value);
+        let read = self.reads.get_mut(&id.entry).expect("the read is wanted");
+        debug_assert_eq!(read.serial, id.serial, "a cancelled read is not used");
+        debug_assert!(read.value.is_none(), "a read completes once");
+        read.value = Some(value);
         self.incomplete -= 1;
-        self.news += 1;
+        self.ended += 1;
     }
 
     /// Takes an entry's value if it is here, and otherwise cancels its read.
     pub(super) fn take(&mut self, entry: SpillId) -> Option<Vec<u8>> {
         let read = self.reads.remove(&entry)?;
         self.charged_bytes[read.reader as usize] -= read.charge_bytes;
+        // A cancellation counts as an end too: the waiters of a deleted key can run now.
         if read.value.is_none() {
             self.incomplete -= 1;
-            self.news += 1;
+            self.ended += 1;
         }
         read.value
     }
@@ -134,16 +149,19 @@ impl Reads {
         }
     }
 
-    /// Whether those who wait should ask again.
-    pub(super) fn take_news(&mut self) -> bool {
-        let is_due =
-            self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0;
-        self.has_retried |= is_due;
-        is_due
+    /// Whether the waiters should retry. Resets the count of ended reads if so.
+    pub(super) fn take_retry(&mut self) -> bool {
+        if self.ended == 0 || self.ended < self.incomplete / RETRY_DIVISOR {
+            return false;
+        }
+        self.ended = 0;
+        self.has_retried = true;
+        true
     }
 
+    /// Drops the values that no waiter has prefetched again for a while.
     pub(super) fn tick(&mut self) {
-        // A value is not idle while its waiter has had no reason to ask again.
+        // A value is not idle while its waiter has had no reason to retry.
         if !std::mem::take(&mut self.has_retried) && self.incomplete > 0 {
             return;
         }
@@ -156,8 +174,9 @@ impl Reads {
     fn drop_values(&mut self, mut is_unused: impl FnMut(&mut Read) -> bool) {
         self.reads.retain(|_, read| {
             let is_dropped = read.value.is_some() && is_unused(read);
-            self.charged_bytes[read.reader as usize] -=
-                if is_dropped { read.charge_bytes } else { 0 };
+            if is_dropped {
+                self.charged_bytes[read.reader as usize] -= read.charge_bytes;
+            }
             !is_dropped
         });
     }
@@ -168,18 +187,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiters_ask_again_a_logarithmic_number_of_times() {
+    fn waiters_retry_a_logarithmic_number_of_times() {
         let mut reads = Reads::default();
         let mut retries = 0;
-        let mut has_news = false;
-        (0..10_000).for_each(|entry| {
-            assert!(reads.request(SpillId(entry), 1, Reader::Request, usize::MAX))
-        });
+        let mut is_retry_due = false;
+        for entry in 0..10_000 {
+            reads.request(SpillId(entry), 1, Reader::Request, usize::MAX);
+            assert!(reads.has_incomplete());
+        }
         while let Some(id) = reads.next_queued() {
             reads.complete(id, Vec::new());
-            has_news = reads.take_news();
-            retries += usize::from(has_news);
+            is_retry_due = reads.take_retry();
+            retries += usize::from(is_retry_due);
         }
-        assert!(has_news && retries < 50, "{retries}");
+        assert!(is_retry_due && retries < 50, "{retries}");
+    }
+
+    #[test]
+    fn a_cancelled_read_does_not_serve_the_next_owner_of_its_id() {
+        let mut reads = Reads::default();
+        reads.request(SpillId(7), 1, Reader::Request, usize::MAX);
+        let old = reads.next_queued().unwrap();
+        assert_eq!(reads.take(SpillId(7)), None);
+        assert!(reads.take_retry(), "the waiters learn of the cancellation");
+        reads.request(SpillId(7), 1, Reader::Request, usize::MAX);
+        let new = reads.next_queued().unwrap();
+        assert!(!reads.is_wanted(old) && reads.is_wanted(new));
+    }
+
+    #[test]
+    fn only_a_first_read_may_exceed_the_budget_of_its_reader() {
+        let mut reads = Reads::default();
+        reads.request(SpillId(1), 2000, Reader::Request, 1000);
+        reads.request(SpillId(2), 1, Reader::Request, 1000);
+        reads.request(SpillId(3), 1, Reader::Background, 1000);
+        let states = [1, 2, 3].map(|entry| reads.is_complete(SpillId(entry)));
+        assert_eq!(states, [Some(false), None, Some(false)]);
     }
 }

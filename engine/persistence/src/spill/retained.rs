@@ -27,9 +27,13 @@ pub(crate) async fn note_snapshots(task: &TaskContext, folder: &Path) {
     let mut segments = BTreeMap::new();
     while let Some(next) = folders.pop() {
         for file in task.list(&next).await.unwrap_or_default() {
-            segments
-                .extend(LinkedSegment::of_name(&file.name).map(|segment| (segment.id, file.bytes)));
-            folders.extend((file.is_directory && next == folder).then(|| next.join(file.name)));
+            if let Some(segment) = LinkedSegment::of_name(&file.name) {
+                segments.insert(segment.id, file.bytes);
+            }
+            // Snapshots have no deeper folders.
+            if file.is_directory && next == folder {
+                folders.push(next.join(file.name));
+            }
         }
     }
     *log.lock().space.retained.lock() = segments;
@@ -41,11 +45,10 @@ pub fn snapshot_only_bytes<'a>(
     logs: impl Iterator<Item = &'a SpillLog>,
 ) -> u64 {
     let mut segments = space.retained.lock().clone();
-    logs.for_each(|log| {
-        log.lock()
-            .segments
-            .values()
-            .for_each(|segment| _ = segments.remove(&segment.id))
-    });
+    for log in logs {
+        for segment in log.lock().segments.values() {
+            segments.remove(&segment.id);
+        }
+    }
     segments.values().sum()
 }

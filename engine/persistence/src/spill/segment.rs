@@ -5,7 +5,7 @@
 //! offset, so the tag also detects a damaged, misplaced or missing write.
 
 use base::fault_injection::{SpillBug, spill_bug};
-use netio::{Aligned, BlockingFile, FileId};
+use netio::{Aligned, BlockingFile, FileId, FileRequest};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use shards::cold::{Location, SpillId};
 use shards::wal::LinkedSegment;
@@ -14,6 +14,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 const SUFFIX: &str = ".spill";
+/// The length of a segment's key.
+pub(super) const KEY_BYTES: usize = 32;
+/// A full list of entries grows by this fraction, plus a few. Doubling would waste up to four bytes
+/// per entry.
+const ENTRIES_GROWTH_DIVISOR: usize = 8;
+const ENTRIES_GROWTH_MIN: usize = 16;
 
 /// The name of a segment in the spill folder.
 pub(super) fn file_name(core: u16, number: u32) -> String {
@@ -41,6 +47,7 @@ pub(super) struct Segment {
     pub(super) file_bytes: u32,
     /// The offset of the next entry.
     pub(super) end: u32,
+    /// The size of its live entries.
     pub(super) live_bytes: u32,
     /// The size of all its entries, including deleted ones.
     pub(super) entry_bytes: u32,
@@ -50,8 +57,9 @@ pub(super) struct Segment {
     pub(super) damage: Option<String>,
     /// The IDs that its entries have had. Some may have been released or reused.
     pub(super) entries: Vec<SpillId>,
-    /// Its [`LinkedSegment::id`], and the checksum of its closed blocks.
+    /// Its [`LinkedSegment::id`], which is the same in all snapshots.
     pub(super) id: u64,
+    /// The checksum of its closed blocks.
     pub(super) crc32c: u32,
     /// It has been synced and read back.
     pub(super) is_durable: bool,
@@ -95,8 +103,8 @@ impl Segment {
     /// Counts a live entry that takes `stored` bytes.
     pub(super) fn add(&mut self, id: SpillId, stored: u32) {
         if self.entries.len() == self.entries.capacity() {
-            // Doubling would waste up to four bytes per entry.
-            self.entries.reserve_exact(self.entries.len() / 8 + 16);
+            let growth = self.entries.len() / ENTRIES_GROWTH_DIVISOR + ENTRIES_GROWTH_MIN;
+            self.entries.reserve_exact(growth);
         }
         self.entries.push(id);
         self.live_bytes += stored;
@@ -109,7 +117,7 @@ pub(super) struct SegmentFile {
     pub(super) path: PathBuf,
     pub(super) align_bytes: u32,
     blocking: Arc<dyn BlockingFile>,
-    pub(super) key: [u8; 32],
+    pub(super) key: [u8; KEY_BYTES],
     cipher: LessSafeKey,
 }
 
@@ -119,7 +127,7 @@ impl SegmentFile {
         path: PathBuf,
         align_bytes: u32,
         blocking: Arc<dyn BlockingFile>,
-        key: &[u8; 32],
+        key: &[u8; KEY_BYTES],
     ) -> SegmentFile {
         let cipher = LessSafeKey::new(
             UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"),
@@ -143,10 +151,8 @@ impl SegmentFile {
             Aad::empty(),
             &mut out[from..],
         );
-        out.extend_from_slice(
-            tag.expect("an entry is far below the cipher's limit")
-                .as_ref(),
-        );
+        let tag = tag.expect("an entry is far below the cipher's limit");
+        out.extend_from_slice(tag.as_ref());
     }
 
     /// The value of an entry. `bytes` were read from the offset `at`. The error is a message for
@@ -158,10 +164,11 @@ impl SegmentFile {
         at: u32,
     ) -> Result<Vec<u8>, String> {
         let from = (location.offset - at) as usize;
-        let stored = bytes.get(from..from + stored_bytes(location.len) as usize);
-        let mut value = stored
-            .ok_or_else(|| self.damage(location.offset, "the file is truncated"))?
-            .to_vec();
+        let end = from + stored_bytes(location.len) as usize;
+        let Some(stored) = bytes.get(from..end) else {
+            return Err(self.damage(location.offset, "the file is truncated"));
+        };
+        let mut value = stored.to_vec();
         let opened = self
             .cipher
             .open_in_place(nonce_of(location.offset), Aad::empty(), &mut value);
@@ -173,9 +180,19 @@ impl SegmentFile {
     }
 
     /// The aligned range of the file that holds an entry.
-    pub(super) fn extent(&self, Location { offset, len, .. }: Location) -> Range<u32> {
-        offset - offset % self.align_bytes
-            ..(offset + stored_bytes(len)).next_multiple_of(self.align_bytes)
+    pub(super) fn extent(&self, location: Location) -> Range<u32> {
+        let start = location.offset - location.offset % self.align_bytes;
+        let end = location.offset + stored_bytes(location.len);
+        start..end.next_multiple_of(self.align_bytes)
+    }
+
+    /// An asynchronous read of an aligned range.
+    pub(super) fn read_request(&self, extent: &Range<u32>) -> FileRequest {
+        FileRequest::Read {
+            file: self.id,
+            at: extent.start.into(),
+            buffer: buffer_for(extent),
+        }
     }
 
     /// Reads an entry on the calling thread.
@@ -194,7 +211,7 @@ impl SegmentFile {
 }
 
 /// A buffer to read `extent` into.
-pub(super) fn buffer_for(extent: &Range<u32>) -> Aligned {
+fn buffer_for(extent: &Range<u32>) -> Aligned {
     let mut buffer = Aligned::with_capacity(extent.len());
     buffer.resize(extent.len());
     buffer

@@ -4,8 +4,10 @@
 use shards::cold::{Location, SpillId};
 
 const CHUNK_LEN: usize = 4096;
-/// The segment number of a free slot, whose offset is the next free slot.
+/// The segment number of a free slot. Free slots form a list, linked through their offsets, so that
+/// a slot takes only the 12 bytes of a location.
 const FREE: u32 = u32::MAX;
+/// The end of that list.
 const NONE: u32 = u32::MAX;
 
 /// Grows in chunks, so that no insert copies the table.
@@ -34,17 +36,22 @@ impl Slots {
 
     /// The ID that [`Slots::insert`] will return, or `None` if all are in use.
     pub(super) fn next_id(&self) -> Option<SpillId> {
-        let fresh = (self.len < NONE as usize).then_some(self.len as u32);
-        (self.first_free != NONE)
-            .then_some(self.first_free)
-            .or(fresh)
-            .map(SpillId)
+        if self.first_free != NONE {
+            Some(SpillId(self.first_free))
+        } else if self.len < NONE as usize {
+            // No slot is free, so the IDs in use are exactly those below `len`.
+            Some(SpillId(self.len as u32))
+        } else {
+            None
+        }
     }
 
     pub(super) fn insert(&mut self, location: Location) -> SpillId {
         let id = self.next_id().expect("the caller checked for a free ID");
         if self.first_free != NONE {
-            self.first_free = std::mem::replace(self.slot_mut(id), location).offset;
+            let free = std::mem::replace(self.slot_mut(id), location);
+            debug_assert_eq!(free.segment, FREE, "the list has only free slots");
+            self.first_free = free.offset;
         } else {
             if self.len.is_multiple_of(CHUNK_LEN) {
                 self.chunks.push(Vec::with_capacity(CHUNK_LEN));
@@ -72,16 +79,15 @@ impl Slots {
     }
 
     pub(super) fn remove(&mut self, id: SpillId) -> Location {
-        let old = self.replace(
-            id,
-            Location {
-                segment: FREE,
-                offset: self.first_free,
-                len: 0,
-            },
-        );
+        let free = Location {
+            segment: FREE,
+            offset: self.first_free,
+            len: 0,
+        };
+        let old = self.replace(id, free);
         self.first_free = id.0;
         self.len -= 1;
+        // This is the only time that the table can shrink, because owners keep their IDs.
         if self.len == 0 {
             *self = Slots::new();
         }

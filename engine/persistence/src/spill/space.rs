@@ -1,4 +1,12 @@
 //! The disk limit, which all cores share, and the sizes that follow from it.
+//!
+//! | Threshold | Value | Beyond it |
+//! | --- | --- | --- |
+//! | Live entries | 3/4 of the limit | The log is full, and `maxmemory-policy` applies. |
+//! | Files | The limit minus two reserves | Compaction is urgent. |
+//! | Files | The limit minus one reserve | Only compaction may write. |
+//!
+//! The reserve guarantees that a compaction has a segment to copy into.
 
 use super::retained::Retained;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +27,9 @@ pub struct SpillSpace {
     /// The size of one write.
     pub(super) block_bytes: u32,
     pub(super) entry_bytes_max: u32,
+    /// What the files of all logs have taken of the limit.
     file_bytes: AtomicU64,
+    /// By core.
     accounts: Box<[Account]>,
     pub(super) retained: Retained,
 }
@@ -35,9 +45,11 @@ struct Account {
 impl SpillSpace {
     /// `limit_bytes` for the logs of `core_count` cores.
     pub fn new(limit_bytes: u64, core_count: u16) -> SpillSpace {
-        let segment_bytes = (limit_bytes / u64::from(core_count) / SEGMENTS_PER_CORE_MIN)
-            .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        let segment_bytes = (segment_bytes - segment_bytes % SEGMENT_BYTES_MIN) as u32;
+        let core_bytes = limit_bytes / u64::from(core_count);
+        let wanted_bytes =
+            (core_bytes / SEGMENTS_PER_CORE_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        // A multiple of the minimum is aligned for direct I/O.
+        let segment_bytes = (wanted_bytes - wanted_bytes % SEGMENT_BYTES_MIN) as u32;
         SpillSpace {
             limit_bytes,
             segment_bytes,
@@ -72,17 +84,18 @@ impl SpillSpace {
 
     /// Every core may be compacting, and extend its new segment by one entry.
     fn reserve_bytes(&self) -> u64 {
-        self.accounts.len() as u64 * u64::from(self.segment_bytes + self.entry_bytes_max)
-            + u64::from(self.segment_bytes)
+        let core_bytes = u64::from(self.segment_bytes + self.entry_bytes_max);
+        self.accounts.len() as u64 * core_bytes + u64::from(self.segment_bytes)
     }
 
     /// Takes space for a file, unless that would exceed the limit and `may_exceed` is false.
     pub(super) fn take(&self, bytes: u32, may_exceed: bool) -> bool {
-        let add = |used: u64| {
-            Some(used + u64::from(bytes)).filter(|total| may_exceed || *total <= self.limit_bytes)
-        };
         let mut used = self.file_bytes.load(Relaxed);
-        while let Some(total) = add(used) {
+        loop {
+            let total = used + u64::from(bytes);
+            if total > self.limit_bytes && !may_exceed {
+                return false;
+            }
             match self
                 .file_bytes
                 .compare_exchange_weak(used, total, Relaxed, Relaxed)
@@ -91,7 +104,6 @@ impl SpillSpace {
                 Err(current) => used = current,
             }
         }
-        false
     }
 
     pub(super) fn give_back(&self, bytes: u32) {

@@ -157,7 +157,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         let memory = (self.publish_charged_memory(), max);
-        let (used, max) = if self.shared.spill.has_relief() {
+        let (used, max) = if self.shared.spill.can_spill() {
             self.shared.spill.add_to(memory)
         } else {
             memory

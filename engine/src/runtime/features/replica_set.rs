@@ -362,7 +362,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn report_profile(&self) {
         let shared = &self.shared;
         let unspillable_bytes =
-            (!shared.spill.has_relief()).then(|| shared.memory_accounts.charged_bytes() as u64);
+            (!shared.spill.can_spill()).then(|| shared.memory_accounts.charged_bytes() as u64);
         let now_s = (self.now.wall.0 / 1000) as i64;
         let has_expired_certificate = shared
             .certificates
