@@ -1,7 +1,8 @@
 //! Released methods of the lock table that the engine no longer calls.
 
 use super::messages::{Waiter, current_task, released_waiter};
-use crate::txn::locks::{Busy, KeyLocks, LockRequest, LockScope, ShardTask};
+use crate::txn::locks::{Busy, KeyLocks, LockRequest, LockScope};
+use crate::txn::task::ShardTask;
 use ::base::request::{DbKey, ForwardedRequest, Request, TxnId};
 use ::base::slot_map::CoreId;
 use netio::ConnId;

@@ -45,7 +45,7 @@ pub(crate) enum CommitWaiter {
     /// This core's output for the one-hop transaction in a slot of the given core.
     Part(CoreId, usize, Vec<u8>),
     /// This core's part of a cross-shard reply.
-    Settled(TxnId, Vec<u8>),
+    Committed(TxnId, Vec<u8>),
 }
 
 /// One core's commit waiters. Bounded indirectly: connections limit their pending replies, requests

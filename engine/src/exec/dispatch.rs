@@ -12,8 +12,8 @@ use crate::net::client_list::Listings;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
-use crate::txn::locks::ShardTask;
 use crate::txn::multi::session::RunningExec;
+use crate::txn::task::ShardTask;
 use base::request::{ForwardedRequest, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -386,7 +386,7 @@ impl<K: Kernel> Core<K> {
             CoreMessage::Unlock(commit) => self.on_commit(*commit, None),
             CoreMessage::Commit(commit, pushes) => self.on_commit(*commit, pushes),
             CoreMessage::Committed { txn, output } => self.on_committed(txn, from, output),
-            CoreMessage::Release(txn) => self.wake_waiters(txn),
+            CoreMessage::Release(txn) => self.release_locks(txn),
             CoreMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
             CoreMessage::PartReply(slot, range) => self.on_part_reply(
                 from,

@@ -95,7 +95,7 @@ impl<K: Kernel> Core<K> {
                 CommitWaiter::Part(conn_core, slot, output) => {
                     self.send_part_reply(conn_core, slot, &output)
                 }
-                CommitWaiter::Settled(txn, reply) => self.send_message(
+                CommitWaiter::Committed(txn, reply) => self.send_message(
                     txn.core,
                     Channel::RESPONSES,
                     CoreMessage::Committed { txn, output: reply },

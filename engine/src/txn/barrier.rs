@@ -1,10 +1,16 @@
 //! Logs the parts of cross-shard writes, and runs the protocol of [`persistence::wal::barrier`]
 //! that commits them.
+//!
+//! Suppose that `MSET a 1 b 1` has a part in the WALs of cores 0 and 1, and `INCR a` follows on
+//! core 0. That core syncs, and the power fails before core 1 does. Recovery finds the `MSET`
+//! incomplete and truncates WAL 0 at its part, which also discards the `INCR`. So a sync alone must
+//! not acknowledge either command. Both replies wait for a barrier: a point in the request order up
+//! to which every core has synced its parts.
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
-use crate::txn::locks::ShardTask;
+use crate::txn::task::ShardTask;
 use base::fault_injection::{Bug, is_injected};
 use base::request::TxnId;
 use base::slot_map::CoreId;
@@ -58,9 +64,11 @@ impl Barriers {
         shared: &BarrierProgress,
         is_draining: bool,
     ) -> Option<MonotonicNs> {
+        // This core has placed the barrier in progress, and must report its sync.
         if let Some(lsn) = self.unsynced {
             return (lsn <= wal.synced()).then_some(MonotonicNs(0));
         }
+        // A reply waits for an LSN that only a barrier can commit. At shutdown, all must commit.
         let is_awaited = wal
             .needs_barrier_from()
             .is_some_and(|from| from <= wal.requested() || is_draining);
@@ -69,6 +77,7 @@ impl Barriers {
         } else {
             wal.line_due()
         };
+        // One barrier runs at a time. Its last message wakes this core.
         due.filter(|_| !shared.is_running())
     }
 
@@ -103,51 +112,56 @@ impl<K: Kernel> Core<K> {
     /// Reports this core's sync, and starts a barrier if one is due.
     pub(crate) fn poll_barriers(&mut self) {
         let synced = self.executor.journal.synced();
-        if self
+        let has_synced = self
             .txn
             .barriers
             .unsynced
             .take_if(|lsn| *lsn <= synced)
-            .is_some()
-            && self.shared.barrier.note_synced()
-        {
-            let step = BarrierStep::Safe(self.executor.journal.last_barrier().0);
-            self.placement.cores().for_each(|core| {
-                self.send_message(core, Channel::RESPONSES, CoreMessage::Barrier(step))
-            });
+            .is_some();
+        // The last core to sync announces that the barrier is complete.
+        if has_synced && self.shared.barrier.note_synced() {
+            let (number, _) = self.executor.journal.last_barrier();
+            for core in self.placement.cores() {
+                let message = CoreMessage::Barrier(BarrierStep::Safe(number));
+                self.send_message(core, Channel::RESPONSES, message);
+            }
         }
-        let due = self.txn.barriers.due(
-            &self.executor.journal,
-            &self.shared.barrier,
-            self.is_draining(),
-        );
-        if due.is_some_and(|at| at <= self.now.monotonic)
-            && self.shared.barrier.try_start(self.placement.core_count())
-        {
+        let is_draining = self.is_draining();
+        let due = self
+            .txn
+            .barriers
+            .due(&self.executor.journal, &self.shared.barrier, is_draining);
+        let is_due = due.is_some_and(|at| at <= self.now.monotonic);
+        if is_due && self.shared.barrier.try_start(self.placement.core_count()) {
             self.txn.barriers.has_written = false;
-            let step = BarrierStep::Draw(self.executor.journal.last_barrier().0 + 1);
-            self.placement.cores().for_each(|core| {
-                self.mesh
-                    .send(core, Channel::REQUESTS, CoreMessage::Barrier(step))
-            });
+            let (previous, _) = self.executor.journal.last_barrier();
+            // This core's own message goes through the mesh too, for its place in the order.
+            for core in self.placement.cores() {
+                let message = CoreMessage::Barrier(BarrierStep::Draw(previous + 1));
+                self.mesh.send(core, Channel::REQUESTS, message);
+            }
         }
     }
 
     pub(crate) fn on_barrier_step(&mut self, step: BarrierStep) {
-        let is_draw = matches!(step, BarrierStep::Draw(_));
-        // At a `Draw`, the previous barrier is complete, but its `Safe` may still be on the other
-        // channel.
-        if is_draw
-            || matches!(
-                step,
-                BarrierStep::Safe(number) if number == self.executor.journal.last_barrier().0
-            )
-        {
-            self.executor.journal.pass_line();
-            self.release_committed();
+        match step {
+            BarrierStep::Draw(_) => {
+                // A new barrier starts only after the previous one is complete, but the `Safe` for
+                // that may still be on the other channel.
+                self.complete_barrier();
+                self.schedule(ShardTask::Barrier);
+            }
+            BarrierStep::Safe(number) if number == self.executor.journal.last_barrier().0 => {
+                self.complete_barrier();
+            }
+            // A `Safe` that the next `Draw` has overtaken. No other step is sent.
+            _ => {}
         }
-        if is_draw {
-            self.schedule(ShardTask::Barrier);
-        }
+    }
+
+    /// Commits what the last barrier covers, and sends the replies that waited for it.
+    fn complete_barrier(&mut self) {
+        self.executor.journal.pass_line();
+        self.release_committed();
     }
 }

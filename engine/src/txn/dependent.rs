@@ -4,13 +4,19 @@
 //! Each shard provides [`Excerpt`]s of its keys, [`Runner::decide`] turns them into work for the
 //! shards, and [`Runner::apply_work`] executes it. The steps are the same under key locks and on
 //! transferred shards.
+//!
+//! For example, `LMOVE src dst LEFT RIGHT` gets only the ends of the lists. Its ordinary handler
+//! runs on those in a scratch shard, which yields the reply and shows that both keys change. The
+//! owner of `src` then pops, and the owner of `dst` pushes that element. So the cost does not
+//! depend on the lengths of the lists. A command that replaces a key, such as `RENAME`, sends its
+//! owner the new record instead.
 
 use crate::exec::executor::Executor;
 use crate::pubsub::group::WriteOrder;
 use crate::txn::locks::{Replacement, Work};
 use crate::txn::runner::Runner;
-use crate::txn::scheduler::named_keys;
 use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
+use crate::txn::task::named_keys;
 use base::request::{DbKey, Request};
 use base::slot_map::{CoreId, SlotMap};
 use config::durability::Level;
@@ -28,11 +34,20 @@ use std::sync::Arc;
 /// Keys and their excerpts; `None` for a missing key.
 pub(crate) type Excerpts = Vec<(DbKey, Option<Excerpt>)>;
 
+/// Whether a value is too large for an excerpt, so that the command needs its shard.
+pub(super) fn needs_shard(excerpts: &Excerpts) -> bool {
+    excerpts
+        .iter()
+        .flat_map(|(_, excerpt)| excerpt)
+        .any(Excerpt::needs_shard)
+}
+
 /// The work for each shard, and the reply as far as it is known.
 #[derive(Default)]
 pub(super) struct Decision {
     pub(super) work: BTreeMap<CoreId, Work>,
     reply: Vec<u8>,
+    /// Set if the reply is merged from those of subcommands.
     split: Option<(Arc<SplitPlan>, SplitReplies)>,
     /// Empty unless the command can cause pushes.
     pub(super) write_order: WriteOrder,
@@ -62,19 +77,15 @@ impl Decision {
 
     /// Each core runs its subcommands.
     pub(super) fn split(plan: Arc<SplitPlan>, as_group: bool, is_retry: bool) -> Decision {
+        let part = Work::Split {
+            plan: plan.clone(),
+            as_group,
+            is_retry,
+        };
         let work = plan
             .cores()
             .iter()
-            .map(|core| {
-                (
-                    *core,
-                    Work::Split {
-                        plan: plan.clone(),
-                        as_group,
-                        is_retry,
-                    },
-                )
-            })
+            .map(|core| (*core, part.clone()))
             .collect();
         Decision {
             work,
@@ -92,8 +103,10 @@ impl Decision {
             return;
         };
         self.ns += ns;
-        if self.reply.is_empty() || output[range.clone()].starts_with(b"-") {
-            self.reply = output[range].to_vec();
+        // The first reply stands, unless a participant reports an error.
+        let reply = &output[range];
+        if self.reply.is_empty() || reply.starts_with(b"-") {
+            self.reply = reply.to_vec();
         }
     }
 
@@ -119,13 +132,13 @@ pub(super) fn db_keys(request: &Request, db_count: u16) -> Vec<DbKey> {
     let mut keys: Vec<DbKey> = named_keys(request.command, request.args())
         .map(|key| (request.db, key.into()))
         .collect();
-    match (
-        validate::target_db(command, request.args(), db_count),
-        &mut keys[..],
-    ) {
-        (Ok(Some(db)), [_, target]) => target.0 = db,
-        (Ok(Some(db)), _) => keys.push((db, request.args().get(1).into())),
-        _ => {}
+    if let Ok(Some(target_db)) = validate::target_db(command, request.args(), db_count) {
+        match &mut keys[..] {
+            // `COPY`: the destination is in the other database.
+            [_, (db, _)] => *db = target_db,
+            // `MOVE`: its one key is used in both.
+            _ => keys.push((target_db, request.args().get(1).into())),
+        }
     }
     keys
 }
@@ -144,12 +157,10 @@ pub(super) fn keys_by_core(mut keys: Vec<DbKey>, slots: SlotMap) -> BTreeMap<Cor
     keys.sort_unstable();
     keys.dedup();
     let mut by_core: BTreeMap<CoreId, Vec<DbKey>> = BTreeMap::new();
-    keys.into_iter().for_each(|key| {
-        by_core
-            .entry(slots.core_of(Slot::of(&key.1)))
-            .or_default()
-            .push(key)
-    });
+    for (db, key) in keys {
+        let owner = slots.core_of(Slot::of(&key));
+        by_core.entry(owner).or_default().push((db, key));
+    }
     by_core
 }
 
@@ -160,24 +171,20 @@ fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> 
     let args = request.args();
     let is_source = key == args.get(1);
     if command.properties().transfer == Transfer::Member {
-        return Some(replaced_by(
-            request,
-            &[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)],
-        ));
+        let name = if is_source { b"SREM" } else { b"SADD" };
+        return Some(replaced_by(request, &[name, key, args.get(3)]));
     }
-    let halves = if command.spread == Spread::Move {
-        MoveApart::of(args)?
-    } else {
+    if command.spread != Spread::Move {
         return None;
+    }
+    let halves = MoveApart::of(args)?;
+    // The reply is the element that has moved.
+    let edit = if is_source {
+        halves.take()
+    } else {
+        halves.put(bulk_of(reply))
     };
-    Some(replaced_by(
-        request,
-        &if is_source {
-            halves.take()
-        } else {
-            halves.put(bulk_of(reply))
-        },
-    ))
+    Some(replaced_by(request, &edit))
 }
 
 impl<K: Kernel> Runner<'_, K> {
@@ -203,19 +210,13 @@ impl<K: Kernel> Runner<'_, K> {
         };
         if command.keys == Keys::Streams {
             let existing = existing();
-            return match streams::first_rejected(args, |key| existing.contains(key)) {
-                Some((key, args)) => Decision::run([owner(key)], &replaced_by(request, &args)),
-                None => Decision::split(
-                    Arc::new(SplitPlan::of_validated(
-                        request,
-                        rank,
-                        slots,
-                        &self.executor.shard,
-                    )),
-                    false,
-                    false,
-                ),
-            };
+            // `XREADGROUP` changes nothing if any stream fails. The owner of the first such stream
+            // produces the error.
+            if let Some((key, args)) = streams::first_rejected(args, |key| existing.contains(key)) {
+                return Decision::run([owner(key)], &replaced_by(request, &args));
+            }
+            let plan = SplitPlan::of_validated(request, rank, slots, &self.executor.shard);
+            return Decision::split(Arc::new(plan), false, false);
         }
         if command.spread == Spread::First {
             // To the owner of the first existing key, the keys of other shards look missing, which
@@ -228,13 +229,10 @@ impl<K: Kernel> Runner<'_, K> {
         }
         let started_ns = self.kernel.stamp_ns();
         let (reply, changed) = self.run_on_scratch(request, excerpts, now);
-        if changed
-            .iter()
-            .flat_map(|change| &change.record)
-            .map(Vec::len)
-            .sum::<usize>()
-            > COMMAND_BYTES_MAX
-        {
+        let records = changed.iter().flat_map(|change| &change.record);
+        let record_bytes: usize = records.map(Vec::len).sum();
+        if record_bytes > COMMAND_BYTES_MAX {
+            // Only the scratch shard has changed, so dropping its events undoes the command.
             self.executor.notices.take();
             return Decision::reply(TOO_LARGE.to_vec());
         }
@@ -242,16 +240,10 @@ impl<K: Kernel> Runner<'_, K> {
             ns: self.kernel.stamp_ns().saturating_sub(started_ns),
             ..Decision::reply(reply)
         };
-        if self
-            .shared
-            .interest
-            .may_cause_pushes(&self.executor.notices, || true)
-        {
-            decision.write_order = changed
-                .iter()
-                .map(|change| change.key.clone())
-                .zip(0..)
-                .collect();
+        let interest = &self.shared.interest;
+        if interest.may_cause_pushes(&self.executor.notices, || true) {
+            let keys = changed.iter().map(|change| change.key.clone());
+            decision.write_order = keys.zip(0..).collect();
         }
         for change in changed {
             let core = owner(&change.key);
@@ -316,9 +308,9 @@ impl<K: Kernel> Runner<'_, K> {
                         || kernel.stamp_ns(),
                     )
                 });
-                paused
-                    .into_iter()
-                    .for_each(|counts| executor.shard.resume_lookup_counts(counts));
+                if let Some(counts) = paused {
+                    executor.shard.resume_lookup_counts(counts);
+                }
             }
         }
         if self.executor.notices.is_on() {
@@ -333,6 +325,7 @@ impl Executor {
     pub(super) fn excerpts(&mut self, request: &Request, keys: &[DbKey], now: u64) -> Excerpts {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let excerpt = |(db, key): &DbKey| {
+            // On a replica, the key that a primary's write uses still existed there.
             if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
                 self.revive(*db, key, now);
             }
@@ -383,17 +376,17 @@ impl Executor {
         }
         let before = self.shard.large_bytes_of(db, key, now);
         let result = replace(&mut self.shard);
-        self.shard
-            .note_large_change(db, before, self.shard.large_bytes_of(db, key, now));
+        let after = self.shard.large_bytes_of(db, key, now);
+        self.shard.note_large_change(db, before, after);
         self.shard.sync_headroom(Some(db));
         result
     }
 
     /// Passes stored records on to the change index, the WAL, the quotas and replicas.
     pub(super) fn propagate_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
-        records
-            .iter()
-            .for_each(|record| self.shard.capture_key(record.db, &record.key));
+        for record in records {
+            self.shard.capture_key(record.db, &record.key);
+        }
         self.indexed(now, |executor| executor.log_records(records, now))
     }
 
@@ -409,21 +402,15 @@ impl Executor {
             ..
         } = &mut *self;
         let mut until = Lsn(0);
-        for (
-            nth,
-            Replacement {
+        for (index, change) in logged.iter().enumerate() {
+            let Replacement {
                 db, key, record, ..
-            },
-        ) in logged.iter().enumerate()
-        {
-            journal.store(
-                *db,
-                &shard.key(key),
-                record.as_deref(),
-                now,
-                nth + 1 < logged.len(),
-            );
-            until = until.max(journal.park_until(journal.ladder().level(*db), journal.last()));
+            } = change;
+            // The entries are atomic, so all but the last announce another.
+            let has_more = index + 1 < logged.len();
+            journal.store(*db, &shard.key(key), record.as_deref(), now, has_more);
+            let level = journal.ladder().level(*db);
+            until = until.max(journal.park_until(level, journal.last()));
         }
         if quotas.rule_writes() {
             quotas.note_moved(shard, |db| records.iter().any(|record| record.db == db));

@@ -1,12 +1,22 @@
-//! One shard's key locks, and the FIFO queue of work that waits for them.
+//! One shard's key locks, and the FIFO queue of work that waits for them or for the disk.
 //!
-//! Work arrives in the global request order (see [`base::mesh::sequencer`]). It waits if it
-//! conflicts with a lock or with an earlier waiter, and then reserves its own keys. Execution is
-//! therefore equivalent to that order, and since work only ever waits for earlier work, there is no
-//! deadlock or starvation.
+//! Work arrives in the request order (see [`base::mesh`]). It waits if it conflicts with a lock or
+//! with an earlier waiter, and then *reserves* its own keys. Execution is therefore equivalent to
+//! that order, and since work only ever waits for earlier work, there is no deadlock or starvation.
+//!
+//! For example, while a `RENAME` holds the lock on `a`, different clients send:
+//!
+//! | Request | Result |
+//! | --- | --- |
+//! | `MSET a 1 b 1` | Waits for the lock, and reserves `a` and `b` |
+//! | `GET b` | Waits behind the `MSET`, although `b` is not locked |
+//! | `GET c` | Runs at once |
+//!
+//! The `GET b` must wait because the `MSET` may have a part on another shard. Its client may have
+//! seen that part already.
 
-use crate::txn::locks::{Busy, LockScope, ShardTask};
-use crate::txn::scheduler::ordering_keys;
+use crate::txn::locks::{Busy, LockScope};
+use crate::txn::task::{ShardTask, ordering_keys};
 use base::fault_injection::{Bug, is_injected};
 use base::request::{DbKey, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
@@ -20,6 +30,7 @@ use wire::Args;
 pub struct KeyLocks {
     /// The databases in which each key is locked.
     locked: HashMap<Box<[u8]>, Vec<Db>>,
+    /// The keys of each holder. The holder of the whole-shard lock has none.
     holders: HashMap<TxnId, Vec<DbKey>>,
     /// The holder of the whole-shard lock.
     whole: Option<TxnId>,
@@ -37,9 +48,12 @@ pub struct KeyLocks {
 struct Reservations {
     /// In all databases.
     keys: HashSet<Box<[u8]>>,
+    /// Some waiter may use any key.
     whole: bool,
     clients: HashSet<(CoreId, ConnId)>,
+    /// Some waiter may log a part of a cross-shard write.
     part: bool,
+    /// A durability barrier is waiting.
     barrier: bool,
 }
 
@@ -55,6 +69,17 @@ pub(crate) struct Footprint<'a> {
     pub(crate) logs_part: bool,
 }
 
+impl Footprint<'_> {
+    /// A footprint without keys or a client.
+    pub(crate) fn of(reach: Reach) -> Self {
+        Footprint {
+            reach,
+            ..Footprint::default()
+        }
+    }
+}
+
+/// The part of the shard that a unit of work uses.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Reach {
     /// Only the listed keys.
@@ -115,35 +140,44 @@ impl KeyLocks {
         if self.whole.is_some() {
             return Err(Busy::Whole);
         }
-        if let Some(key) = scope
-            .keys()
-            .iter()
-            .find(|(db, key)| self.is_locked(*db, key))
-        {
+        let is_locked = |(db, key): &&DbKey| self.is_locked(*db, key);
+        if let Some(key) = scope.keys().iter().find(is_locked) {
             return Err(Busy::Key(key.clone()));
         }
         match scope {
             LockScope::Whole if !self.holders.is_empty() => return Err(Busy::Keys),
             LockScope::Whole => self.whole = Some(txn),
-            LockScope::Keys(keys) => keys
-                .iter()
-                .for_each(|(db, key)| self.locked.entry(key.clone()).or_default().push(*db)),
+            LockScope::Keys(keys) => {
+                for (db, key) in keys {
+                    self.locked.entry(key.clone()).or_default().push(*db);
+                }
+            }
         }
-        assert!(
-            self.holders.insert(txn, scope.keys().to_vec()).is_none(),
-            "an operation locks once per shard"
-        );
+        let earlier = self.holders.insert(txn, scope.keys().to_vec());
+        assert!(earlier.is_none(), "an operation locks once per shard");
         Ok(())
     }
 
     /// Makes barriers and whole-shard reads wait until this holder unlocks.
     pub(crate) fn mark_writer(&mut self, txn: TxnId) {
+        debug_assert!(self.is_holder(txn));
         self.writers.insert(txn);
+    }
+
+    /// Whether an operation holds a lock on this shard.
+    pub(crate) fn is_holder(&self, txn: TxnId) -> bool {
+        self.holders.contains_key(&txn)
     }
 
     /// Releases an operation's locks and returns its keys.
     pub(crate) fn unlock(&mut self, txn: TxnId) -> Vec<DbKey> {
-        self.whole.take_if(|holder| *holder == txn);
+        debug_assert!(
+            self.whole.is_none() || self.holders.len() == 1,
+            "the whole-shard lock is exclusive"
+        );
+        if self.whole == Some(txn) {
+            self.whole = None;
+        }
         self.writers.remove(&txn);
         self.request_retry();
         let keys = self.holders.remove(&txn).unwrap_or_default();
@@ -162,21 +196,24 @@ impl KeyLocks {
     /// Whether work with this footprint must wait.
     pub(crate) fn conflicts(&self, footprint: &Footprint<'_>) -> bool {
         let reserved = &self.reserved;
-        let on_keys = match footprint.reach {
+        let conflicts_on_keys = match footprint.reach {
+            // A barrier must follow every earlier cross-shard write, on all shards alike. It waits
+            // for nothing else, since it uses no key.
             Reach::Barrier => {
                 return (reserved.part || !self.writers.is_empty())
                     && !is_injected(Bug::BarrierOvertakesWrites);
             }
             _ if self.is_held_whole() => return true,
             Reach::Keys => footprint.keys.iter().any(|key| self.is_contended(key)),
+            // A holder that only reads cannot change what this sees.
             Reach::ReadsAll => !self.writers.is_empty() || !reserved.keys.is_empty(),
             Reach::WritesAll => !self.holders.is_empty() || !reserved.keys.is_empty(),
         };
-        on_keys
-            || (footprint.logs_part && reserved.barrier)
-            || footprint
-                .client
-                .is_some_and(|client| reserved.clients.contains(&client))
+        let would_overtake_barrier = footprint.logs_part && reserved.barrier;
+        let has_earlier_request = |client| reserved.clients.contains(&client);
+        conflicts_on_keys
+            || would_overtake_barrier
+            || footprint.client.is_some_and(has_earlier_request)
     }
 
     /// Appends a waiter and reserves its footprint.
@@ -186,6 +223,7 @@ impl KeyLocks {
         reserved.part |= footprint.logs_part;
         reserved.barrier |= footprint.reach == Reach::Barrier;
         reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
+        // Behind a reservation of the whole shard, everything waits anyway.
         if !reserved.whole && !is_injected(Bug::WaitersOvertaken) {
             reserved.clients.extend(footprint.client);
             reserved
@@ -201,7 +239,7 @@ impl KeyLocks {
         self.enqueue(waiter);
     }
 
-    /// Has the waiters checked again.
+    /// Has the event loop schedule all waiters again.
     pub(crate) fn request_retry(&mut self) {
         self.needs_retry = !self.queue.is_empty();
     }
@@ -257,17 +295,15 @@ mod tests {
     }
 
     fn waiter(extent: LockScope, write: bool) -> ShardTask {
-        let txn_id = txn(9);
-        let look = ReadKind::Nothing;
         ShardTask::Lock(Box::new(LockRequest {
-            joint: txn_id,
+            joint: txn(9),
             extent,
             wait: true,
             room: false,
             adds: false,
             write,
             patient: false,
-            look,
+            look: ReadKind::Nothing,
             now: 0,
         }))
     }

@@ -1,5 +1,7 @@
-//! The messages of cross-shard operations under locks, and the kinds of work that can wait for a
-//! lock.
+//! The messages of cross-shard operations under locks.
+//!
+//! The coordinator sends a [`LockRequest`] to each participant and gets a [`LockReply`]. It then
+//! sends each a [`Commit`] with its [`Work`].
 
 #[doc(hidden)]
 pub use crate::compat::messages::Waiter;
@@ -7,14 +9,11 @@ pub use crate::txn::lock_table::KeyLocks;
 #[doc(hidden)]
 pub use base::request::{DbKey, Request, TxnId};
 
-use crate::mesh::scatter_gather::CoreQuery;
 use crate::pubsub::tracking::KeysRead;
 use crate::txn::dependent::Excerpts;
 use crate::txn::multi::Transaction;
-use crate::txn::one_hop::OneHopTxn;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::split::SplitPlan;
-use base::request::{ForwardedRequest, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::ConnId;
 use persistence::wal::buffer::PartTag;
@@ -28,7 +27,7 @@ pub struct LockRequest {
     pub joint: TxnId,
     /// What to lock.
     pub extent: LockScope,
-    /// Ignored: a request always waits for its turn.
+    /// Ignored: a request always waits for conflicting locks.
     pub wait: bool,
     /// Evict keys if needed, and fail if memory is exhausted.
     pub room: bool,
@@ -89,6 +88,18 @@ pub enum ReadKind {
     Excerpts(ConnId, Transaction),
 }
 
+impl ReadKind {
+    /// The transaction that the participant must admit, if any.
+    pub(crate) fn transaction(&self) -> Option<&Transaction> {
+        match self {
+            ReadKind::Admission(_, transaction)
+            | ReadKind::Excerpts(_, transaction)
+            | ReadKind::Loan(transaction) => Some(transaction),
+            _ => None,
+        }
+    }
+}
+
 /// The response to a [`LockRequest`].
 #[derive(Debug)]
 pub struct LockReply {
@@ -107,7 +118,7 @@ pub enum LockOutcome {
     Granted(KeyView),
     /// No longer sent.
     Busy,
-    /// A memory limit or quota rejects the write.
+    /// The shard rejects the operation with this error, usually for a limit or quota.
     NoRoom(&'static [u8]),
     /// No longer sent: [`LockOutcome::NoRoom`] also reports a full disk.
     NoDisk,
@@ -190,26 +201,11 @@ pub enum Work {
     },
 }
 
-/// Work that runs on a shard in the request order, and may have to wait for a lock or the disk.
-pub(crate) enum ShardTask {
-    /// A blocking request of one of this core's own connections.
-    Blocking(ReplyHandle, u32, shards::Slot, Request),
-    /// A request forwarded by the given core, which may be this one.
-    Request(CoreId, ForwardedRequest, Request),
-    /// Another operation's lock request.
-    Lock(Box<LockRequest>),
-    /// The given core's part of a one-hop transaction.
-    Part(CoreId, Arc<OneHopTxn>),
-    /// A single-shard transaction from the given core.
-    Transaction(CoreId, ReplyHandle, Box<Transaction>),
-    /// A whole-keyspace read from the given core.
-    Query(CoreId, ReplyHandle, Box<CoreQuery>),
-    /// A durability barrier.
-    Barrier,
-    /// On a follower, replays this many batches in total.
-    Replay(u64),
-    /// A [`crate::moves::MoveMessage::Fence`].
-    Fence(u64),
+impl Work {
+    /// No change, but a response once all that the operation has read on the shard is committed.
+    pub(crate) fn acknowledge_only() -> Work {
+        Work::Store(Vec::new())
+    }
 }
 
 /// The conflict that prevents a lock.

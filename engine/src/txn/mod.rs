@@ -1,4 +1,27 @@
-//! Transactions and commands whose keys span several shards.
+//! Transactions and commands whose keys span several shards. See `docs/internals/transactions.md`.
+//!
+//! Everything here builds on the *request order* of [`base::mesh`]: the messages that a core
+//! publishes together have one position in it, on all shards. The connection's core coordinates,
+//! and takes the cheapest strategy that is correct:
+//!
+//! | Strategy | Example | Module |
+//! | --- | --- | --- |
+//! | Single shard | `MULTI` or a script on one shard | [`multi`] |
+//! | One hop, without locks | `MSET`, when no shard can reject it | `one_hop`, `split` |
+//! | Split under key locks | `MSET` in a `MULTI` with `WATCH` | `coordinator`, `split` |
+//! | Dependent, under key locks | `RENAME`, `SINTERSTORE` | `coordinator`, `dependent` |
+//! | Broadcast, under shard locks | `FLUSHALL` | `coordinator` |
+//! | Shard transfer | A script on several shards | `coordinator`, [`shard_transfer`] |
+//!
+//! On each shard, the `scheduler` runs a `task` at once or queues it in the `lock_table`. A logged
+//! write with parts in several WALs commits with a durability `barrier`.
+//!
+//! # Invariants
+//!
+//! 1. Work waits only for work that is earlier in the request order, so there is no deadlock.
+//! 2. A participant may reject an operation only while no other can have applied its part.
+//! 3. A lock holder never waits for a commit. Only its reply does.
+//! 4. A connection's requests take effect in order, even if some of them wait.
 
 mod barrier;
 pub(crate) mod coordinator;
@@ -13,6 +36,7 @@ pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;
 pub(crate) mod split;
+pub(crate) mod task;
 mod timing;
 pub mod watch;
 
@@ -21,11 +45,15 @@ use crate::scripting::host::is_function;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
-use base::request::{ReplyHandle, Request};
+use base::request::{ReplyHandle, Request, TxnId};
+use base::slot_map::CoreId;
 use coordinator::CrossShardOp;
 use one_hop::OneHop;
 use std::collections::HashMap;
 use telemetry::metrics::CommandCount;
+
+/// The largest reply buffer that is kept for reuse.
+const BUFFER_BYTES_MAX: usize = 16 * 1024;
 
 /// The transactions that one core coordinates or has suspended.
 #[derive(Default)]
@@ -57,6 +85,15 @@ impl Transactions {
         !self.operations.is_empty() || !self.one_hop.is_idle()
     }
 
+    /// An ID for a new operation or lock of core `core`, which must be this one.
+    #[inline]
+    pub(crate) fn next_id(&mut self, core: CoreId) -> TxnId {
+        TxnId {
+            core,
+            number: self.next_number(),
+        }
+    }
+
     /// The reply slots of the operations under locks, including those of closed connections.
     pub(crate) fn operation_handles(&self) -> impl Iterator<Item = ReplyHandle> {
         self.operations.values().map(|operation| operation.handle)
@@ -70,7 +107,7 @@ impl Transactions {
 
     #[inline]
     pub(crate) fn recycle_buffer(&mut self, mut buffer: Vec<u8>) {
-        if buffer.capacity() <= 16 * 1024 {
+        if buffer.capacity() <= BUFFER_BYTES_MAX {
             buffer.clear();
             self.buffers.push(buffer);
         }
@@ -84,22 +121,23 @@ impl Transactions {
     /// Kills the suspended scripts, or functions, that have not written yet.
     pub(crate) fn kill_scripts(&mut self, functions: bool) -> Killed {
         let mut killed = Killed::None;
-        for progress in self
-            .suspended
-            .iter_mut()
-            .map(|suspended| &mut suspended.progress)
-        {
+        for Suspended { progress, .. } in &mut self.suspended {
             let is_target = progress
                 .running()
                 .is_some_and(|request| is_function(request) == functions);
             let scope = &mut progress.scope;
             scope.is_killed |= is_target && !scope.has_written;
-            let this = match (is_target, scope.is_killed) {
-                (false, _) => Killed::Other,
-                (true, true) => Killed::Yes,
-                (true, false) => Killed::HasWritten,
+            let result = if !is_target {
+                Killed::Other
+            } else if scope.is_killed {
+                Killed::Yes
+            } else {
+                Killed::HasWritten
             };
-            killed = if killed == Killed::Yes { killed } else { this };
+            // The command succeeds if any script is killed.
+            if killed != Killed::Yes {
+                killed = result;
+            }
         }
         killed
     }
@@ -107,21 +145,18 @@ impl Transactions {
     /// Kills the suspended scripts, even those that have written. The caller must discard their
     /// writes.
     pub(crate) fn abort_scripts(&mut self) {
-        self.suspended
-            .iter_mut()
-            .for_each(|suspended| suspended.progress.scope.is_killed = true);
+        for suspended in &mut self.suspended {
+            suspended.progress.scope.is_killed = true;
+        }
     }
 
     /// The suspended script's request, and its run time in milliseconds.
     pub(crate) fn running_script(&self, now_ms: u64) -> Option<(Request, u64)> {
-        let progress = self
-            .suspended
+        self.suspended
             .iter()
-            .map(|suspended| &suspended.progress)
-            .find(|progress| progress.running().is_some())?;
-        Some((
-            progress.running()?.clone(),
-            now_ms.saturating_sub(progress.now),
-        ))
+            .find_map(|Suspended { progress, .. }| {
+                let request = progress.running()?.clone();
+                Some((request, now_ms.saturating_sub(progress.now)))
+            })
     }
 }

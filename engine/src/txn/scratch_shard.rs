@@ -54,19 +54,17 @@ impl<K: Kernel> Runner<'_, K> {
         } = self;
         let scratch = txn.scratch.get(executor, shared.key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
-        let targets = written_keys(
-            COMMANDS_BY_NUMBER[usize::from(request.command)],
-            request.args(),
-            request.db,
-        );
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        // The result counts against the memory of the shard that will store it.
+        let targets = written_keys(command, request.args(), request.db);
         let owner = targets
             .last()
             .map_or(0, |(_, key)| placement.core_of(Slot::of(key)).0);
         scratch.borrow_headroom(&shared.headroom, usize::from(owner));
         for ((db, key), excerpt) in excerpts {
-            excerpt
-                .iter()
-                .for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
+            if let Some(excerpt) = excerpt {
+                scratch.put_excerpt(*db, &scratch.key(key), excerpt, now);
+            }
         }
         let classes = executor.notices.classes();
         scratch.note_touched(true);
@@ -88,36 +86,37 @@ impl<K: Kernel> Runner<'_, K> {
         std::mem::swap(scratch, &mut executor.shard);
         executor.granted = granted;
 
-        let touched = scratch.take_touched();
-        scratch.note_touched(false);
-        let writes = COMMANDS_BY_NUMBER[usize::from(request.command)]
-            .flags
-            .has(Flags::WRITE);
-        let mut written: Vec<(Db, &[u8])> = touched
-            .iter()
-            .filter_map(|touch| {
-                if let Touch::Key(db, key, Fate::Written | Fate::Removed) = touch {
-                    Some((db, key))
-                } else {
-                    None
-                }
-            })
-            .collect();
-        drop_repeats(&mut written);
-        let export = |(db, key): (Db, &[u8])| Replacement {
-            db,
-            key: key.into(),
-            record: scratch.export(db, &scratch.key(key), now),
-            is_kept: false,
-        };
-        let changed = written.into_iter().filter(|_| writes).map(export).collect();
-        excerpts
-            .iter()
-            .for_each(|((db, key), _)| _ = scratch.delete(*db, &scratch.key(key), now));
+        let changed = take_changes(scratch, command.flags.has(Flags::WRITE), now);
+        for ((db, key), _) in excerpts {
+            scratch.delete(*db, &scratch.key(key), now);
+        }
         // Nothing else frees this shard's deleted collections.
         scratch.tick(now, usize::MAX);
         (reply, changed)
     }
+}
+
+/// Stops noting changes, and returns the new record of each key that was written or removed. What a
+/// command without `writes` has changed, such as a cached count, is not stored.
+fn take_changes(scratch: &mut Shard, writes: bool, now: u64) -> Vec<Replacement> {
+    let touched = scratch.take_touched();
+    scratch.note_touched(false);
+    if !writes {
+        return Vec::new();
+    }
+    let written_key = |touch| match touch {
+        Touch::Key(db, key, Fate::Written | Fate::Removed) => Some((db, key)),
+        _ => None,
+    };
+    let mut written: Vec<(Db, &[u8])> = touched.iter().filter_map(written_key).collect();
+    drop_repeats(&mut written);
+    let export = |(db, key): (Db, &[u8])| Replacement {
+        db,
+        key: key.into(),
+        record: scratch.export(db, &scratch.key(key), now),
+        is_kept: false,
+    };
+    written.into_iter().map(export).collect()
 }
 
 /// An empty shard that hashes keys as the real ones do.

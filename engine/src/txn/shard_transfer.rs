@@ -7,6 +7,11 @@
 //!
 //! Meanwhile the owner's event loop still sends replies and writes its WAL, but grants no locks.
 //! Requests wait for the lock, and shard queries wait here. Scans and expiry are suspended.
+//!
+//! For example, a script on core 0 uses keys of cores 1 and 2. Each core grants its lock by sending
+//! its shard, and keeps an empty placeholder. Core 0 swaps the right shard into its executor for
+//! each call. The writes go into a *transcript* that travels with the shard, and its owner appends
+//! that to its WAL as one part of a cross-shard write.
 
 mod commands;
 
@@ -78,15 +83,13 @@ impl TransferredShard {
     /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL
     /// transcript is always one group.
     pub(crate) fn begin_groups(shards: &mut [CoreShard]) {
-        shards
-            .iter_mut()
-            .for_each(|(_, transferred)| transferred.effects.begin_group());
-        WalBuffer::share_refusal(
-            shards
-                .iter_mut()
-                .map(|(_, transferred)| &mut transferred.transcript)
-                .collect(),
-        );
+        let mut transcripts = Vec::with_capacity(shards.len());
+        for (_, transferred) in shards {
+            transferred.effects.begin_group();
+            transcripts.push(&mut transferred.transcript);
+        }
+        // A script's writes must be refused on all of its shards or on none.
+        WalBuffer::share_refusal(transcripts);
     }
 
     /// Ends the atomic group.
@@ -129,9 +132,8 @@ impl TransferredShard {
         std::mem::swap(&mut self.effects, &mut executor.effects);
         executor.quotas.toggle_other_shard();
         // The shard's owner may have adopted a link or sink before this core.
-        executor
-            .quotas
-            .set_rules(executor.quotas.rule_writes() || executor.shard.tracks_changes());
+        let has_rules = executor.quotas.rule_writes() || executor.shard.tracks_changes();
+        executor.quotas.set_rules(has_rules);
     }
 }
 
@@ -151,7 +153,7 @@ pub(crate) struct ShardTransfer {
     /// Queries deferred until the shard returns.
     queries: Vec<(CoreId, ReplyHandle, CoreQuery)>,
     /// Deferred replication messages.
-    notes: Vec<(CoreId, PsyncMessage)>,
+    psync_messages: Vec<(CoreId, PsyncMessage)>,
     /// An iteration skipped its shard work during the transfer.
     is_behind: bool,
 }
@@ -171,10 +173,12 @@ impl ShardTransfer {
             shard.share_layouts(executor.shard.layouts());
             shard
         });
-        assert!(
-            !std::mem::replace(&mut self.is_transferred, true),
-            "the whole-shard lock is exclusive"
+        assert!(!self.is_transferred, "the whole-shard lock is exclusive");
+        debug_assert!(
+            executor.holds.is_held_whole(),
+            "no request may see the placeholder"
         );
+        self.is_transferred = true;
         executor.metrics.shard_transfers += 1;
         self.since = now.monotonic;
         Box::new(TransferredShard {
@@ -222,8 +226,8 @@ impl ShardTransfer {
     }
 
     /// Defers a replication message until the shard returns.
-    pub(crate) fn defer_psync_message(&mut self, from: CoreId, note: PsyncMessage) {
-        self.notes.push((from, note));
+    pub(crate) fn defer_psync_message(&mut self, from: CoreId, message: PsyncMessage) {
+        self.psync_messages.push((from, message));
     }
 }
 
@@ -247,18 +251,18 @@ impl<K: Kernel> Core<K> {
             ..
         } = transferred;
         assert!(
-            std::mem::take(&mut self.transfer.is_transferred),
+            self.transfer.is_transferred,
             "only a transferred shard can be returned"
         );
+        self.transfer.is_transferred = false;
         self.transfer.is_busy = false;
-        self.transfer.placeholder_shard = Some(std::mem::replace(
-            &mut self.executor.shard,
-            shard.expect("no command is running"),
-        ));
+        let shard = shard.expect("no command is running");
+        let placeholder_shard = std::mem::replace(&mut self.executor.shard, shard);
+        self.transfer.placeholder_shard = Some(placeholder_shard);
         self.executor.effects = effects;
         if is_poisoned {
             self.transfer.is_poisoned = true;
-            self.refuse_waiters();
+            self.fail_waiters();
         }
         if has_moved {
             self.executor
@@ -273,17 +277,19 @@ impl<K: Kernel> Core<K> {
     /// later ones with `BUSY`.
     pub(crate) fn check_transfer_timeout(&mut self) {
         let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
-        if !self.transfer.is_transferred
-            || self.transfer.is_busy
-            || self.now.monotonic.since(self.transfer.since) < limit_ns
+        let transfer = &mut self.transfer;
+        if transfer.is_transferred
+            && !transfer.is_busy
+            && self.now.monotonic.since(transfer.since) >= limit_ns
         {
-            return;
+            transfer.is_busy = true;
+            self.fail_waiters();
         }
-        self.transfer.is_busy = true;
-        self.refuse_waiters();
     }
 
-    fn refuse_waiters(&mut self) {
+    /// Answers the deferred queries with `BUSY`, except those whose state change must not be lost.
+    /// The tasks in the lock queue fail at their retry.
+    fn fail_waiters(&mut self) {
         let (refused, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut self.transfer.queries)
             .into_iter()
             .partition(|(_, _, query)| query.is_read_only());
@@ -300,8 +306,8 @@ impl<K: Kernel> Core<K> {
         if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();
         }
-        for (from, note) in std::mem::take(&mut self.transfer.notes) {
-            self.with_psync(|psync| psync.on_message(from, note));
+        for (from, message) in std::mem::take(&mut self.transfer.psync_messages) {
+            self.with_psync(|psync| psync.on_message(from, message));
         }
         for (from, handle, query) in std::mem::take(&mut self.transfer.queries) {
             self.on_query(from, handle, &query);

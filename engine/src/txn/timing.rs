@@ -121,12 +121,12 @@ impl<K: Kernel> Runner<'_, K> {
         if is_counted {
             return run(executor);
         }
-        let errors = (
-            executor.metrics.errors_total,
-            std::mem::take(&mut executor.metrics.errors),
-        );
+        // Another part counts the error, so the error statistics are restored afterwards.
+        let errors_total = executor.metrics.errors_total;
+        let errors = std::mem::take(&mut executor.metrics.errors);
         let ns = executor.counted_if(false, request.command, &mut txn.discarded_counts, run);
-        (executor.metrics.errors_total, executor.metrics.errors) = errors;
+        executor.metrics.errors_total = errors_total;
+        executor.metrics.errors = errors;
         ns
     }
 }

@@ -26,14 +26,13 @@ impl<K: Kernel> Core<K> {
     /// Removes one watcher from each of these local keys, and releases the locks held for those
     /// watches.
     pub(crate) fn release_watches(&mut self, watched: &[Watched]) {
-        watched
-            .iter()
-            .for_each(|watched| self.watches.leave(watched));
+        for watched in watched {
+            self.watches.leave(watched);
+        }
         self.update_key_hooks();
-        watched
-            .iter()
-            .filter_map(|watched| watched.hold)
-            .for_each(|hold| self.wake_waiters(hold));
+        for lock in watched.iter().filter_map(|watched| watched.hold) {
+            self.release_locks(lock);
+        }
     }
 
     /// Asks the owners of these keys to remove one watcher from each.

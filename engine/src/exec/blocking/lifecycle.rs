@@ -11,7 +11,7 @@ use crate::net::clients::Clients;
 use crate::net::connection::{Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use crate::txn::locks::ShardTask;
+use crate::txn::task::ShardTask;
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};

@@ -117,7 +117,7 @@ fn run_slice(
     let ns = host.stamp_ns().saturating_sub(host.begun_ns);
     replies.script_ns += ns;
     if scope.used_undeclared_shards {
-        return Pause::Roams;
+        return Pause::NeedsOtherShard;
     }
     if let Step::Suspended(run) = step {
         progress.run = Some(run);

@@ -6,7 +6,7 @@ use crate::moves::{self, Context, MoveMessage, Session, Sessions};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
-use crate::txn::locks::ShardTask;
+use crate::txn::task::ShardTask;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};

@@ -1,4 +1,7 @@
 //! A shard's side of a cross-shard operation under locks.
+//!
+//! [`Core::grant`] makes every check that could reject the operation. [`Core::on_commit`] makes
+//! none, because other participants may have executed their work by then.
 
 use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
@@ -6,6 +9,7 @@ use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::pubsub::group::PushGroup;
+use crate::pubsub::tracking::KeysRead;
 use crate::runtime::core::Core;
 use crate::txn::barrier::begin_part;
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, Work};
@@ -19,142 +23,175 @@ use shards::wal::Lsn;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Answers a lock request that conflicts with nothing. The answer never waits for a commit,
-    /// because a barrier may be waiting for this operation.
+    /// Responds to a lock request that conflicts with nothing. The response never waits for a
+    /// commit, because a barrier may be waiting for this operation.
     pub(in crate::txn) fn grant(&mut self, lock: &LockRequest) {
+        let id = lock.joint;
         self.merge_clock(lock.now);
         let outcome = if self.transfer.is_busy() {
             LockOutcome::InScript
         } else {
             self.lock_and_read(lock)
         };
+        debug_assert_eq!(
+            self.executor.holds.is_holder(id),
+            matches!(outcome, LockOutcome::Granted(_)),
+            "only a grant leaves anything locked"
+        );
         let reply = LockReply {
-            joint: lock.joint,
+            joint: id,
             core: self.id,
             outcome,
         };
         self.send_message(
-            lock.joint.core,
+            id.core,
             Channel::RESPONSES,
             CoreMessage::LockReply(Box::new(reply)),
         );
     }
 
     fn lock_and_read(&mut self, lock: &LockRequest) -> LockOutcome {
+        let id = lock.joint;
         let now = self.now_ms();
+        // Before the checks, which run key hooks: those must not serve blocked clients from these
+        // keys.
         self.executor
             .holds
-            .try_lock(lock.joint, &lock.extent)
+            .try_lock(id, &lock.extent)
             .expect("the scheduler found no conflict");
         if let Some(rejection) = self.rejection(lock, now) {
-            self.wake_waiters(lock.joint);
+            self.release_locks(id);
             return rejection;
         }
         if lock.may_write() {
-            self.executor.holds.mark_writer(lock.joint);
+            self.executor.holds.mark_writer(id);
         }
-        LockOutcome::Granted(match &lock.look {
+        let view = match &lock.look {
             ReadKind::Loan(_) => {
                 let transcript = self.executor.journal.transcript();
-                KeyView::Loan(self.transfer.begin(
-                    &mut self.executor,
-                    transcript,
-                    self.shared.key_seed,
-                    self.now,
-                ))
+                let key_seed = self.shared.key_seed;
+                let shard = self
+                    .transfer
+                    .begin(&mut self.executor, transcript, key_seed, self.now);
+                KeyView::Loan(shard)
             }
-            ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(
-                &command.requests[0],
-                lock.extent.keys(),
-                now,
-            )),
+            ReadKind::Excerpts(_, transaction) => {
+                let request = &transaction.requests[0];
+                KeyView::Excerpts(self.executor.excerpts(request, lock.extent.keys(), now))
+            }
             _ => KeyView::Nothing,
-        })
+        };
+        LockOutcome::Granted(view)
     }
 
     /// Why this shard cannot execute the operation. After the grant, it must.
     fn rejection(&mut self, lock: &LockRequest, now: u64) -> Option<LockOutcome> {
-        let transaction = match &lock.look {
-            ReadKind::Admission(_, transaction)
-            | ReadKind::Excerpts(_, transaction)
-            | ReadKind::Loan(transaction) => Some(transaction),
-            _ => None,
-        };
-        if transaction
-            .is_some_and(|transaction| transaction.has_released_keys(&self.executor.shard))
+        let transaction = lock.look.transaction();
+        if let Some(transaction) = transaction
+            && transaction.has_released_keys(&self.executor.shard)
         {
             return Some(LockOutcome::NoRoom(RELEASED));
         }
         let slots = self.placement;
-        let id = self.id;
-        let requests = transaction
-            .filter(|_| lock.adds)
-            .map_or(&[][..], |transaction| &transaction.requests);
+        let core = self.id;
+        // Quotas are checked against the requests, and only if they add data here.
+        let requests = match transaction {
+            Some(transaction) if lock.adds => &transaction.requests[..],
+            _ => &[],
+        };
         let demand = Demand::Part {
             requests,
-            owner: Some((slots, id)),
+            owner: Some((slots, core)),
             writes: lock.write,
             needs_memory: lock.room,
         };
-        let rejection = self
-            .executor
-            .admit(demand, now)
-            .err()
-            .map(LockOutcome::NoRoom);
+        let admitted = self.executor.admit(demand, now);
         let Some(transaction) = transaction else {
-            return rejection;
+            return admitted.err().map(LockOutcome::NoRoom);
         };
-        // Eviction may have removed a watched key.
+        // Admission may have evicted a watched key, which the hooks report.
         self.run_key_hooks();
-        let is_mine = |key: &[u8]| slots.core_of(Slot::of(key)) == id;
-        rejection.or_else(|| {
-            transaction
-                .has_changed_watch(&self.executor, &self.watches, is_mine, now)
-                .then_some(LockOutcome::Changed)
-        })
+        if let Err(error) = admitted {
+            return Some(LockOutcome::NoRoom(error));
+        }
+        let is_local = |key: &[u8]| slots.core_of(Slot::of(key)) == core;
+        let is_changed =
+            transaction.has_changed_watch(&self.executor, &self.watches, is_local, now);
+        is_changed.then_some(LockOutcome::Changed)
     }
 
-    /// Executes this shard's work and unlocks. Acknowledges once everything that the operation
-    /// wrote or read here is committed.
+    /// Executes this shard's work and unlocks. Responds once everything that the operation wrote or
+    /// read here is committed.
     pub(crate) fn on_commit(&mut self, commit: Commit, pushes: Option<Arc<PushGroup>>) {
         let Commit {
-            joint: txn,
+            joint: id,
             work,
-            cores,
+            cores: core_count,
             part,
-            now,
+            now: operation_ms,
             loan: transferred_shard,
             read,
         } = commit;
-        let merged = self.merge_clock(now);
+        debug_assert!(self.executor.holds.is_holder(id), "work follows a grant");
+        let shard_ms = self.merge_clock(operation_ms);
         let was_transferred = transferred_shard.is_some();
         // Commands on a transferred shard have already run, at the coordinator's time.
-        let now = if was_transferred { now } else { merged };
-        let is_tagged = part
-            .map(|tag| begin_part(&mut self.executor.journal, tag, now))
-            .is_some();
+        let now = if was_transferred {
+            operation_ms
+        } else {
+            shard_ms
+        };
+
+        let is_part = part.is_some();
+        if let Some(tag) = part {
+            begin_part(&mut self.executor.journal, tag, now);
+        }
         if let Some(shard) = transferred_shard {
             self.reinstall_shard(*shard);
         }
-        let (output, written) = self.runner().apply_granted(txn, cores, &work, now);
-        if is_tagged {
+        let (output, written_lsn) = self.runner().apply_granted(id, core_count, &work, now);
+        if is_part {
             self.executor.journal.end_part(now);
         }
-        let keys = self.executor.holds.unlock(txn);
+
+        // Unlocking before the commit is safe: whatever builds on this part follows it in the WAL,
+        // and so commits with the same barrier or a later one.
+        let keys = self.executor.holds.unlock(id);
         let clock_ms = self.now_ms();
-        let until = written.max(if was_transferred {
+        let read_lsn = if was_transferred {
             self.executor.read_barrier_lsn(clock_ms)
         } else {
             self.executor.reply_lsn(&keys, clock_ms)
-        });
-        if until > Lsn(0)
-            && self.executor.notices.is_on()
-            && matches!(work, Work::Store(_) | Work::Edit(_))
-        {
+        };
+        let until = written_lsn.max(read_lsn);
+        let is_dependent_write = matches!(work, Work::Store(_) | Work::Edit(_));
+        if until > Lsn(0) && self.executor.notices.is_on() && is_dependent_write {
             // The coordinator publishes these events, which must not overtake those of earlier
             // transactions.
             self.after_commit(until, CommitWaiter::HeldPushes(keys));
         }
+
+        self.notify_observers(read, pushes);
+        if was_transferred {
+            self.run_deferred_work();
+        }
+        self.run_key_hooks();
+        self.resume_blocked();
+
+        if matches!(work, Work::Nothing) {
+            return;
+        }
+        if until > Lsn(0) {
+            self.after_commit(until, CommitWaiter::Committed(id, output));
+        } else {
+            let message = CoreMessage::Committed { txn: id, output };
+            self.send_message(id.core, Channel::RESPONSES, message);
+        }
+    }
+
+    /// Reports the work's changes in the operation's group of pushes, and then tracks the keys that
+    /// its client has read.
+    fn notify_observers(&mut self, read: Option<KeysRead>, pushes: Option<Arc<PushGroup>>) {
         let author = read.as_ref().map(|(client, _)| *client);
         self.tracking.defer_reads(read);
         if let Some(group) = pushes {
@@ -165,24 +202,11 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_for(client.core, client.conn);
             self.track_deferred_reads();
         }
-        if was_transferred {
-            self.run_deferred_work();
-        }
-        self.run_key_hooks();
-        self.resume_blocked();
-        match (work, until) {
-            (Work::Nothing, _) => {}
-            (_, Lsn(0)) => self.send_message(
-                txn.core,
-                Channel::RESPONSES,
-                CoreMessage::Committed { txn, output },
-            ),
-            _ => self.after_commit(until, CommitWaiter::Settled(txn, output)),
-        }
     }
 }
 
 impl<K: Kernel> Runner<'_, K> {
+    /// Executes work that was admitted with its lock, and so bypasses the limits now.
     fn apply_granted(
         &mut self,
         txn: TxnId,
@@ -196,8 +220,9 @@ impl<K: Kernel> Runner<'_, K> {
                 // Replicas and statistics see one command.
                 let mut output = Vec::new();
                 self.executor.effects.set_joint(Some((txn, core_count)));
+                let is_counted = self.id == txn.core;
                 framed(&mut output, |out| {
-                    self.run_timed_part(request, self.id == txn.core, now, out)
+                    self.run_timed_part(request, is_counted, now, out)
                 });
                 self.executor.effects.set_joint(None);
                 (output, self.executor.take_depends())
@@ -213,15 +238,16 @@ impl Executor {
     /// The LSN that a reply must wait for if it reveals these keys.
     pub(crate) fn reply_lsn(&mut self, keys: &[DbKey], now: u64) -> Lsn {
         let Executor { shard, journal, .. } = self;
-        keys.iter()
-            .for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
-        let fresh = |(db, key): &DbKey| {
-            journal.park_until(
-                journal.ladder().level(*db),
-                journal.fresh_of(&shard.key(key)),
-            )
-        };
-        keys.iter().map(fresh).max().unwrap_or_default()
+        for (db, key) in keys {
+            journal.observe_key(shard, *db, &shard.key(key), now);
+        }
+        let mut until = Lsn(0);
+        for (db, key) in keys {
+            let level = journal.ladder().level(*db);
+            let last_write = journal.fresh_of(&shard.key(key));
+            until = until.max(journal.park_until(level, last_write));
+        }
+        until
     }
 
     /// The LSN that a reply must wait for if it may reveal any key of this shard.

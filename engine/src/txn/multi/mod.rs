@@ -11,7 +11,7 @@ mod routing;
 pub(crate) mod session;
 mod undo;
 
-pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, ReplyTarget, Suspended};
+pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, Suspended, Yielded};
 pub(crate) use undo::{Undo, counters};
 
 use crate::exec::executor::Executor;
@@ -194,6 +194,7 @@ impl Transaction {
         self.requests.iter().any(is_script)
     }
 
+    /// The cores that the declared and watched keys call for, ascending.
     fn cores_declared(&self, placement: SlotMap) -> Vec<CoreId> {
         if let Start::On(core) = self.start {
             return vec![core];
@@ -205,11 +206,14 @@ impl Transaction {
             .collect();
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-            match self.node {
-                _ if request.may_read_undeclared_keys() => return placement.cores().collect(),
-                Some(node) if command.spread == Spread::Everywhere => cores.push(node),
-                None if command.spread == Spread::Everywhere => return placement.cores().collect(),
-                _ => {}
+            if request.may_read_undeclared_keys() {
+                return placement.cores().collect();
+            }
+            if command.spread == Spread::Everywhere {
+                match self.node {
+                    Some(node) => cores.push(node),
+                    None => return placement.cores().collect(),
+                }
             }
             cores.extend(
                 keys_of(command, request.args())
@@ -226,11 +230,11 @@ impl Transaction {
         &self,
         executor: &Executor,
         watches: &Watches,
-        mine: impl Fn(&[u8]) -> bool,
+        is_local: impl Fn(&[u8]) -> bool,
         now: u64,
     ) -> bool {
         self.watched.iter().any(|watched| {
-            mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now)
+            is_local(&watched.key.1) && watches.is_changed(&executor.shard, watched, now)
         })
     }
 }
@@ -244,13 +248,13 @@ pub(crate) fn visible_shards<'l>(
 ) -> &'l mut [CoreShard] {
     let is_everywhere =
         COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
-    match node
-        .filter(|_| is_everywhere)
-        .and_then(|node| shards.iter().position(|(core, _)| *core == node))
+    if is_everywhere
+        && let Some(node) = node
+        && let Some(at) = shards.iter().position(|(core, _)| *core == node)
     {
-        Some(at) => &mut shards[at..=at],
-        None => shards,
+        return &mut shards[at..=at];
     }
+    shards
 }
 
 /// Writes the reply to an `EXEC` that was rejected with the RESP error `error`.
@@ -269,9 +273,9 @@ pub(crate) fn is_script(request: &Request) -> bool {
 /// The result of running a transaction on one core.
 pub(crate) enum Ran {
     /// Finished; the reply must wait for this LSN.
-    Through(Outcome, Lsn),
+    Finished(Outcome, Lsn),
     /// Suspended in a long-running script.
-    Partly(Box<Suspended>),
+    Yielded(Box<Yielded>),
 }
 
 impl Executor {

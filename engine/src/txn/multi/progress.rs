@@ -1,7 +1,15 @@
 //! Runs transactions and suspends long scripts.
 //!
-//! A script that exceeds its time slice is suspended. It keeps ownership of its shards, including
-//! this core's, and resumes for one slice per event-loop iteration.
+//! A script that exceeds its time slice is suspended, and resumes for one slice per event-loop
+//! iteration. Nothing else may use its shards meanwhile. So a script that started directly on this
+//! core's shard then locks it and takes it out of the executor, as if it had been
+//! [transferred](crate::txn::shard_transfer).
+//!
+//! | A transaction ends because | Its changes |
+//! | --- | --- |
+//! | All commands have run | Are logged as one atomic group |
+//! | A script needs another shard | Are [rolled back](super::undo), and it runs again |
+//! | The server stops | Are not logged, and the shard serves nothing more |
 
 use super::{Outcome, Ran, Replies, Transaction, Undo, counters, is_script, visible_shards};
 use crate::condition::Condition;
@@ -54,29 +62,46 @@ pub(crate) enum Pause {
     /// The script used up its time slice.
     Suspended,
     /// The script accessed another shard's keys.
-    Roams,
+    NeedsOtherShard,
 }
 
 /// A transaction with a suspended script.
 #[derive(Debug)]
 pub(crate) struct Suspended {
     pub(crate) progress: Progress,
-    /// The lock on the local shard; `None` if a cross-shard operation holds the locks.
-    hold: Option<TxnId>,
-    target: ReplyTarget,
+    owner: Owner,
     /// Makes `PING` wait on all cores, once the script has yielded.
     yielded: Option<Condition>,
     /// Makes all cores reply `BUSY`, once the script has exceeded the threshold.
     busy: Option<Condition>,
 }
 
-/// Where to send the result.
+/// Who holds the locks of a suspended transaction, and gets its result.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ReplyTarget {
-    /// The connection's core.
-    Connection(CoreId, ReplyHandle),
+enum Owner {
+    /// A connection of the given core. The transaction has locked this core's shard itself.
+    Connection {
+        core: CoreId,
+        handle: ReplyHandle,
+        lock: TxnId,
+    },
     /// The cross-shard operation with this number.
     CrossShard(u64),
+}
+
+/// A single-shard transaction that has just yielded for the first time, and has no reply slot yet.
+pub(crate) struct Yielded {
+    progress: Progress,
+    /// Its lock on this core's shard.
+    lock: TxnId,
+}
+
+impl Yielded {
+    /// Sends the result to this reply slot of a connection of `core`.
+    pub(super) fn replying_to(self, core: CoreId, handle: ReplyHandle) -> Suspended {
+        let lock = self.lock;
+        Suspended::new(self.progress, Owner::Connection { core, handle, lock })
+    }
 }
 
 impl Progress {
@@ -98,14 +123,22 @@ impl Progress {
             run: None,
         }
     }
+
+    /// Kills the suspended script, even if it has written.
+    fn abort(&mut self) {
+        self.scope.is_killed = true;
+        // The entries up to this LSN are discarded, so nothing may wait for them.
+        self.until = Lsn(0);
+        // The commands after the script do not run.
+        self.transaction.requests = self.transaction.requests[..=self.replies.count()].into();
+    }
 }
 
 impl Suspended {
-    fn new(progress: Progress, hold: Option<TxnId>, target: ReplyTarget) -> Suspended {
+    fn new(progress: Progress, owner: Owner) -> Suspended {
         Suspended {
             progress,
-            hold,
-            target,
+            owner,
             yielded: None,
             busy: None,
         }
@@ -121,23 +154,14 @@ impl Suspended {
         is_tracked: bool,
     ) -> Suspended {
         TransferredShard::begin_groups(&mut shards);
-        Suspended::new(
-            Progress::new(transaction, now, shards, is_tracked),
-            None,
-            ReplyTarget::CrossShard(number),
-        )
+        let progress = Progress::new(transaction, now, shards, is_tracked);
+        Suspended::new(progress, Owner::CrossShard(number))
     }
 }
 
 impl Transactions {
     /// Queues a suspended script to resume in the next iteration.
-    pub(super) fn keep_suspended(
-        &mut self,
-        mut suspended: Suspended,
-        target: ReplyTarget,
-        shared: &SharedState,
-    ) {
-        suspended.target = target;
+    pub(super) fn keep_suspended(&mut self, mut suspended: Suspended, shared: &SharedState) {
         suspended
             .yielded
             .get_or_insert_with(|| shared.suspended_scripts.clone());
@@ -184,22 +208,23 @@ impl<K: Kernel> Core<K> {
     ) -> Ran {
         let now = self.now_ms();
         if self.transfer.is_busy() {
-            return Ran::Through(Outcome::Refused(BUSY), Lsn(0));
+            return Ran::Finished(Outcome::Refused(BUSY), Lsn(0));
         }
         if transaction.has_released_keys(&self.executor.shard) {
-            return Ran::Through(Outcome::Refused(RELEASED), Lsn(0));
+            return Ran::Finished(Outcome::Refused(RELEASED), Lsn(0));
         }
         if transaction.has_changed_watch(&self.executor, &self.watches, |_| true, now) {
-            return Ran::Through(Outcome::Changed, Lsn(0));
+            return Ran::Finished(Outcome::Changed, Lsn(0));
         }
         if let Err(why) = self
             .executor
             .admit(Demand::part(&transaction.requests, None), now)
         {
-            return Ran::Through(Outcome::Refused(why), Lsn(0));
+            return Ran::Finished(Outcome::Refused(why), Lsn(0));
         }
         self.executor.begin_group();
         let mut progress = Progress::new(transaction.clone(), now, Vec::new(), tracker.is_some());
+        // Only a script can turn out to need another shard.
         if self.placement.core_count() > 1 && progress.transaction.has_script() {
             progress.scope.undo = Some(Undo::new(&self.executor.shard));
         }
@@ -210,47 +235,36 @@ impl<K: Kernel> Core<K> {
                     self.tracking
                         .defer_reads(Some((tracker, progress.replies.script_reads.keys())));
                 }
-                Ran::Through(Outcome::Done(progress.replies), progress.until)
+                Ran::Finished(Outcome::Done(progress.replies), progress.until)
             }
-            Pause::Roams => {
+            Pause::NeedsOtherShard => {
                 let transcript = self.executor.journal.detach_group();
                 let removed_keys = self.executor.effects.forget_group();
-                Ran::Through(
-                    self.roll_back(
-                        &progress.transaction,
-                        progress.scope,
-                        &transcript,
-                        &removed_keys,
-                        now,
-                    ),
-                    Lsn(0),
-                )
+                let Progress {
+                    transaction, scope, ..
+                } = progress;
+                let outcome = self.roll_back(&transaction, scope, &transcript, &removed_keys, now);
+                Ran::Finished(outcome, Lsn(0))
             }
-            Pause::Suspended => {
-                let hold = TxnId {
-                    core: self.id,
-                    number: self.txn.next_number(),
-                };
-                self.executor
-                    .holds
-                    .try_lock(hold, &LockScope::Whole)
-                    .expect("the caller checked for conflicting locks");
-                // The atomic group moves with the shard.
-                let transcript = self.executor.journal.detach_group();
-                let transferred = self.transfer.begin(
-                    &mut self.executor,
-                    transcript,
-                    self.shared.key_seed,
-                    self.now,
-                );
-                progress.transferred_shards.push((self.id, transferred));
-                Ran::Partly(Box::new(Suspended::new(
-                    progress,
-                    Some(hold),
-                    ReplyTarget::CrossShard(0),
-                )))
-            }
+            Pause::Suspended => Ran::Yielded(Box::new(self.take_own_shard(progress))),
         }
+    }
+
+    /// Locks this core's shard for a script that has yielded, and moves it into the transaction.
+    fn take_own_shard(&mut self, mut progress: Progress) -> Yielded {
+        let lock = self.txn.next_id(self.id);
+        self.executor
+            .holds
+            .try_lock(lock, &LockScope::Whole)
+            .expect("the caller checked for conflicting locks");
+        // The atomic group moves with the shard.
+        let transcript = self.executor.journal.detach_group();
+        let key_seed = self.shared.key_seed;
+        let shard = self
+            .transfer
+            .begin(&mut self.executor, transcript, key_seed, self.now);
+        progress.transferred_shards.push((self.id, shard));
+        Yielded { progress, lock }
     }
 
     /// Resumes every suspended script for one time slice.
@@ -266,16 +280,7 @@ impl<K: Kernel> Core<K> {
         // A script that is unfinished at shutdown is aborted, and its writes are discarded.
         let is_aborted = self.is_draining() && suspended.progress.run.is_some();
         if is_aborted {
-            suspended.progress.scope.is_killed = true;
-            // The entries up to this LSN are discarded, so nothing may wait for them.
-            suspended.progress.until = Lsn(0);
-            // The commands after the script do not run.
-            let Progress {
-                transaction,
-                replies,
-                ..
-            } = &mut suspended.progress;
-            transaction.requests = transaction.requests[..=replies.count()].into();
+            suspended.progress.abort();
         }
         let pause = self.advance(&mut suspended.progress);
         if pause == Pause::Suspended {
@@ -284,83 +289,81 @@ impl<K: Kernel> Core<K> {
                     .busy
                     .get_or_insert_with(|| self.shared.busy_scripts.clone());
             }
-            let target = suspended.target;
-            return self.txn.keep_suspended(suspended, target, &self.shared);
+            return self.txn.keep_suspended(suspended, &self.shared);
         }
+        // The other fields keep their conditions in force until this function returns.
         let Suspended {
-            progress,
-            hold,
-            target,
+            mut progress,
+            owner,
             ..
         } = suspended;
-        let Progress {
-            transaction,
-            replies,
-            now,
-            until,
-            mut transferred_shards,
-            scope,
-            ..
-        } = progress;
         if is_aborted {
-            transferred_shards
-                .iter_mut()
-                .for_each(|(_, transferred)| transferred.forget_group());
+            for (_, transferred) in &mut progress.transferred_shards {
+                transferred.forget_group();
+            }
         }
-        let Some(hold) = hold else {
-            let ReplyTarget::CrossShard(number) = target else {
-                unreachable!("a cross-shard operation holds the locks")
-            };
-            transferred_shards
-                .iter_mut()
-                .for_each(|(_, transferred)| transferred.end_group(now));
-            return self.return_shards(
-                number,
-                transferred_shards,
-                (!is_aborted).then_some(replies),
-            );
-        };
-        let ReplyTarget::Connection(conn_core, handle) = target else {
-            unreachable!("the reply target is set when the script is suspended")
-        };
-        let (_, mut transferred) = transferred_shards
+        match owner {
+            Owner::CrossShard(number) => {
+                let mut shards = progress.transferred_shards;
+                for (_, transferred) in &mut shards {
+                    transferred.end_group(progress.now);
+                }
+                let replies = (!is_aborted).then_some(progress.replies);
+                self.return_shards(number, shards, replies);
+            }
+            Owner::Connection { core, handle, lock } => {
+                let (outcome, until) = self.return_own_shard(progress, pause, is_aborted);
+                if let Outcome::Done(replies) = &outcome {
+                    let client = TrackingClient {
+                        core,
+                        conn: handle.conn,
+                    };
+                    self.tracking
+                        .defer_reads(Some((client, replies.script_reads.keys())));
+                    self.run_key_hooks_for(core, handle.conn);
+                    self.track_deferred_reads();
+                }
+                // Record the outcome before the scripts that wait for this shard run.
+                self.txn.interrupted.note(core, handle.conn, &outcome);
+                self.run_deferred_work();
+                self.release_locks(lock);
+                self.send_outcome(core, handle, outcome, until);
+            }
+        }
+    }
+
+    /// Puts this core's shard back after a single-shard transaction that had yielded. Returns its
+    /// outcome, and the LSN that the reply must wait for.
+    fn return_own_shard(
+        &mut self,
+        mut progress: Progress,
+        pause: Pause,
+        is_aborted: bool,
+    ) -> (Outcome, Lsn) {
+        let now = progress.now;
+        let (_, mut transferred) = progress
+            .transferred_shards
             .pop()
             .expect("a suspended transaction holds the local shard");
-        let (outcome, until) = if is_aborted {
-            transferred.end_group(now);
-            self.reinstall_shard(*transferred);
-            (Outcome::Refused(ABORTED_BY_SHUTDOWN), Lsn(0))
-        } else if pause == Pause::Done {
-            transferred.end_group(now);
-            self.reinstall_shard(*transferred);
-            (
-                Outcome::Done(replies),
-                until.max(self.executor.read_barrier_lsn(self.now.wall.0)),
-            )
-        } else {
+        if !is_aborted && pause == Pause::NeedsOtherShard {
             let removed_keys = transferred.forget_effects();
             let transcript = self.swap_shard_in(*transferred);
-            (
-                self.roll_back(&transaction, scope, &transcript, &removed_keys, now),
-                Lsn(0),
-            )
-        };
-        if let Outcome::Done(replies) = &outcome {
-            self.tracking.defer_reads(Some((
-                TrackingClient {
-                    core: conn_core,
-                    conn: handle.conn,
-                },
-                replies.script_reads.keys(),
-            )));
-            self.run_key_hooks_for(conn_core, handle.conn);
-            self.track_deferred_reads();
+            let Progress {
+                transaction, scope, ..
+            } = progress;
+            let outcome = self.roll_back(&transaction, scope, &transcript, &removed_keys, now);
+            return (outcome, Lsn(0));
         }
-        // Record the outcome before the scripts that wait for this shard run.
-        self.txn.interrupted.note(conn_core, handle.conn, &outcome);
-        self.run_deferred_work();
-        self.wake_waiters(hold);
-        self.send_outcome(conn_core, handle, outcome, until);
+        transferred.end_group(now);
+        self.reinstall_shard(*transferred);
+        if is_aborted {
+            return (Outcome::Refused(ABORTED_BY_SHUTDOWN), Lsn(0));
+        }
+        // Its entries have only now got their LSNs, so the reply waits for the whole WAL.
+        let until = progress
+            .until
+            .max(self.executor.read_barrier_lsn(self.now.wall.0));
+        (Outcome::Done(progress.replies), until)
     }
 
     /// Runs the rest of a transaction until it finishes, is suspended or needs other shards.
@@ -407,57 +410,63 @@ impl<K: Kernel> Core<K> {
                 request,
                 progress.now,
             ) {
-                return Pause::Roams;
+                return Pause::NeedsOtherShard;
             }
-            let before = counters(&self.executor.metrics, request.command);
-            let index = progress.replies.count();
-            if progress.transferred_shards.is_empty() {
-                let Core {
-                    executor, kernel, ..
-                } = self;
-                executor.granted = true;
-                stamp_ns = progress.replies.push(|out| {
-                    executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns())
-                });
-                executor.granted = false;
-                progress.until = progress.until.max(executor.take_depends());
-            } else if COMMANDS_BY_NUMBER[usize::from(request.command)]
-                .flags
-                .has(Flags::AMPLIFIES)
-                && let Err(why) = self.executor.admit_on_shards(
-                    self.placement,
-                    request,
-                    Demand::Reserve,
-                    &mut progress.transferred_shards,
-                    progress.now,
-                )
-            {
-                progress.replies.push(|out| out.extend_from_slice(why));
-            } else {
-                let transferred_shards = visible_shards(
-                    progress.transaction.node,
-                    request,
-                    &mut progress.transferred_shards,
-                );
-                progress.replies.push(|out| {
-                    self.runner().run_on_transferred(
-                        request,
-                        transferred_shards,
-                        progress.now,
-                        true,
-                        out,
-                    )
-                });
-            }
-            if let Some(undo) = &mut progress.scope.undo {
-                undo.note_counted(
-                    &self.executor.metrics,
-                    request.command,
-                    before,
-                    progress.replies.get(index),
-                );
-            }
+            stamp_ns = self.run_command(progress, request, stamp_ns);
         }
+        self.finish_transaction(progress);
+        Pause::Done
+    }
+
+    /// Runs one command of a transaction, which is not a script, and appends its reply. Returns the
+    /// start time for the next command.
+    #[inline]
+    fn run_command(
+        &mut self,
+        progress: &mut Progress,
+        request: &Request,
+        mut stamp_ns: u64,
+    ) -> u64 {
+        let now = progress.now;
+        let before = counters(&self.executor.metrics, request.command);
+        let index = progress.replies.count();
+        let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+        let shards = &mut progress.transferred_shards;
+        // The transaction was admitted as a whole, and must not fail halfway for a limit. The
+        // exception is a command whose result can be far larger than its arguments.
+        if shards.is_empty() {
+            let Core {
+                executor, kernel, ..
+            } = self;
+            executor.granted = true;
+            stamp_ns = progress.replies.push(|out| {
+                executor.run_request(request, now, out, stamp_ns, || kernel.stamp_ns())
+            });
+            executor.granted = false;
+            progress.until = progress.until.max(executor.take_depends());
+        } else if flags.has(Flags::AMPLIFIES)
+            && let Err(why) =
+                self.executor
+                    .admit_on_shards(self.placement, request, Demand::Reserve, shards, now)
+        {
+            progress.replies.push(|out| out.extend_from_slice(why));
+        } else {
+            let shards = visible_shards(progress.transaction.node, request, shards);
+            progress.replies.push(|out| {
+                self.runner()
+                    .run_on_transferred(request, shards, now, true, out)
+            });
+        }
+        if let Some(undo) = &mut progress.scope.undo {
+            let reply = progress.replies.get(index);
+            undo.note_counted(&self.executor.metrics, request.command, before, reply);
+        }
+        stamp_ns
+    }
+
+    /// Makes visible what was held back in case the transaction had to be rolled back.
+    #[inline]
+    fn finish_transaction(&mut self, progress: &mut Progress) {
         if let Some(undo) = progress.scope.undo.take() {
             let commit = |executor: &mut Executor| {
                 executor.indexed(progress.now, |executor| undo.commit(&mut executor.shard))
@@ -465,9 +474,9 @@ impl<K: Kernel> Core<K> {
             let monitored = self
                 .executor
                 .with_own_shard(&mut progress.transferred_shards, commit);
-            monitored
-                .iter()
-                .for_each(|request| self.monitors.record(self.now, "lua", request));
+            for request in &monitored {
+                self.monitors.record(self.now, "lua", request);
+            }
         }
         for publication in std::mem::take(&mut progress.scope.publications) {
             self.with_pubsub(|pubsub| pubsub.publish_after(progress.until, publication));
@@ -478,9 +487,9 @@ impl<K: Kernel> Core<K> {
                 .record(progress.scope.metrics.drain(..));
         }
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
-        Pause::Done
     }
 
+    /// Reverts a transaction whose script needs another shard, and decides where it runs next.
     fn roll_back(
         &mut self,
         transaction: &Transaction,
@@ -489,25 +498,28 @@ impl<K: Kernel> Core<K> {
         removed: &[DbKey],
         now: u64,
     ) -> Outcome {
-        scope
+        let undo = scope
             .undo
-            .expect("a transaction with all shards never restarts")
-            .roll_back(&mut self.executor, transcript, removed, now);
+            .expect("a transaction with all shards never restarts");
+        undo.roll_back(&mut self.executor, transcript, removed, now);
         self.run_key_hooks();
-        if let Some(owner) = scope
-            .first_owner
-            .filter(|owner| *owner != self.id && transaction.is_unplaced(self.placement))
+        // A script without declared keys ran here by chance. The owner of its first key may have
+        // all that it needs, which is much cheaper than taking every shard.
+        if let Some(owner) = scope.first_owner
+            && owner != self.id
+            && transaction.is_unplaced(self.placement)
         {
             return Outcome::RerunOn(owner);
         }
         self.executor.metrics.script_restarts += 1;
-        if self.executor.metrics.script_restarts == 1 {
-            transaction
+        let is_first_restart = self.executor.metrics.script_restarts == 1;
+        if is_first_restart
+            && let Some(script) = transaction
                 .requests
                 .iter()
-                .filter(|request| is_script(request))
-                .take(1)
-                .for_each(log_restart);
+                .find(|request| is_script(request))
+        {
+            log_restart(script);
         }
         Outcome::Roams
     }

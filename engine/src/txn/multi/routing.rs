@@ -1,6 +1,5 @@
 //! Runs a transaction here if this core owns its keys, and otherwise sends it on.
 
-use super::progress::ReplyTarget;
 use super::{Outcome, Ran, Transaction};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
@@ -40,34 +39,28 @@ impl<K: Kernel> Core<K> {
         handle: ReplyHandle,
         transaction: &Transaction,
     ) {
-        let tracker = self
-            .tracking
-            .take_mark(from, handle)
-            .then_some(TrackingClient {
-                core: from,
-                conn: handle.conn,
-            });
-        if self
-            .txn
-            .interrupted
-            .must_return(from, handle.conn, transaction.start)
-        {
+        let is_tracked = self.tracking.take_mark(from, handle);
+        let tracker = is_tracked.then_some(TrackingClient {
+            core: from,
+            conn: handle.conn,
+        });
+        // An earlier script of this connection is being rerun, and this one must not overtake it.
+        let interrupted = &mut self.txn.interrupted;
+        if interrupted.must_return(from, handle.conn, transaction.start) {
             return self.send_outcome(from, handle, Outcome::RerunOn(self.id), Lsn(0));
         }
         let late = tracker.map(|tracker| {
             self.with_pubsub(|pubsub| pubsub.track_forwarded_reads(tracker, &transaction.requests))
         });
         let ran = self.run_transaction(transaction, tracker);
-        self.tracking.defer_reads(
-            late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())),
-        );
+        let needs_rerun = matches!(&ran, Ran::Finished(outcome, _) if outcome.needs_rerun());
+        self.tracking.defer_reads(late.filter(|_| !needs_rerun));
         match ran {
-            Ran::Through(outcome, until) => self.send_outcome(from, handle, outcome, until),
-            Ran::Partly(suspended) => self.txn.keep_suspended(
-                *suspended,
-                ReplyTarget::Connection(from, handle),
-                &self.shared,
-            ),
+            Ran::Finished(outcome, until) => self.send_outcome(from, handle, outcome, until),
+            Ran::Yielded(yielded) => {
+                let suspended = yielded.replying_to(from, handle);
+                self.txn.keep_suspended(suspended, &self.shared);
+            }
         }
         self.run_key_hooks_for(from, handle.conn);
         self.track_deferred_reads();
@@ -114,8 +107,7 @@ impl Transaction {
     pub(crate) fn cores(&self, placement: SlotMap) -> Vec<CoreId> {
         let cores = self.cores_declared(placement);
         // A script whose keys span several cores may access any key.
-        let is_open = self.has_script() && cores.len() > 1;
-        if is_open {
+        if self.has_script() && cores.len() > 1 {
             placement.cores().collect()
         } else {
             cores

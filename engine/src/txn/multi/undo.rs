@@ -121,40 +121,34 @@ impl Undo {
         self.savepoint.roll_back(shard, now);
         notices.take();
         let is_gone = |(db, key): &&DbKey| shard.peek_metadata(*db, &shard.key(key), now).is_none();
-        transcript
-            .evicted()
-            .iter()
-            .filter(is_gone)
-            .for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
-        removed
-            .iter()
-            .filter(is_gone)
-            .for_each(|(db, key)| effects.record_removal(*db, key));
-        for (
-            Counted {
-                command,
-                added,
-                error,
-            },
-            times,
-        ) in self.counted
-        {
-            let count = &mut metrics.commands[usize::from(command)];
-            for (counter, added) in [&mut count.calls, &mut count.failed, &mut count.rejected]
-                .into_iter()
-                .zip(added)
-            {
-                *counter = counter.saturating_sub(added * times);
-            }
-            if let Some((_, count)) = error.and_then(|error| {
-                metrics
-                    .errors
-                    .iter_mut()
-                    .find(|(name, _)| name == error.as_bytes())
-            }) {
-                *count = count.saturating_sub(times);
-                metrics.errors_total = metrics.errors_total.saturating_sub(times);
-            }
+        for (db, key) in transcript.evicted().iter().filter(is_gone) {
+            journal.evict(*db, &shard.key(key), now);
+        }
+        for (db, key) in removed.iter().filter(is_gone) {
+            effects.record_removal(*db, key);
+        }
+        for (counted, times) in self.counted {
+            counted.subtract_from(metrics, times);
+        }
+    }
+}
+
+impl Counted {
+    /// Takes this contribution out of the statistics `times` times.
+    fn subtract_from(self, metrics: &mut Metrics, times: u64) {
+        let count = &mut metrics.commands[usize::from(self.command)];
+        let [calls, failed, rejected] = self.added;
+        count.calls = count.calls.saturating_sub(calls * times);
+        count.failed = count.failed.saturating_sub(failed * times);
+        count.rejected = count.rejected.saturating_sub(rejected * times);
+        let Some(error) = self.error else { return };
+        let entry = metrics
+            .errors
+            .iter_mut()
+            .find(|(name, _)| name == error.as_bytes());
+        if let Some((_, count)) = entry {
+            *count = count.saturating_sub(times);
+            metrics.errors_total = metrics.errors_total.saturating_sub(times);
         }
     }
 }

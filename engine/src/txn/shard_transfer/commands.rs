@@ -4,12 +4,12 @@ use super::{CoreShard, TransferredShard};
 use crate::commands::keyspace::{core_of_cursor, merge_core_replies, pass_cursor_on};
 use crate::exec::admission::shard::{Demand, Owner};
 use crate::exec::executor::Executor;
-use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
+use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core, needs_shard};
 use crate::txn::locks::Work;
 use crate::txn::runner::Runner;
-use crate::txn::scheduler::named_keys;
 use crate::txn::split::SplitPlan;
-use base::request::{DbKey, Request, TxnId};
+use crate::txn::task::named_keys;
+use base::request::{DbKey, Request};
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
@@ -105,69 +105,78 @@ impl<K: Kernel> Runner<'_, K> {
         let slots = self.placement;
         let mut owners =
             named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
+        // A command without keys runs on any shard.
         let first = owners.next().unwrap_or(shards[0].0);
-        if owners.all(|owner| owner == first)
-            && (slots.core_count() == 1 || !request.may_read_undeclared_keys())
-        {
+        let is_single_shard = owners.all(|owner| owner == first)
+            && (slots.core_count() == 1 || !request.may_read_undeclared_keys());
+        if is_single_shard {
             let transferred = shard_of(shards, first);
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
         }
-        // A script's keys may be undeclared, and excerpts of released ones would look like missing
-        // keys.
-        let mut key_slots = named_keys(request.command, request.args()).map(Slot::of);
-        if key_slots.any(|slot| {
-            shard_of(shards, slots.core_of(slot))
-                .shard()
-                .has_released(PartitionId::of(slot))
-        }) {
-            self.executor.count_rejection(request.command, RELEASED);
-            return out.extend_from_slice(RELEASED);
-        }
-        if !self.executor.granted {
-            let writes = command.flags.has(Flags::WRITE) && self.executor.logs(request.db);
-            let needs_memory = command.flags.has(Flags::DENYOOM);
-            let part = |request, owner| Demand::Part {
-                requests: slice::from_ref(request),
-                owner,
-                writes,
-                needs_memory,
-            };
-            if let Err(error) = self
-                .executor
-                .admit_on_shards(slots, request, part, shards, now)
-            {
-                return out.extend_from_slice(error);
-            }
+        if let Err(error) = self.admit_on_several(request, shards, now) {
+            return out.extend_from_slice(error);
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);
         if request.may_read_undeclared_keys() {
-            let named = sort::keys_by_pattern(
-                shard_of(shards, first).shard(),
-                request.args(),
-                request.db,
-                now,
-            );
+            let source = shard_of(shards, first).shard();
+            let named = sort::keys_by_pattern(source, request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
+        // From here on, the steps are those of an operation under key locks, without the messages.
         self.executor.granted = true;
-        let mut decision =
-            match SplitPlan::of(slice::from_ref(request), rank, slots, &self.executor.shard) {
-                Some(plan) => Decision::split(plan, false, false),
-                None => self.decide_on_shards(request, rank, keys, shards, now),
-            };
+        let plan = SplitPlan::of(slice::from_ref(request), rank, slots, &self.executor.shard);
+        let mut decision = match plan {
+            Some(plan) => Decision::split(plan, false, false),
+            None => self.decide_on_shards(request, rank, keys, shards, now),
+        };
         let events_from = self.executor.notices.pending();
         for (core, work) in std::mem::take(&mut decision.work) {
             let transferred = shard_of(shards, core);
             transferred.has_moved |= matches!(work, Work::Store(_));
             transferred.swap(self.executor);
-            decision.add_output(core, &self.apply_work(core, &work, now).0);
-            self.executor
-                .rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
+            // The owner determines the LSN that the reply waits for.
+            let (output, _) = self.apply_work(core, &work, now);
+            decision.add_output(core, &output);
+            let position = |key: &[u8]| decision.write_order.get(key).copied().unwrap_or(0);
+            self.executor.rank_touched(|key| (rank, position(key)));
             transferred.swap(self.executor);
         }
         self.executor.notices.sort_from(events_from);
         decision.write_reply(0, out);
+    }
+
+    /// Makes every check of a command on several shards, before any of them changes.
+    fn admit_on_several(
+        &mut self,
+        request: &Request,
+        shards: &mut [CoreShard],
+        now: u64,
+    ) -> Result<(), &'static [u8]> {
+        let slots = self.placement;
+        // A script's keys may be undeclared, and excerpts of released ones would look like missing
+        // keys.
+        for slot in named_keys(request.command, request.args()).map(Slot::of) {
+            let shard = shard_of(shards, slots.core_of(slot)).shard();
+            if shard.has_released(PartitionId::of(slot)) {
+                self.executor.count_rejection(request.command, RELEASED);
+                return Err(RELEASED);
+            }
+        }
+        if self.executor.granted {
+            return Ok(());
+        }
+        let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+        let writes = flags.has(Flags::WRITE) && self.executor.logs(request.db);
+        let needs_memory = flags.has(Flags::DENYOOM);
+        let part = |request, owner| Demand::Part {
+            requests: slice::from_ref(request),
+            owner,
+            writes,
+            needs_memory,
+        };
+        self.executor
+            .admit_on_shards(slots, request, part, shards, now)
     }
 
     /// [`Runner::decide`], with access to the large values that excerpts leave out.
@@ -180,18 +189,15 @@ impl<K: Kernel> Runner<'_, K> {
         now: u64,
     ) -> Decision {
         let mut excerpts = Vec::new();
-        let mut foreign_cores = Vec::new();
+        // The shards that the scratch shard must read in place.
+        let mut source_cores = Vec::new();
         for (core, keys) in keys_by_core(keys, self.placement) {
             let found = shard_of(shards, core).with(self.executor, |executor| {
                 executor.excerpts(request, &keys, now)
             });
-            foreign_cores.extend(
-                found
-                    .iter()
-                    .flat_map(|(_, excerpt)| excerpt)
-                    .any(Excerpt::needs_shard)
-                    .then_some(core),
-            );
+            if needs_shard(&found) {
+                source_cores.push(core);
+            }
             excerpts.extend(found);
         }
         if excerpts
@@ -201,22 +207,15 @@ impl<K: Kernel> Runner<'_, K> {
         {
             return self.carry_large_value(request, &excerpts, shards, now);
         }
-        let guests = foreign_cores
+        let key_seed = self.shared.key_seed;
+        let sources = source_cores
             .iter()
             .filter_map(|core| shard_of(shards, *core).shard.take());
-        self.txn
-            .scratch
-            .get(self.executor, self.shared.key_seed)
-            .guests_mut()
-            .extend(guests);
+        let scratch = self.txn.scratch.get(self.executor, key_seed);
+        scratch.guests_mut().extend(sources);
         let decision = self.decide(request, &excerpts, rank, now);
-        for (core, shard) in foreign_cores.into_iter().zip(
-            self.txn
-                .scratch
-                .get(self.executor, self.shared.key_seed)
-                .guests_mut()
-                .drain(..),
-        ) {
+        let scratch = self.txn.scratch.get(self.executor, key_seed);
+        for (core, shard) in source_cores.into_iter().zip(scratch.guests_mut().drain(..)) {
             shard_of(shards, core).shard = Some(shard);
         }
         self.txn.scratch.flush_counts(Some(shards[0].1.shard()));
@@ -232,8 +231,10 @@ impl<K: Kernel> Runner<'_, K> {
         shards: &mut [CoreShard],
         now: u64,
     ) -> Decision {
-        let [from, to] = [1, 2].map(|index| self.executor.shard.key(request.args().get(index)));
-        let [source_core, target_core] = [from, to].map(|key| self.placement.core_of(key.slot));
+        let from = self.executor.shard.key(request.args().get(1));
+        let to = self.executor.shard.key(request.args().get(2));
+        let source_core = self.placement.core_of(from.slot);
+        let target_core = self.placement.core_of(to.slot);
         if !shard_of(shards, source_core)
             .shard()
             .is_portable(request.db, &from, now)
@@ -243,7 +244,9 @@ impl<K: Kernel> Runner<'_, K> {
         }
         let mut decision = self.decide(request, excerpts, 0, now);
         self.txn.scratch.flush_counts(Some(shards[0].1.shard()));
+        // Only `RENAME` has work for the source, which is to delete it.
         let is_move = decision.work.contains_key(&source_core);
+        // The target's work would store the placeholder, so it is replaced by carrying the value.
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
             && let Some(mut target) = records.pop()
         {
@@ -304,10 +307,7 @@ impl<K: Kernel> Runner<'_, K> {
         out: &mut Vec<u8>,
     ) {
         let action = properties_of(request.command).action;
-        let txn = TxnId {
-            core: self.id,
-            number: self.txn.next_number(),
-        };
+        let txn = self.txn.next_id(self.id);
         let count = shards.len();
         let core_count = usize::from(self.placement.core_count());
         if let [(_, transferred)] = shards
@@ -332,12 +332,13 @@ impl<K: Kernel> Runner<'_, K> {
             );
         }
         // Replicas see one command, of which each core has a part if there are several.
-        let part = (count > 1).then_some((txn, count));
+        let operation = (count > 1).then_some((txn, count));
         let mut parts = Vec::with_capacity(count);
         for (_, transferred) in shards {
-            transferred.effects.set_joint(part);
+            transferred.effects.set_joint(operation);
             let mut part = Vec::new();
-            self.run_on_one(request, parts.is_empty(), transferred, now, &mut part);
+            let is_counted = parts.is_empty();
+            self.run_on_one(request, is_counted, transferred, now, &mut part);
             transferred.effects.set_joint(None);
             parts.push((part, transferred.shard().len(request.db) as u64));
         }

@@ -8,8 +8,13 @@ use shards::{EntryId, number};
 use std::ops::Range;
 use wire::{Code, Proto, Reply};
 
-/// A reply's length and execution time.
+/// Precedes each reply: its length in the low half, and its execution time in the high half.
 const HEADER_BYTES: usize = size_of::<u128>();
+/// What a bulk string has besides its contents and the digits of its length: `$` and two line
+/// endings.
+const BULK_FRAMING_BYTES: usize = 5;
+/// The value of an ASCII digit.
+const DIGIT_MASK: u8 = 0xf;
 
 /// Appends a header and the reply that `write` produces. `write` returns its execution time in
 /// nanoseconds.
@@ -17,7 +22,7 @@ pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64)
     out.extend_from_slice(&[0; HEADER_BYTES]);
     let from = out.len();
     let ns = write(out);
-    let header = u128::from(ns) << 64 | (out.len() - from) as u128;
+    let header = u128::from(ns) << u64::BITS | (out.len() - from) as u128;
     out[from - HEADER_BYTES..from].copy_from_slice(&header.to_ne_bytes());
 }
 
@@ -25,7 +30,9 @@ pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64)
 pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Option<(Range<usize>, u64)> {
     let header = u128::from_ne_bytes(*bytes[at..].first_chunk()?);
     let from = at + HEADER_BYTES;
-    Some((from..from + header as u64 as usize, (header >> 64) as u64))
+    let len = header as u64 as usize;
+    let ns = (header >> u64::BITS) as u64;
+    Some((from..from + len, ns))
 }
 
 /// The replies to a [`SplitPlan`].
@@ -76,7 +83,8 @@ impl SplitReplies {
         let replies = self.ranges[command.subcommands.clone()]
             .iter()
             .map(|range| &self.bytes[range.clone()]);
-        // `XREAD` was truncated at its first invalid ID, so any type error precedes it.
+        // Any part's error is the command's. `XREAD` was truncated at its first invalid ID, so a
+        // type error precedes that one.
         if let Some(error) = replies
             .clone()
             .filter(|reply| reply[0] == b'-')
@@ -110,10 +118,15 @@ impl SplitReplies {
         {
             let mut at = range.start + header(&bytes[range.start..]).0;
             for key in &plan.keys[sub.keys.clone()] {
+                // Short values are common, so lengths of one or two digits skip the parser.
                 let length = match bytes[at..].first_chunk() {
-                    Some(&[b'$', ones @ b'0'..=b'9', b'\r', _]) => usize::from(ones & 0xf) + 6,
+                    Some(&[b'$', ones @ b'0'..=b'9', b'\r', _]) => {
+                        usize::from(ones & DIGIT_MASK) + (1 + BULK_FRAMING_BYTES)
+                    }
                     Some(&[b'$', tens @ b'0'..=b'9', ones, b'\r']) => {
-                        usize::from(tens & 0xf) * 10 + usize::from(ones & 0xf) + 7
+                        let len =
+                            usize::from(tens & DIGIT_MASK) * 10 + usize::from(ones & DIGIT_MASK);
+                        len + (2 + BULK_FRAMING_BYTES)
                     }
                     _ => element_bytes(&bytes[at..]),
                 };
@@ -150,12 +163,8 @@ impl SplitReplies {
             }
         }
         let mut reply = Reply::new(out, command.proto);
-        match self
-            .elements
-            .iter()
-            .filter(|element| !element.is_empty())
-            .count()
-        {
+        let streams = self.elements.iter().filter(|element| !element.is_empty());
+        match streams.count() {
             0 => reply.null_array(),
             count if command.proto == Proto::Resp3 => reply.map(count),
             count => reply.array(count),
@@ -206,7 +215,7 @@ fn header(reply: &[u8]) -> (usize, Option<usize>) {
     while reply[at] != b'\r' {
         count = count
             .wrapping_mul(10)
-            .wrapping_add(usize::from(reply[at] & 0xf));
+            .wrapping_add(usize::from(reply[at] & DIGIT_MASK));
         at += 1;
     }
     (at + 2, reply[1].is_ascii_digit().then_some(count))

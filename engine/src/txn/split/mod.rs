@@ -4,6 +4,10 @@
 //! This covers `MGET`, `MSET`, `DEL` and the like, and any `MULTI` made of those and of
 //! single-shard commands. A subcommand is a list of spans into the original request, so keys and
 //! values are copied once, and a plan's buffers can be reused.
+//!
+//! For example, with `a` and `c` on core 1 and `b` on core 0, `MGET a b c` becomes `MGET b` for
+//! core 0 and `MGET a c` for core 1. The plan records each key's position, so that [`SplitReplies`]
+//! can put the three values back in order.
 
 mod merge;
 
@@ -32,7 +36,9 @@ use wire::{Args, Proto, Span};
 /// Commands and their subcommands.
 #[derive(Debug, Default)]
 pub struct SplitPlan {
+    /// The requests, concatenated.
     bytes: Vec<u8>,
+    /// The arguments of commands and subcommands, relative to the start of their request.
     spans: Vec<Span>,
     commands: Vec<PlannedCommand>,
     subcommands: Vec<Subcommand>,
@@ -40,9 +46,9 @@ pub struct SplitPlan {
     keys: Vec<PlannedKey>,
     /// Where to find each of `keys`.
     hashed: Vec<HashedKey>,
-    /// Scratch space: the current command's keys and spans in their order, and their cores and
-    /// positions in the order of subcommands.
+    /// Scratch space: the current command's keys and their spans, as the client sent them.
     unsorted: (Vec<HashedKey>, Vec<Span>),
+    /// Scratch space: those keys in the order of subcommands, each [packed](pack).
     order: Vec<u64>,
     /// The cores that have subcommands, ascending.
     cores: Vec<CoreId>,
@@ -83,6 +89,28 @@ impl PlannedCommand {
     fn spec(&self) -> &'static Command {
         COMMANDS_BY_NUMBER[usize::from(self.number)]
     }
+}
+
+/// A key's core and position as one integer, so that a plain sort groups keys by core and keeps
+/// their order within a group.
+#[inline(always)]
+fn pack(core: CoreId, position: usize) -> u64 {
+    u64::from(core.0) << u32::BITS | position as u64
+}
+
+#[inline(always)]
+fn core_of(packed: u64) -> CoreId {
+    CoreId((packed >> u32::BITS) as u16)
+}
+
+#[inline(always)]
+fn position_of(packed: u64) -> u32 {
+    packed as u32
+}
+
+#[inline(always)]
+fn is_same_core(a: u64, b: u64) -> bool {
+    a >> u32::BITS == b >> u32::BITS
 }
 
 /// Whether each shard can run the command on its own keys.
@@ -151,6 +179,8 @@ impl SplitPlan {
         plan
     }
 
+    /// Adds a command and its subcommands. Returns `false` if it cannot be split, which leaves the
+    /// plan unusable.
     fn push(
         &mut self,
         request: &Request,
@@ -201,29 +231,33 @@ impl SplitPlan {
         }
         self.order.clear();
         self.order.extend(
-            unsorted.0.iter().enumerate().map(|(position, key)| {
-                u64::from(slots.core_of(key.slot).0) << 32 | position as u64
-            }),
+            unsorted
+                .0
+                .iter()
+                .enumerate()
+                .map(|(position, key)| pack(slots.core_of(key.slot), position)),
         );
         self.order.sort_unstable();
         self.hashed.extend(
             self.order
                 .iter()
-                .map(|order| unsorted.0[*order as u32 as usize]),
+                .map(|order| unsorted.0[position_of(*order) as usize]),
         );
         self.keys.extend(self.order.iter().map(|order| PlannedKey {
-            position: *order as u32,
-            span: unsorted.1[*order as u32 as usize],
+            position: position_of(*order),
+            span: unsorted.1[position_of(*order) as usize],
         }));
+        // A command without keys belongs to no shard.
         let Some(first_index) = keys_of(spec, args).next() else {
             return false;
         };
         let keys = &self.keys[keys_from..];
         let mut next_key = keys_from;
-        for orders in self.order.chunk_by(|a, b| a >> 32 == b >> 32) {
-            let core = CoreId((orders[0] >> 32) as u16);
+        for orders in self.order.chunk_by(|a, b| is_same_core(*a, *b)) {
+            let core = core_of(orders[0]);
             let group = &self.keys[next_key..][..orders.len()];
             let spans_from = self.spans.len();
+            // With all its keys on one shard, any command is its own subcommand.
             if group.len() == keys.len() {
                 self.spans.extend_from_slice(&request.spans);
             } else if is_validated || is_splittable(spec) {
@@ -380,9 +414,10 @@ impl SplitPlan {
                 framed(out, |out| {
                     let started_ns = stamp_ns;
                     let start = out.len();
-                    stamp_ns = match Fused::numbered(number).filter(|fused| {
+                    let fused = Fused::numbered(number).filter(|fused| {
                         fused.key_step != 0 && !no_touch && executor.may_fuse(fused)
-                    }) {
+                    });
+                    stamp_ns = match fused {
                         Some(fused) => {
                             executor
                                 .run_streak(
@@ -401,6 +436,7 @@ impl SplitPlan {
                 })
             };
             let events_from = executor.notices.pending();
+            // The subcommand with the command's first key is the one that counts.
             executor.unlogged(|executor| {
                 executor.counted_if(first.position == 0, number, discarded, run)
             });
@@ -478,16 +514,18 @@ fn select_arguments(
 ) {
     out.extend_from_slice(head);
     if let Keys::Range { step: 1, last, .. } = spec.keys {
+        // `MGET` and the like: one argument per key.
         out.extend(keys.iter().map(|key| key.span));
         if last < -1 {
             // Every part gets the arguments after the keys.
             out.extend_from_slice(&tail[tail.len() + 1 - usize::from(last.unsigned_abs())..]);
         }
     } else if let Keys::Range { step, .. } = spec.keys {
+        // `MSET`: each key is followed by its value.
+        let step = step as usize;
         for key in keys {
-            tail[key.position as usize * step as usize..][..step as usize]
-                .iter()
-                .for_each(|span| out.push(*span));
+            let arguments = &tail[key.position as usize * step..][..step];
+            arguments.iter().for_each(|span| out.push(*span));
         }
     } else {
         // `XREAD`: all keys, then all IDs.

@@ -1,11 +1,9 @@
 //! Starts `EXEC` and assembles its reply.
 
 use super::{Rest, RunningExec, Step, script_owner};
-use crate::net::connection::{Modes, Stalls};
+use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::{Core, context};
-use crate::txn::multi::{
-    Outcome, Ran, Replies, ReplyTarget, Start, Transaction, exec_abort, is_script,
-};
+use crate::txn::multi::{Outcome, Ran, Replies, Start, Transaction, exec_abort, is_script};
 use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::command::properties::{Action, properties_of};
@@ -32,7 +30,7 @@ impl<K: Kernel> Core<K> {
         let watched = std::mem::take(&mut multi.watched);
         conn.multi = None;
         conn.modes.set(Modes::MULTI, false);
-        let is_of_shard = |request: &Request| {
+        let runs_on_shard = |request: &Request| {
             matches!(
                 COMMANDS_BY_NUMBER[usize::from(request.command)].handler,
                 Handler::Shard(_)
@@ -48,7 +46,7 @@ impl<K: Kernel> Core<K> {
                 // now, because later commands may call it.
                 let _ = self.load_script(id, request.args().get(2));
                 steps.push(Step::Engine(request));
-            } else if is_of_shard(&request) {
+            } else if runs_on_shard(&request) {
                 steps.push(Step::Shard);
                 requests.push(request);
             } else {
@@ -80,11 +78,12 @@ impl<K: Kernel> Core<K> {
         running: RunningExec,
         out: &mut Vec<u8>,
     ) {
-        if let Some(conn) = self.connection(id).filter(|conn| {
-            conn.multi
-                .as_ref()
-                .is_some_and(|multi| multi.scripts.owner.is_some())
-        }) {
+        // Earlier scripts of this connection are in flight to one shard, and this one follows them.
+        let has_script_pipeline = |conn: &&mut Connection| {
+            let multi = conn.multi.as_ref();
+            multi.is_some_and(|multi| multi.scripts.owner.is_some())
+        };
+        if let Some(conn) = self.connection(id).filter(has_script_pipeline) {
             let handle = ReplyHandle {
                 conn: id,
                 sequence: conn.reserve_reply(),
@@ -107,6 +106,7 @@ impl<K: Kernel> Core<K> {
             None
         };
         let requests = &running.transaction.requests;
+        // An `EXEC` of only shard commands, without watched keys, may need no locks.
         let is_plain = running
             .steps
             .as_ref()
@@ -115,20 +115,21 @@ impl<K: Kernel> Core<K> {
         if ran.is_none() && is_plain && self.try_one_hop(id, requests, &[], true) {
             return;
         }
-        let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
+        let has_run = matches!(&ran, Some(Ran::Finished(outcome, _)) if !outcome.needs_rerun());
         let is_tracking = self.clients.tracking(id).is_some();
         if is_tracking && has_run {
             self.with_pubsub(|pubsub| pubsub.track_local_reads(id, requests));
-        } else if is_tracking && matches!(ran, Some(Ran::Partly(_))) {
+        } else if is_tracking && matches!(ran, Some(Ran::Yielded(_))) {
             self.with_pubsub(|pubsub| pubsub.remember_held(id, requests));
         }
 
-        if has_run && let Some(Ran::Through(outcome, until)) = ran {
+        if has_run && let Some(Ran::Finished(outcome, until)) = ran {
             self.invalidate_script_reads(id, &outcome);
             self.executor
                 .log_slow_commands(&self.kernel, &self.clients, id, &outcome);
             return self.reply_to_exec(id, running, outcome, until, Some(out));
         }
+        // The result comes later. A forwarded script lets further ones for its shard follow it.
         let owner = if ran.is_none() && running.steps.is_none() {
             script_owner(&requests[0], self.placement)
         } else {
@@ -147,12 +148,11 @@ impl<K: Kernel> Core<K> {
         multi.scripts.owner = owner;
         self.clients.stall(id, Stalls::JOINT);
         match ran {
-            Some(Ran::Partly(suspended)) => self.txn.keep_suspended(
-                *suspended,
-                ReplyTarget::Connection(self.id, handle),
-                &self.shared,
-            ),
-            Some(Ran::Through(outcome, _)) => self.on_outcome(handle, outcome),
+            Some(Ran::Yielded(yielded)) => {
+                let suspended = yielded.replying_to(self.id, handle);
+                self.txn.keep_suspended(suspended, &self.shared);
+            }
+            Some(Ran::Finished(outcome, _)) => self.on_outcome(handle, outcome),
             None => self.send_transaction(handle, transaction),
         }
     }
@@ -235,6 +235,7 @@ impl<K: Kernel> Core<K> {
         let mut reply = Reply::new(&mut bytes, proto);
         let mut replies = Replies::default();
         let has_run = matches!(outcome, Outcome::Done(_));
+        // Without engine commands or denials, the reply is complete already.
         let is_whole = !has_run || steps.iter().all(|step| matches!(step, Step::Shard));
         if !is_whole {
             self.audit.exec_ended(&context!(self), id, &outcome);

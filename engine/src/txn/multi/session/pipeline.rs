@@ -110,9 +110,11 @@ impl<K: Kernel> Core<K> {
         };
         multi.scripts.owner = None;
         let followers = &mut multi.scripts.followers;
-        if let Ok(index) = followers.binary_search_by_key(&0, |follower| {
-            follower.handle.sequence.wrapping_sub(handle.sequence) as i32
-        }) {
+        // Sequence numbers wrap, so they are compared by their distance from this one.
+        let distance =
+            |follower: &Follower| follower.handle.sequence.wrapping_sub(handle.sequence) as i32;
+        // A result that arrives before those of earlier scripts is kept until they are answered.
+        if let Ok(index) = followers.binary_search_by_key(&0, distance) {
             followers[index].outcome = Some(outcome);
             return;
         }

@@ -1,0 +1,202 @@
+//! The kinds of work that run on a shard in the request order, and what each must wait for.
+
+use crate::exec::executor::Executor;
+use crate::mesh::scatter_gather::CoreQuery;
+use crate::replica_set::Member;
+use crate::txn::lock_table::{Footprint, Reach};
+use crate::txn::locks::{LockRequest, LockScope, ReadKind};
+use crate::txn::multi::{Transaction, is_script};
+use crate::txn::one_hop::OneHopTxn;
+use crate::txn::shard_transfer::ShardTransfer;
+use base::request::{ForwardedRequest, ReplyHandle, Request};
+use base::slot_map::CoreId;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
+use shards::{PartitionId, Shard, Slot};
+use std::ops::Range;
+use std::sync::Arc;
+use wire::Args;
+
+/// Work that runs on a shard in the request order, and may have to wait for a lock or the disk.
+pub(crate) enum ShardTask {
+    /// A blocking request of one of this core's own connections, with its key's hash and slot.
+    Blocking(ReplyHandle, u32, Slot, Request),
+    /// A request forwarded by the given core, which may be this one.
+    Request(CoreId, ForwardedRequest, Request),
+    /// Another operation's lock request.
+    Lock(Box<LockRequest>),
+    /// The given core's part of a one-hop transaction.
+    Part(CoreId, Arc<OneHopTxn>),
+    /// A single-shard transaction from the given core.
+    Transaction(CoreId, ReplyHandle, Box<Transaction>),
+    /// A whole-keyspace read from the given core.
+    Query(CoreId, ReplyHandle, Box<CoreQuery>),
+    /// A durability barrier.
+    Barrier,
+    /// On a follower, replays this many batches in total.
+    Replay(u64),
+    /// A [`crate::moves::MoveMessage::Fence`].
+    Fence(u64),
+}
+
+impl ShardTask {
+    /// Whether it gets `BUSY` instead of waiting for a long-running script. Such a task skips the
+    /// queue, and its handler rejects it.
+    pub(super) fn fails_as_busy(&self, transfer: &ShardTransfer, is_draining: bool) -> bool {
+        if !transfer.is_busy() {
+            return false;
+        }
+        match self {
+            // These have no client, and must not be lost.
+            ShardTask::Barrier | ShardTask::Replay(_) | ShardTask::Fence(_) => false,
+            // Busy but not transferred: a shutdown has aborted the script, and the shard will never
+            // be usable again.
+            _ if !transfer.is_transferred() => true,
+            // A blocked client may wait, unless that would hold up a shutdown.
+            ShardTask::Lock(lock) => !lock.patient || is_draining,
+            // A part must wait if another shard may have applied its own.
+            ShardTask::Part(core, txn) => txn.may_fail_on(*core),
+            _ => true,
+        }
+    }
+
+    /// Whether it must wait for cold values or for spilling. Starts the reads of all its declared
+    /// keys, so that they overlap.
+    pub(super) fn awaits_disk(
+        &self,
+        executor: &Executor,
+        member: &Member,
+        partitions: &Range<u16>,
+    ) -> bool {
+        match self {
+            ShardTask::Blocking(.., request) | ShardTask::Request(.., request) => {
+                executor.awaits_disk(request.command, request.args(), request.db)
+            }
+            ShardTask::Part(core, txn) => {
+                let mut must_wait = false;
+                for (command, args, db) in txn.plan.commands_on(*core) {
+                    must_wait |= executor.awaits_disk(command, args, db);
+                }
+                must_wait
+            }
+            ShardTask::Transaction(.., transaction) => transaction.awaits_disk(executor),
+            // The values are read before the keys are locked, so that no lock holder waits.
+            ShardTask::Lock(lock) => lock
+                .look
+                .transaction()
+                .is_some_and(|transaction| transaction.awaits_disk(executor)),
+            ShardTask::Replay(total) => {
+                executor.shard.spills()
+                    && member.replay_awaits_disk(*total, &executor.shard, partitions)
+            }
+            ShardTask::Query(..) | ShardTask::Barrier | ShardTask::Fence(_) => false,
+        }
+    }
+
+    /// What it must stay in order with.
+    pub(crate) fn footprint(&self) -> Footprint<'_> {
+        match self {
+            // Its connection is stalled, so no later request of that client can overtake it.
+            ShardTask::Blocking(.., request) => Footprint {
+                keys: ordering_keys(request.command, request.args()).collect(),
+                ..Footprint::default()
+            },
+            ShardTask::Request(from, header, request) => Footprint {
+                keys: ordering_keys(request.command, request.args()).collect(),
+                client: Some((*from, header.ticket.conn)),
+                ..Footprint::default()
+            },
+            ShardTask::Lock(lock) => lock.footprint(),
+            ShardTask::Part(core, txn) => txn.footprint(*core),
+            ShardTask::Transaction(from, handle, transaction) => Footprint {
+                client: Some((*from, handle.conn)),
+                ..transaction.footprint()
+            },
+            ShardTask::Query(..) => Footprint::of(Reach::ReadsAll),
+            ShardTask::Barrier => Footprint::of(Reach::Barrier),
+            ShardTask::Replay(_) | ShardTask::Fence(_) => Footprint::of(Reach::WritesAll),
+        }
+    }
+}
+
+impl LockRequest {
+    fn footprint(&self) -> Footprint<'_> {
+        let reach = match self.extent {
+            LockScope::Keys(_) => Reach::Keys,
+            LockScope::Whole => Reach::WritesAll,
+        };
+        let client = match self.look {
+            ReadKind::Admission(conn, _) | ReadKind::Excerpts(conn, _) => {
+                Some((self.joint.core, conn))
+            }
+            // These lock the whole shard, and so wait for every earlier request anyway.
+            _ => None,
+        };
+        Footprint {
+            keys: self.extent.keys().iter().map(|(_, key)| &**key).collect(),
+            reach,
+            client,
+            logs_part: self.may_write(),
+        }
+    }
+}
+
+impl Transaction {
+    /// See [`ShardTask::awaits_disk`]. The keys of other shards are not found in this one, so they
+    /// need no filter.
+    pub(crate) fn awaits_disk(&self, executor: &Executor) -> bool {
+        let mut must_wait = false;
+        for request in &*self.requests {
+            must_wait |= executor.awaits_disk(request.command, request.args(), request.db);
+        }
+        // A script may write, although its command has no write flag.
+        let is_writing_script = |request: &Request| {
+            let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+            is_script(request) && !flags.has(Flags::READONLY)
+        };
+        must_wait
+            || (executor.shard.is_spill_behind() && self.requests.iter().any(is_writing_script))
+    }
+
+    /// Whether a follower's shard has [released](Shard::has_released) a declared key. Those of
+    /// other shards are unknown to it.
+    pub(crate) fn has_released_keys(&self, shard: &Shard) -> bool {
+        let mut keys = self
+            .requests
+            .iter()
+            .flat_map(|request| named_keys(request.command, request.args()));
+        shard.may_have_released()
+            && keys.any(|key| shard.has_released(PartitionId::of(Slot::of(key))))
+    }
+
+    pub(crate) fn footprint(&self) -> Footprint<'_> {
+        let may_use_any_key = |request: &Request| {
+            is_script(request)
+                || request.may_read_undeclared_keys()
+                || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
+        };
+        if self.requests.iter().any(may_use_any_key) {
+            return Footprint::of(Reach::WritesAll);
+        }
+        let named = self
+            .requests
+            .iter()
+            .flat_map(|request| ordering_keys(request.command, request.args()));
+        // An earlier write to a watched key must run first, so that it aborts the transaction.
+        let watched = self.watched.iter().map(|watched| &*watched.key.1);
+        Footprint {
+            keys: named.chain(watched).collect(),
+            ..Footprint::default()
+        }
+    }
+}
+
+/// The keys that a command names.
+pub(crate) fn named_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(move |index| args.get(index))
+}
+
+/// The keys that order a command among waiters. All commands without keys share the empty one.
+pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    let mut keys = named_keys(command, args);
+    std::iter::once(keys.next().unwrap_or_default()).chain(keys)
+}
