@@ -21,6 +21,8 @@ use sql_types::Type;
 use crate::batch::Batch;
 use crate::lock;
 
+/// The rows from which a chunk ends, at the next page.
+pub(crate) const CHUNK_ROWS: usize = 4096;
 const TABLES_MAX: usize = 256;
 /// The engine keeps ten seconds of history, so entries must advance more often than that.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(3);

@@ -8,11 +8,10 @@ use sql_planner::schema::Table;
 use sql_storage::{KeyRange, ScanOptions};
 
 use super::decode::Decoder;
-use super::{Chunk, ColumnCache, Entry, Key, key};
+use super::{CHUNK_ROWS, Chunk, ColumnCache, Entry, Key, key};
 use crate::batch::{self, Batch, Batches, Sink, produce};
 use crate::error::Result;
 
-const CHUNK_ROWS: usize = 4096;
 /// A last page with fewer rows joins the chunk before it.
 const SMALL_PAGE_ROWS: usize = 256;
 

@@ -1,119 +1,114 @@
 //! The ways to read a table: through an access path of the executor, or as columns.
+//!
+//! The conditions and keys of a [`TableRead`] name columns by their position in the table's row.
 
 use std::sync::Arc;
 
 use sql_executor::{Estimate, Extent, REQUEST_COST, Scan, selectivity};
-use sql_planner::schema::Table;
-use sql_planner::{Comparison, Expr, ExprKind, Plan, TableScan};
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Plan, TableScan};
 use sql_types::Datum;
 
-use super::estimates::{Relation, as_scan, is_unique, over_table_row};
-use super::sets::combine;
-use super::{Goal, Optimizer, cost};
-use crate::catalog;
+use super::build::{union_all, with_signature};
+use super::cost;
+use super::goal::Goal;
+use super::relation::{Relation, as_scan, is_unique, over_table_row, searched_column};
+use super::search::Optimizer;
+use crate::cache::CHUNK_ROWS;
 use crate::operator::{Kind, Operator, TableRead, Tree};
 use crate::rewrite::new_columns;
 use crate::run::is_listed;
 
 /// The assumed part of a table within bounds that come from another input's row.
 const RANGE_SELECTIVITY: f64 = 0.005;
+/// How many keys a search reads if it stops at its first match.
+const FIRST_MATCH_KEYS: f64 = 2.0;
 /// How much of a table that has not been scanned is priced as cached, because scanning it also
 /// benefits later queries.
 const ASSUMED_COVERAGE: f64 = 0.75;
+/// An access path filters row by row, which costs this many times as much as on columns.
+const ROW_FILTER_FACTOR: f64 = 10.0;
 
 /// Stands for a value that is known only when the scan runs. Real parameters have been replaced by
 /// then.
 const PLACEHOLDER: ExprKind = ExprKind::Parameter(0);
 
-/// The column of a system table in which a condition lets the catalog search.
-pub(super) fn searched_column(table: &Table, test: &Expr) -> Option<usize> {
-    let is_equality = matches!(
-        test.kind,
-        ExprKind::Compare(Comparison::Eq) | ExprKind::CompareAny(Comparison::Eq)
-    );
-    let column = test
-        .args
-        .iter()
-        .find_map(|arg| arg.uncast().as_column())
-        .filter(|_| is_equality && test.columns().len() == 1)?;
-    catalog::can_search(table, column).then_some(column)
-}
-
-fn restricted(relation: &Relation, conditions: &[Expr]) -> Option<Expr> {
-    Some(Expr::and(
-        relation.filter.iter().chain(conditions).cloned().collect(),
-    ))
-}
-
 impl TableRead {
-    /// The filter with a condition for each lookup, whose keys are left open.
+    /// The filter with a condition for each lookup, whose keys are left open, and those conditions.
     pub(crate) fn with_lookups(&self) -> (Option<Expr>, Vec<Expr>) {
-        let conditions: Vec<_> = self
-            .lookup
-            .iter()
-            .map(|(_, value)| is_listed(value, PLACEHOLDER))
-            .collect();
+        let values = self.lookup.iter().map(|(_, value)| value);
+        let conditions: Vec<_> = values.map(|value| is_listed(value, PLACEHOLDER)).collect();
         let all: Vec<_> = self.filter.iter().chain(&conditions).cloned().collect();
-        ((!all.is_empty()).then(|| Expr::and(all)), conditions)
+        let filter = (!all.is_empty()).then(|| Expr::and(all));
+        (filter, conditions)
     }
+}
+
+fn scan_operator(read: TableRead, estimate: Estimate, signature: Option<u64>) -> Tree {
+    Arc::new(Operator {
+        kind: Kind::Scan(read),
+        inputs: Vec::new(),
+        estimate,
+        signature,
+    })
+}
+
+/// Defines each column of a partitioned table, and its storage key, by that of a partition. They
+/// are matched by name, because a partition may have them in another order.
+fn columns_from_partition(parent: &TableScan, partition: &TableScan) -> Vec<(ColumnId, Expr)> {
+    let mut positions = Vec::new();
+    for column in &parent.table.columns {
+        positions.push(
+            partition
+                .table
+                .column(&column.name)
+                .filter(|_| !column.dropped),
+        );
+    }
+    positions.push(Some(partition.table.key_position()));
+
+    let mut definitions = Vec::new();
+    for ((id, ty), position) in parent.columns().into_iter().zip(positions) {
+        let value = match position {
+            Some(position) => Expr::column(partition.first + position, ty),
+            None => Expr::literal(Datum::Null, ty),
+        };
+        definitions.push((id, value));
+    }
+    definitions
 }
 
 impl Optimizer<'_> {
-    fn relation(&self, plan: &Plan) -> Option<&Relation> {
-        self.estimates.scans.get(&std::ptr::from_ref(plan).addr())
-    }
-
+    /// `plan` is the scan, or its filter if it has one.
     pub(super) fn scan(&self, plan: &Plan, scan: &TableScan, goal: &Goal) -> Option<Tree> {
-        let relation = self.relation(plan)?;
-        // The executor finds the partitions of each key by itself.
-        let by_partition = !relation.partitions.is_empty() && goal.lookup.is_empty();
-        if by_partition {
-            self.partitions(relation, scan, goal)
+        let relation = self.estimates.relation(plan)?;
+        // In a lookup, the executor finds the partitions of each key by itself.
+        if relation.partitions.is_empty() || goal.is_lookup() {
+            self.read_table(relation, scan, goal)
         } else {
-            self.table(relation, scan, goal)
+            self.read_partitions(relation, scan, goal)
         }
     }
 
-    fn partitions(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> Option<Tree> {
-        let (columns, mut sides, mut inputs) = (scan.columns(), Vec::new(), Vec::new());
+    fn read_partitions(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> Option<Tree> {
+        let mut inputs = Vec::new();
+        let mut sides = Vec::new();
         for partition in &relation.partitions {
-            let (table, first) = (
-                partition.table.clone(),
-                new_columns(partition.table.key_position() + 1),
-            );
-            let positions = scan
-                .table
-                .columns
-                .iter()
-                .map(|column| table.column(&column.name).filter(|_| !column.dropped));
-            let values = positions
-                .chain([Some(table.key_position())])
-                .zip(&columns)
-                .map(|(position, (id, ty))| {
-                    (
-                        *id,
-                        position.map_or_else(
-                            || Expr::literal(Datum::Null, *ty),
-                            |position| Expr::column(first + position, *ty),
-                        ),
-                    )
-                });
-            let values: Vec<_> = values.collect();
-            inputs.push(self.table(
-                partition,
-                &TableScan { table, first },
-                &goal.through(&values)?,
-            )?);
-            sides.push(values.into_iter().map(|(_, value)| value).collect());
+            let partition_scan = TableScan {
+                table: partition.table.clone(),
+                first: new_columns(partition.table.key_position() + 1),
+            };
+            let definitions = columns_from_partition(scan, &partition_scan);
+            let partition_goal = goal.through(&definitions)?;
+            inputs.push(self.read_table(partition, &partition_scan, &partition_goal)?);
+            sides.push(definitions.into_iter().map(|(_, value)| value).collect());
         }
-        let mut all = combine(columns, sides, inputs, &goal.order);
-        Arc::make_mut(&mut all).signature = relation.signature;
-        Some(all)
+        let all = union_all(scan.columns(), sides, inputs, &goal.order);
+        Some(with_signature(all, relation.signature))
     }
 
-    fn table(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> Option<Tree> {
+    fn read_table(&self, relation: &Relation, scan: &TableScan, goal: &Goal) -> Option<Tree> {
         let goal = goal.translate(|value| over_table_row(scan, value))?;
-        let mut read = TableRead {
+        let read = TableRead {
             scan: scan.clone(),
             filter: relation.filter.clone(),
             is_columnar: false,
@@ -121,204 +116,220 @@ impl Optimizer<'_> {
             first_page: None,
             lookup: goal.lookup.clone(),
         };
-        let leaf = |read, estimate, signature| {
-            Some(Arc::new(Operator {
-                kind: Kind::Scan(read),
-                inputs: Vec::new(),
-                estimate,
-                signature,
-            }))
-        };
-        if !goal.lookup.is_empty() {
-            let estimate = self.look_up(relation, &mut read, goal.keys)?;
-            return leaf(read, estimate, None);
+        if goal.is_lookup() {
+            return self.look_up(relation, read, goal.keys_per_lookup);
         }
         let Some(path) = &relation.path else {
-            return leaf(read, relation.estimate, None).filter(|_| goal.order.is_empty());
-        };
-        let (statistics, mut estimate) = (&relation.statistics, relation.estimate);
-        let mut keys = path.guess_extent(self.context, statistics).keys;
-        if !goal.order.is_empty() {
-            let ordered = Scan::ordered(
-                self.context,
-                &scan.table,
-                read.filter.clone(),
-                Vec::new(),
-                &goal.order,
-            )
-            .ok()
-            .filter(Scan::is_ordered)?;
-            if ordered.index_conditions(self.context) != path.index_conditions(self.context)
-                || !path.uses_index()
-            {
-                let extent = ordered.guess_extent(self.context, statistics);
-                (keys, estimate) = (
-                    extent.keys,
-                    Estimate {
-                        rows: estimate.rows,
-                        ..ordered.estimate(extent, statistics)
-                    },
-                );
+            // A system table is computed, in no particular order.
+            if goal.is_ordered() {
+                return None;
             }
-        }
-        let filter = cost::of_all(&read.filter);
-        estimate.total += 10.0 * filter * keys;
-        let columnar = (goal.order.is_empty()
-            && path.is_stored()
-            && statistics.rows >= self.tuning.min_columnar_rows)
-            .then(|| {
-                let coverage = self
-                    .estimates
-                    .coverage(&scan.table)
-                    .unwrap_or(ASSUMED_COVERAGE);
-                let per_row = coverage * cost::CACHED_ROW + (1.0 - coverage) * cost::UNCACHED_ROW;
-                let penalty = cost::penalty(!self.tuning.sequential_scan && path.uses_index());
-                // Rows come in whole chunks.
-                let startup =
-                    penalty + REQUEST_COST + (per_row + filter) * statistics.rows.min(4096.0);
-                let total = penalty + REQUEST_COST + (per_row + filter) * statistics.rows;
-                leaf(
-                    TableRead {
-                        is_columnar: true,
-                        ..read.clone()
-                    },
-                    Estimate {
-                        rows: estimate.rows,
-                        startup,
-                        total,
-                    },
-                    relation.signature,
-                )
-            });
-        read.first_page = (goal.fraction < 1.0)
-            .then(|| (keys.max(estimate.rows) * goal.fraction).ceil().max(1.0) as usize);
-        goal.cheapest([leaf(read, estimate, relation.signature), columnar.flatten()])
+            return Some(scan_operator(read, relation.estimate, None));
+        };
+        let columnar = self.read_columns(relation, path, &read);
+        goal.cheapest([
+            self.read_rows(relation, path, read, goal.fraction),
+            columnar,
+        ])
     }
 
-    /// Keeps the lookups that an index serves, and estimates a search for `count` keys.
-    fn look_up(&self, relation: &Relation, read: &mut TableRead, count: f64) -> Option<Estimate> {
-        let (table, statistics) = (&relation.table, &relation.statistics);
-        let (filter, conditions) = read.with_lookups();
-        let path = relation
-            .path
-            .as_ref()
-            .map(|_| Scan::new(self.context, table.clone(), filter, Vec::new()))
-            .transpose()
-            .ok()?;
-        let mut served = match &path {
-            Some(path) => path.index_conditions(self.context),
-            None => conditions
-                .iter()
-                .find(|test| searched_column(table, test).is_some())
-                .into_iter()
-                .cloned()
-                .collect(),
-        };
-        let mut is_served = conditions.iter().map(|test| served.contains(test));
-        read.lookup.retain(|_| is_served.next() == Some(true));
-        served.retain(|test| !conditions.contains(test));
-        read.lookup.first()?;
-        let mut columns: Vec<_> = read
-            .lookup
-            .iter()
-            .filter_map(|(_, value)| value.uncast().as_column())
-            .collect();
-        // The values of an indexed expression are assumed to be nearly unique.
-        let distinct = if columns.len() == read.lookup.len() {
-            relation.distinct(&columns)
-        } else {
-            statistics.rows
-        };
-        let (count, fraction) = (count.min(distinct), (count / distinct).min(1.0));
-        let rows = (relation.estimate.rows * fraction).max(1.0);
-        let Some(path) = path else {
-            return Some(Estimate {
-                rows,
-                startup: 0.0,
-                total: cost::SYSTEM_ROW * (count + statistics.rows * fraction),
-            });
-        };
-        let equalities = served
-            .iter()
-            .filter(|test| test.kind == ExprKind::Compare(Comparison::Eq));
-        columns.extend(equalities.flat_map(Expr::columns));
-        let keys = statistics.rows
-            * fraction
-            * selectivity(&Vec::from_iter(&served), &|position| {
-                statistics.column(position)
-            });
-        let extent = if is_unique(table, &columns) {
-            Extent {
-                keys: count,
-                ranges: 0.0,
+    /// Reads through `path`, or through another index if only that has the order of `read`.
+    fn read_rows(
+        &self,
+        relation: &Relation,
+        path: &Scan,
+        mut read: TableRead,
+        fraction: f64,
+    ) -> Option<Tree> {
+        let context = self.context;
+        let statistics = &relation.statistics;
+        let mut estimate = relation.estimate;
+        let mut keys = path.guess_extent(context, statistics).keys;
+        if !read.order.is_empty() {
+            let filter = read.filter.clone();
+            let ordered =
+                Scan::ordered(context, &read.scan.table, filter, Vec::new(), &read.order).ok()?;
+            if !ordered.is_ordered() {
+                return None;
             }
-        } else {
-            Extent {
-                keys,
-                ranges: count,
+            // The relation's estimate comes from counted keys, so it is better where it applies.
+            let reads_same_keys = path.uses_index()
+                && ordered.index_conditions(context) == path.index_conditions(context);
+            if !reads_same_keys {
+                let extent = ordered.guess_extent(context, statistics);
+                keys = extent.keys;
+                estimate = Estimate {
+                    rows: estimate.rows,
+                    ..ordered.estimate(extent, statistics)
+                };
             }
+        }
+        estimate.total += ROW_FILTER_FACTOR * cost::of_all(&read.filter) * keys;
+        if fraction < 1.0 {
+            let expected_keys = keys.max(estimate.rows) * fraction;
+            read.first_page = Some(expected_keys.ceil().max(1.0) as usize);
+        }
+        Some(scan_operator(read, estimate, relation.signature))
+    }
+
+    /// Reads the whole table as columns, from the cache as far as that has it.
+    fn read_columns(&self, relation: &Relation, path: &Scan, read: &TableRead) -> Option<Tree> {
+        let table_rows = relation.statistics.rows;
+        let is_large = table_rows >= self.tuning.min_columnar_rows;
+        if !read.order.is_empty() || !path.is_stored() || !is_large {
+            return None;
+        }
+        let coverage = self.estimates.coverage(&read.scan.table);
+        let coverage = coverage.unwrap_or(ASSUMED_COVERAGE);
+        let read_cost = coverage * cost::CACHED_ROW + (1.0 - coverage) * cost::UNCACHED_ROW;
+        let cost_per_row = read_cost + cost::of_all(&read.filter);
+        // Without an index, the other way to read the table is a sequential scan too.
+        let penalty = cost::penalty(!self.tuning.sequential_scan && path.uses_index());
+        let first_chunk_rows = table_rows.min(CHUNK_ROWS as f64);
+        let estimate = Estimate {
+            rows: relation.estimate.rows,
+            startup: penalty + REQUEST_COST + cost_per_row * first_chunk_rows,
+            total: penalty + REQUEST_COST + cost_per_row * table_rows,
         };
-        let estimate = path.estimate(extent, statistics);
-        let searches = if read.lookup.len() > 1 {
-            count * cost::SUBQUERY
+        let read = TableRead {
+            is_columnar: true,
+            ..read.clone()
+        };
+        Some(scan_operator(read, estimate, relation.signature))
+    }
+
+    /// A search for `key_count` keys, by those lookups of `read` that an index serves. Its size
+    /// depends on the keys, so it has no signature.
+    fn look_up(&self, relation: &Relation, mut read: TableRead, key_count: f64) -> Option<Tree> {
+        let table = &relation.table;
+        let (filter, lookup_conditions) = read.with_lookups();
+        let mut path = None;
+        let mut served = Vec::new();
+        if relation.is_system_table() {
+            // The catalog searches by one column.
+            let mut conditions = lookup_conditions.iter();
+            let searched = conditions.find(|test| searched_column(table, test).is_some());
+            served.extend(searched.cloned());
         } else {
-            0.0
-        };
-        Some(Estimate {
-            rows,
-            total: estimate.total + searches,
-            ..estimate
-        })
+            let scan = Scan::new(self.context, table.clone(), filter, Vec::new()).ok()?;
+            served = scan.index_conditions(self.context);
+            path = Some(scan);
+        }
+
+        let wanted = std::mem::take(&mut read.lookup);
+        for (lookup, condition) in wanted.into_iter().zip(&lookup_conditions) {
+            if served.contains(condition) {
+                read.lookup.push(lookup);
+            }
+        }
+        if read.lookup.is_empty() {
+            return None;
+        }
+        served.retain(|test| !lookup_conditions.contains(test));
+        let estimate = estimate_lookup(relation, path.as_ref(), &read, &served, key_count);
+        Some(scan_operator(read, estimate, None))
     }
 
     /// The cost of finding a table's rows that meet conditions on one row of another input, if an
     /// index serves any of those.
-    pub(super) fn correlated_search(
+    pub(super) fn correlated_search_cost(
         &self,
         plan: &Plan,
         conditions: &[&Expr],
         needs_one_row: bool,
     ) -> Option<f64> {
-        let ((scan, _), relation) = (
-            as_scan(plan)?,
-            self.relation(plan)
-                .filter(|relation| relation.path.is_some())?,
-        );
-        let own = scan.first..=scan.first + scan.table.key_position();
-        let mut conditions: Vec<_> = conditions.iter().map(|test| (*test).clone()).collect();
-        for test in &mut conditions {
-            test.substitute(&|id, ty| {
-                Some(if own.contains(&id) {
-                    Expr::column(id - scan.first, ty)
+        let (scan, _) = as_scan(plan)?;
+        let relation = self.estimates.relation(plan)?;
+        if relation.is_system_table() {
+            return None;
+        }
+        let table_columns = scan.first..=scan.first + scan.table.key_position();
+        let mut conditions: Vec<Expr> = conditions.iter().copied().cloned().collect();
+        for condition in &mut conditions {
+            condition.substitute(&|id, ty| {
+                if table_columns.contains(&id) {
+                    Some(Expr::column(id - scan.first, ty))
                 } else {
-                    Expr::new(PLACEHOLDER, Vec::new(), ty)
-                })
+                    Some(Expr::new(PLACEHOLDER, Vec::new(), ty))
+                }
             });
         }
-        let path = Scan::new(
-            self.context,
-            scan.table.clone(),
-            restricted(relation, &conditions),
-            Vec::new(),
-        )
-        .ok()?;
-        let served = path
-            .index_conditions(self.context)
-            .iter()
-            .filter(|test| conditions.contains(test))
-            .count();
-        let mut extent =
-            (served > 0).then(|| path.guess_extent(self.context, &relation.statistics))?;
-        if served > 1 {
-            extent.keys = extent
-                .keys
-                .min(relation.statistics.rows * RANGE_SELECTIVITY);
+        let filter = Expr::and(relation.filter.iter().chain(&conditions).cloned().collect());
+        let path = Scan::new(self.context, scan.table.clone(), Some(filter), Vec::new()).ok()?;
+        let mut served = path.index_conditions(self.context);
+        served.retain(|test| conditions.contains(test));
+        if served.is_empty() {
+            return None;
         }
-        extent.keys = if needs_one_row {
-            extent.keys.min(2.0)
-        } else {
-            extent.keys
-        };
-        Some(cost::SUBQUERY + path.estimate(extent, &relation.statistics).total)
+
+        let statistics = &relation.statistics;
+        let mut extent = path.guess_extent(self.context, statistics);
+        // Two bounds from one row are usually close together.
+        if served.len() > 1 {
+            extent.keys = extent.keys.min(statistics.rows * RANGE_SELECTIVITY);
+        }
+        if needs_one_row {
+            extent.keys = extent.keys.min(FIRST_MATCH_KEYS);
+        }
+        Some(cost::SUBQUERY + path.estimate(extent, statistics).total)
     }
+}
+
+/// `served_filter` has the parts of the table's own filter that `path` serves beside the lookups.
+/// A system table has no path.
+fn estimate_lookup(
+    relation: &Relation,
+    path: Option<&Scan>,
+    read: &TableRead,
+    served_filter: &[Expr],
+    key_count: f64,
+) -> Estimate {
+    let statistics = &relation.statistics;
+    let values = read.lookup.iter().map(|(_, value)| value);
+    let mut columns: Vec<usize> = values
+        .filter_map(|value| value.uncast().as_column())
+        .collect();
+    // The values of an indexed expression are assumed to be nearly unique.
+    let distinct_keys = if columns.len() == read.lookup.len() {
+        relation.distinct(&columns)
+    } else {
+        statistics.rows
+    };
+    let fraction = (key_count / distinct_keys).min(1.0);
+    let key_count = key_count.min(distinct_keys);
+    let rows = (relation.estimate.rows * fraction).max(1.0);
+    let Some(path) = path else {
+        return Estimate {
+            rows,
+            startup: 0.0,
+            total: cost::SYSTEM_ROW * (key_count + statistics.rows * fraction),
+        };
+    };
+
+    // An equality of the filter may complete a unique key.
+    for condition in served_filter {
+        if condition.kind == ExprKind::Compare(Comparison::Eq) {
+            columns.extend(condition.columns());
+        }
+    }
+    let summary = |position| statistics.column(position);
+    let filter_selectivity = selectivity(&Vec::from_iter(served_filter), &summary);
+    let extent = if is_unique(&relation.table, &columns) {
+        Extent {
+            keys: key_count,
+            ranges: 0.0,
+        }
+    } else {
+        Extent {
+            keys: statistics.rows * fraction * filter_selectivity,
+            ranges: key_count,
+        }
+    };
+    let mut estimate = path.estimate(extent, statistics);
+    estimate.rows = rows;
+    // A search can list the values of only one column, so keys of several may need one each.
+    if read.lookup.len() > 1 {
+        estimate.total += key_count * cost::SUBQUERY;
+    }
+    estimate
 }

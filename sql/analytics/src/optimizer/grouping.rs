@@ -1,28 +1,28 @@
-//! Chooses operators for aggregates, `DISTINCT` and window functions.
+//! Chooses operators for aggregates and `DISTINCT`.
 
 use std::sync::Arc;
 
 use sql_executor::Estimate;
-use sql_planner::{
-    AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SortKey, WindowCall,
-};
-use sql_types::{Datum, NO_TYPMOD, Type, resolve_function, resolve_operator};
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Plan, SortKey};
+use sql_types::{Datum, Type, resolve_function};
 
-use super::estimates::hash;
-use super::{ALL, Goal, Optimizer, ascending, cost, map, operator, streaming};
-use crate::operator::{Aggregate, Join, JoinMethod, Kind, Operator, Tree, operands};
+use super::build::{map, operator, streaming, with_signature};
+use super::cost;
+use super::feedback::hash;
+use super::goal::Goal;
+use super::search::Optimizer;
+use super::sorting::ascending;
+use crate::operator::{Aggregate, Join, JoinMethod, Kind, Tree, operands};
 use crate::rewrite::{Columns, new_column};
 
-type Keys = [(ColumnId, Expr)];
-type Calls = [(ColumnId, AggregateCall)];
+pub(super) type Keys = [(ColumnId, Expr)];
+pub(super) type Calls = [(ColumnId, AggregateCall)];
 
-/// Partial aggregation must reduce its input by this factor.
-const REDUCTION_MIN: f64 = 8.0;
-
+/// A call of a built-in aggregate, without any clauses.
 pub(super) fn plain_call(name: &str, args: Vec<Expr>) -> Option<AggregateCall> {
-    let function = resolve_function(name, &Vec::from_iter(args.iter().map(|arg| arg.ty))).ok()?;
+    let types: Vec<Type> = args.iter().map(|arg| arg.ty).collect();
     Some(AggregateCall {
-        function,
+        function: resolve_function(name, &types).ok()?,
         args,
         distinct: false,
         order: Vec::new(),
@@ -30,155 +30,34 @@ pub(super) fn plain_call(name: &str, args: Vec<Expr>) -> Option<AggregateCall> {
     })
 }
 
-fn cast(value: Expr, ty: Type) -> Expr {
-    if value.ty == ty {
-        value
-    } else {
-        Expr::new(
-            ExprKind::Cast {
-                explicit: false,
-                typmod: NO_TYPMOD,
-            },
-            vec![value],
-            ty,
-        )
-    }
-}
-
 /// Computes each `FILTER` condition once, and keeps the operands of its call from being evaluated
-/// on the rows that it rejects.
-fn guard<'a>(input: Tree, calls: impl Iterator<Item = &'a mut AggregateCall>) -> Tree {
+/// on the rows that it rejects, where they might fail.
+pub(super) fn guard_filtered_calls<'a>(
+    input: Tree,
+    calls: impl Iterator<Item = &'a mut AggregateCall>,
+) -> Tree {
     let mut conditions = Vec::new();
-    for AggregateCall {
-        args,
-        order,
-        filter,
-        ..
-    } in calls
-    {
-        let Some(filter) = filter else { continue };
+    for call in calls {
+        let Some(filter) = &mut call.filter else {
+            continue;
+        };
         if filter.as_column().is_none() {
             let id = new_column();
-            conditions.push((id, std::mem::replace(filter, Expr::column(id, Type::Bool))));
+            let condition = std::mem::replace(filter, Expr::column(id, Type::Bool));
+            conditions.push((id, condition));
         }
-        for value in args
-            .iter_mut()
-            .chain(order.iter_mut().map(|key| &mut key.expr))
-            .filter(|value| !value.args.is_empty() || value.is_volatile())
-        {
-            *value = Expr::new(
-                ExprKind::Case,
-                vec![
-                    filter.clone(),
-                    value.clone(),
-                    Expr::literal(Datum::Null, value.ty),
-                ],
-                value.ty,
-            );
+        let sort_keys = call.order.iter_mut().map(|key| &mut key.expr);
+        for operand in call.args.iter_mut().chain(sort_keys) {
+            // Reading a column or a constant is harmless.
+            if operand.args.is_empty() && !operand.is_volatile() {
+                continue;
+            }
+            let null = Expr::literal(Datum::Null, operand.ty);
+            let branches = vec![filter.clone(), operand.clone(), null];
+            *operand = Expr::new(ExprKind::Case, branches, operand.ty);
         }
     }
     map(input, conditions)
-}
-
-/// A call as aggregates over parts of its input, aggregates that combine their results, and the
-/// value that follows from those.
-#[derive(Default)]
-struct Stages {
-    partial: Vec<(ColumnId, AggregateCall)>,
-    combining: Vec<(ColumnId, AggregateCall)>,
-    results: Vec<(ColumnId, Expr)>,
-}
-
-/// An aggregate over parts of its input, and how to combine its results.
-pub(super) struct Split {
-    pub(super) partial: Tree,
-    /// The keys in terms of the partial results.
-    pub(super) keys: Vec<(ColumnId, Expr)>,
-    stages: Stages,
-}
-
-/// How floats may be summed. The last digits of the result depend on the order.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Floats {
-    InOrder,
-    InAnyOrder,
-}
-
-impl Stages {
-    fn add(&mut self, id: ColumnId, call: &AggregateCall, floats: Floats) -> Option<()> {
-        let is_float = floats == Floats::InAnyOrder
-            && call
-                .args
-                .iter()
-                .all(|arg| matches!(arg.ty, Type::Float4 | Type::Float8));
-        let is_exact = call
-            .args
-            .iter()
-            .all(|arg| matches!(arg.ty, Type::Int2 | Type::Int4 | Type::Int8 | Type::Numeric));
-        let args = || {
-            call.args
-                .iter()
-                .map(|arg| {
-                    if is_float {
-                        cast(arg.clone(), Type::Float8)
-                    } else {
-                        arg.clone()
-                    }
-                })
-                .collect()
-        };
-        let named = |name| {
-            Some(AggregateCall {
-                filter: call.filter.clone(),
-                ..plain_call(name, args())?
-            })
-        };
-        let result = match call.function.name {
-            _ if call.distinct || !call.order.is_empty() || call.function.routine().is_some() => {
-                return None;
-            }
-            "count" => self.combine(call.clone(), "sum")?,
-            "sum" if is_exact || is_float => self.combine(call.clone(), "sum")?,
-            "avg" if is_exact || is_float => {
-                let ty = call.function.ret;
-                let operands = vec![
-                    self.combine(named("sum")?, "sum")?,
-                    cast(self.combine(named("count")?, "sum")?, ty),
-                ];
-                Expr::new(
-                    ExprKind::Call(resolve_operator("/", &[ty; 2]).ok()?),
-                    operands,
-                    ty,
-                )
-            }
-            name @ ("min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or") => {
-                self.combine(call.clone(), name)?
-            }
-            _ => return None,
-        };
-        self.results.push((id, cast(result, call.function.ret)));
-        Some(())
-    }
-
-    fn combine(&mut self, partial: AggregateCall, name: &str) -> Option<Expr> {
-        let position = self
-            .partial
-            .iter()
-            .position(|(_, known)| *known == partial)
-            .unwrap_or(self.partial.len());
-        if position == self.partial.len() {
-            let id = new_column();
-            self.combining.push((
-                new_column(),
-                plain_call(name, vec![Expr::column(id, partial.function.ret)])?,
-            ));
-            self.partial.push((id, partial));
-        }
-        Some(Expr::column(
-            self.combining[position].0,
-            self.combining[position].1.function.ret,
-        ))
-    }
 }
 
 impl Optimizer<'_> {
@@ -189,48 +68,68 @@ impl Optimizer<'_> {
         calls: &Calls,
         goal: &Goal,
     ) -> Option<Tree> {
-        let key = |value: &Expr| {
-            keys.iter()
-                .find(|(id, _)| Some(*id) == value.as_column())
-                .map(|(_, key)| key.clone())
-        };
-        let mut own = goal.translate(|value| key(value).filter(|key| !key.is_volatile()))?;
-        if !goal.lookup.is_empty() {
-            return Some(self.group(self.search(input, &own)?, keys.to_vec(), calls, 0));
+        // Only the keys exist in the input. A volatile one would have another value there.
+        let mut input_goal = goal.translate(|value| {
+            let column = value.as_column()?;
+            let (_, key) = keys.iter().find(|(id, _)| *id == column)?;
+            (!key.is_volatile()).then(|| key.clone())
+        })?;
+        // A lookup by keys finds all rows of their groups.
+        if goal.is_lookup() {
+            let input = self.search(input, &input_goal)?;
+            return Some(self.group(input, keys.to_vec(), calls, 0));
         }
-        let hashed = goal.order.is_empty().then(|| {
-            let input = self.search(input, &ALL)?;
-            self.in_parallel(&input, keys, calls)
-                .or_else(|| Some(self.group(input, keys.to_vec(), calls, 0)))
-        });
-        if own.order.is_empty() && (goal.fraction < 1.0 || !self.tuning.hash_aggregate) {
-            own.order.extend(
-                keys.first()
-                    .map(|(_, key)| ascending(key))
-                    .filter(|key| !key.expr.is_volatile()),
-            );
+
+        let mut plans = Vec::new();
+        if !goal.is_ordered() {
+            plans.push(self.hash_aggregate(input, keys, calls));
+            // Sorted input yields its first groups early, and needs no large hash table.
+            let may_prefer_sorted = goal.fraction < 1.0 || !self.tuning.hash_aggregate;
+            if may_prefer_sorted
+                && let Some((_, key)) = keys.first()
+                && !key.is_volatile()
+            {
+                input_goal.order.push(ascending(key));
+            }
         }
-        let sorted = (!own.order.is_empty()).then(|| {
-            let (mut leading, rest): (Vec<_>, Vec<_>) = keys
-                .iter()
-                .cloned()
-                .partition(|(_, key)| own.order.iter().any(|sort| sort.expr == *key));
-            let presorted = leading.len();
-            leading.extend(rest);
-            let input = if self.tuning.hash_aggregate {
-                self.search(input, &own)
-            } else {
-                self.sorted(input, &own.order, own.fraction)
-            };
-            Some(self.group(input?, leading, calls, presorted))
-        });
-        goal.cheapest([
-            hashed.flatten(),
-            sorted.flatten(),
-            self.extremes(input, keys, calls),
-        ])
+        if input_goal.is_ordered() {
+            plans.push(self.sorted_aggregate(input, keys, calls, &input_goal));
+        }
+        plans.push(self.extremes_from_indexes(input, keys, calls));
+        goal.cheapest(plans)
     }
 
+    fn hash_aggregate(&self, input: &Plan, keys: &Keys, calls: &Calls) -> Option<Tree> {
+        let input = self.search(input, &Goal::ALL_ROWS)?;
+        match self.parallel_aggregate(&input, keys, calls) {
+            Some(parallel) => Some(parallel),
+            None => Some(self.group(input, keys.to_vec(), calls, 0)),
+        }
+    }
+
+    /// Aggregates input in the order of `input_goal`, which consists of keys.
+    fn sorted_aggregate(
+        &self,
+        input: &Plan,
+        keys: &Keys,
+        calls: &Calls,
+        input_goal: &Goal,
+    ) -> Option<Tree> {
+        let is_sorted = |key: &Expr| input_goal.order.iter().any(|sort| sort.expr == *key);
+        let (mut reordered_keys, unsorted_keys): (Vec<_>, Vec<_>) =
+            keys.iter().cloned().partition(|(_, key)| is_sorted(key));
+        let presorted = reordered_keys.len();
+        reordered_keys.extend(unsorted_keys);
+        // Hashing the rows and sorting the groups beats sorting the rows, unless it is disabled.
+        let input = if self.tuning.hash_aggregate {
+            self.search(input, input_goal)?
+        } else {
+            self.sorted(input, &input_goal.order, input_goal.fraction)?
+        };
+        Some(self.group(input, reordered_keys, calls, presorted))
+    }
+
+    /// The aggregate of an input that is sorted by the first `presorted` keys.
     pub(super) fn group(
         &self,
         input: Tree,
@@ -238,231 +137,106 @@ impl Optimizer<'_> {
         calls: &Calls,
         presorted: usize,
     ) -> Tree {
+        debug_assert!(presorted <= keys.len());
         let mut calls = calls.to_vec();
-        let input = guard(input, calls.iter_mut().map(|(_, call)| call));
-        let (
-            Estimate {
-                rows,
-                startup,
-                total,
-            },
-            exprs,
-        ) = (input.estimate, keys.iter().map(|(_, key)| key));
-        let signature = input
-            .signature
-            .filter(|_| !keys.is_empty())
-            .and_then(|own| self.estimates.signature(hash(own), exprs.clone()));
-        let groups = self
+        let input = guard_filtered_calls(input, calls.iter_mut().map(|(_, call)| call));
+        let input_rows = input.estimate.rows;
+        let key_values = || keys.iter().map(|(_, key)| key);
+
+        // Without keys, there is always one row. The hash tells keys from a filter's conditions.
+        let mut signature = None;
+        if !keys.is_empty()
+            && let Some(input_signature) = input.signature
+        {
+            signature = self
+                .estimates
+                .signature(hash(input_signature), key_values());
+        }
+        let estimated_groups = self.estimates.groups(key_values(), input_rows);
+        let groups = self.estimates.corrected(signature, estimated_groups);
+
+        let call_operands = calls.iter().flat_map(|(_, call)| operands(call));
+        let cost_per_row = cost::of_all(key_values().chain(call_operands))
+            + cost::ACCUMULATE * calls.len() as f64
+            + cost::PROBE * keys.len() as f64;
+        let is_hashed = presorted == 0 && !keys.is_empty();
+        let penalty = cost::penalty(is_hashed && !self.tuning.hash_aggregate);
+        let total =
+            penalty + input.estimate.total + input_rows * cost_per_row + groups * cost::BUILD;
+        // The groups of a run of equal presorted keys are returned at its end.
+        let runs = self
             .estimates
-            .corrected(signature, self.estimates.groups(exprs.clone(), rows));
-        let per_row = cost::of_all(
-            exprs
-                .clone()
-                .chain(calls.iter().flat_map(|(_, call)| operands(call))),
-        ) + cost::ACCUMULATE * calls.len() as f64;
-        let penalty =
-            cost::penalty(!self.tuning.hash_aggregate && presorted == 0 && !keys.is_empty());
-        let total = penalty
-            + total
-            + rows * (per_row + cost::PROBE * keys.len() as f64)
-            + groups * cost::BUILD;
-        let runs = self.estimates.groups(exprs.take(presorted), rows);
+            .groups(key_values().take(presorted), input_rows);
         let estimate = Estimate {
             rows: groups,
-            startup: startup + (total - startup) / runs,
+            startup: cost::of_first_run(input.estimate.startup, total, runs),
             total,
         };
-        let kind = Kind::Aggregate(Aggregate {
+        let aggregate = Kind::Aggregate(Aggregate {
             keys,
             calls,
             presorted,
             is_partial: false,
         });
-        Arc::new(Operator {
-            kind,
-            inputs: vec![input],
-            estimate,
-            signature,
-        })
+        with_signature(operator(aggregate, vec![input], estimate), signature)
     }
 
-    /// The size of the table whose chunks workers would share.
-    fn shared_rows(&self, plan: &Operator) -> f64 {
-        match &plan.kind {
-            Kind::Scan(read) if read.is_columnar => self.estimates.table_rows(&read.scan),
-            Kind::Filter(_)
-            | Kind::Map(_)
-            | Kind::Join(Join {
-                method: JoinMethod::BuildRight,
-                ..
-            }) => self.shared_rows(&plan.inputs[0]),
-            Kind::Join(Join {
-                method: JoinMethod::BuildLeft,
-                ..
-            }) => self.shared_rows(&plan.inputs[1]),
-            Kind::Append(..)
-                if plan
-                    .inputs
-                    .iter()
-                    .all(|input| matches!(input.kind, Kind::Scan(_))) =>
-            {
-                plan.inputs
-                    .iter()
-                    .map(|input| self.shared_rows(input))
-                    .sum()
-            }
-            _ => -1.0,
-        }
-    }
-
-    fn in_parallel(&self, input: &Tree, keys: &Keys, calls: &Calls) -> Option<Tree> {
-        let workers = self.tuning.workers.min(self.estimates.workers());
-        if workers == 0 || self.shared_rows(input) < self.tuning.min_parallel_rows {
-            return None;
-        }
-        let steps = self.split(input, keys, calls, Floats::InOrder)?;
-        let Estimate { rows, total, .. } = steps.partial.estimate;
-        if !steps.partial.all(&Operator::is_self_contained)
-            || rows * REDUCTION_MIN > input.estimate.rows.max(self.shared_rows(input))
-        {
-            return None;
-        }
-        // The cost stays that of the work, not of the time, so that a plan does not win by using
-        // more threads.
-        let estimate = Estimate {
-            rows,
-            startup: total,
-            total: total + cost::GATHER,
-        };
-        Some(self.combine(
-            operator(Kind::Gather(workers), vec![steps.partial.clone()], estimate),
-            steps,
-        ))
-    }
-
-    /// `None` if some call needs all rows of its group at once.
-    pub(super) fn split(
-        &self,
-        input: &Tree,
-        keys: &Keys,
-        calls: &Calls,
-        floats: Floats,
-    ) -> Option<Split> {
-        let mut stages = Stages::default();
-        calls
-            .iter()
-            .try_for_each(|(id, call)| stages.add(*id, call, floats))?;
-        let (partial_keys, keys): (Vec<_>, Vec<_>) = keys
-            .iter()
-            .map(|(id, key)| (new_column(), *id, key))
-            .map(|(own, id, key)| ((own, key.clone()), (id, Expr::column(own, key.ty))))
-            .unzip();
-        let mut partial = self.group(input.clone(), partial_keys, &stages.partial, 0);
-        let own = Arc::make_mut(&mut partial);
-        if let Kind::Aggregate(aggregate) = &mut own.kind {
-            (aggregate.is_partial, own.signature) = (true, None);
-        }
-        Some(Split {
-            partial,
-            keys,
-            stages,
-        })
-    }
-
-    /// Finishes an aggregate, given the results of all its parts.
-    pub(super) fn combine(
-        &self,
-        parts: Tree,
-        Split {
-            partial,
-            keys,
-            stages,
-        }: Split,
-    ) -> Tree {
-        let mut combined = self.group(parts, keys, &stages.combining, 0);
-        Arc::make_mut(&mut combined).estimate.rows = partial.estimate.rows;
-        map(combined, stages.results)
-    }
-
-    /// Reads each `min` and `max` from the start or the end of an index.
-    fn extremes(&self, input: &Plan, keys: &Keys, calls: &Calls) -> Option<Tree> {
-        let is_extreme = |call: &AggregateCall| {
+    /// Reads each `min` and `max` from the start or the end of an index, and joins those rows.
+    fn extremes_from_indexes(&self, input: &Plan, keys: &Keys, calls: &Calls) -> Option<Tree> {
+        let is_plain_extreme = |call: &AggregateCall| {
             matches!(call.function.name, "min" | "max")
                 && call.function.routine().is_none()
                 && call.filter.is_none()
+                && !call.args[0].is_volatile()
         };
-        if !keys.is_empty()
-            || !calls
-                .iter()
-                .all(|(_, call)| is_extreme(call) && !call.args[0].is_volatile())
-            || input.is_volatile()
-        {
+        let has_only_extremes = calls.iter().all(|(_, call)| is_plain_extreme(call));
+        // Each call reads the input again, and only a part of it.
+        if !keys.is_empty() || !has_only_extremes || input.is_volatile() {
             return None;
         }
-        let fraction = 1.0 / self.search(input, &ALL)?.estimate.rows;
-        let parts = calls.iter().map(|(id, call)| {
-            let (value, descending) = (&call.args[0], call.function.name == "max");
-            let goal = Goal::sorted(
-                &[SortKey {
-                    expr: value.clone(),
-                    descending,
-                    nulls_first: descending,
-                }],
-                fraction,
-            );
-            let present = self.filter(
-                self.search(input, &goal)?,
-                vec![&!value.clone().null_test()],
-                false,
-            );
-            let estimate = Estimate {
-                rows: 1.0,
-                total: goal.cost(&present),
-                ..present.estimate
-            };
-            let first = operator(
-                Kind::Limit(Some(Expr::literal(1, Type::Int8)), None),
-                vec![present],
-                estimate,
-            );
-            Some((
-                Columns::from([(*id, call.function.ret)]),
-                self.group(first, Vec::new(), &[(*id, call.clone())], 0),
-            ))
-        });
-        let joined =
-            parts
-                .collect::<Option<Vec<_>>>()?
-                .into_iter()
-                .reduce(|(_, left), (columns, right)| {
-                    let (total, right_columns) = (
-                        left.estimate.total + right.estimate.total,
-                        Arc::new(columns),
-                    );
-                    let join = Join {
-                        kind: JoinKind::Inner,
-                        method: JoinMethod::BuildRight,
-                        keys: vec![Vec::new(); 2],
-                        residual: Vec::new(),
-                        right_columns,
-                    };
-                    (
-                        Columns::new(),
-                        operator(
-                            Kind::Join(join),
-                            vec![left, right],
-                            Estimate {
-                                rows: 1.0,
-                                startup: total,
-                                total,
-                            },
-                        ),
-                    )
-                });
-        joined.map(|(_, plan)| plan)
+        let one_row_fraction = 1.0 / self.search(input, &Goal::ALL_ROWS)?.estimate.rows;
+        let mut joined = None;
+        for (id, call) in calls {
+            let extreme = self.extreme_from_index(input, *id, call, one_row_fraction)?;
+            let columns = Columns::from([(*id, call.function.ret)]);
+            joined = Some(match joined {
+                Some(left) => join_single_rows(left, extreme, columns),
+                None => extreme,
+            });
+        }
+        joined
     }
 
-    /// The first row of each group, in the order of `preference`.
+    fn extreme_from_index(
+        &self,
+        input: &Plan,
+        id: ColumnId,
+        call: &AggregateCall,
+        one_row_fraction: f64,
+    ) -> Option<Tree> {
+        let value = &call.args[0];
+        let is_max = call.function.name == "max";
+        // An index has its NULLs last, so reading it backward meets them first.
+        let key = SortKey {
+            expr: value.clone(),
+            descending: is_max,
+            nulls_first: is_max,
+        };
+        let goal = Goal::sorted(&[key], one_row_fraction);
+        let is_not_null = !value.clone().null_test();
+        let values = self.filter_part(self.search(input, &goal)?, vec![&is_not_null]);
+        let estimate = Estimate {
+            rows: 1.0,
+            startup: values.estimate.startup,
+            total: goal.cost(&values),
+        };
+        let limit = Kind::Limit(Some(Expr::literal(1, Type::Int8)), None);
+        let first = operator(limit, vec![values], estimate);
+        // The aggregate stays, because it returns NULL if there is no row.
+        Some(self.group(first, Vec::new(), &[(id, call.clone())], 0))
+    }
+
+    /// The first row of each group, in the order of `preference`. Only `DISTINCT ON` has one.
     pub(super) fn distinct(
         &self,
         input: &Plan,
@@ -470,103 +244,53 @@ impl Optimizer<'_> {
         preference: &[SortKey],
         goal: &Goal,
     ) -> Option<Tree> {
-        if !goal.lookup.is_empty() {
-            let own = goal
-                .translate(|value| keys.contains(value).then(|| value.clone()))
-                .filter(|_| preference.is_empty())?;
-            return Some(self.unique(self.search(input, &own)?, keys.to_vec()));
+        if goal.is_lookup() {
+            // A lookup by keys finds all rows of their groups, but in no particular order.
+            if !preference.is_empty() {
+                return None;
+            }
+            let input_goal = goal.translate(|value| keys.contains(value).then(|| value.clone()))?;
+            return Some(self.unique(self.search(input, &input_goal)?, keys.to_vec()));
         }
-        // Within a group, only the keys of the goal that differ between its rows decide.
-        let deciding: Vec<_> = goal
-            .order
-            .iter()
-            .filter(|key| !keys.contains(&key.expr))
-            .cloned()
-            .collect();
-        let missing = preference
-            .strip_prefix(&deciding[..])
-            .or_else(|| deciding.starts_with(preference).then_some(&[][..]))?;
-        let order = [&goal.order[..], missing].concat();
-        let input = if preference.is_empty() {
-            self.search(input, goal)
-        } else {
-            self.sorted(input, &order, goal.fraction)
-        };
-        Some(self.unique(input?, keys.to_vec()))
-    }
+        if preference.is_empty() {
+            return Some(self.unique(self.search(input, goal)?, keys.to_vec()));
+        }
 
-    pub(super) fn unique(&self, input: Tree, keys: Vec<Expr>) -> Tree {
-        let (rows, cost) = (
-            self.estimates.groups(&keys, input.estimate.rows),
-            cost::of_all(&keys) + cost::BUILD,
-        );
-        streaming(Kind::Distinct(keys), input, rows, cost)
-    }
-
-    /// Runs the windows at the top of the plan that sort like `first` in one pass, so that they
-    /// agree on the order of ties.
-    pub(super) fn windows(&self, mut plan: &Plan, first: &WindowCall, goal: &Goal) -> Option<Tree> {
-        let mut order: Vec<_> = first
-            .partition
-            .iter()
-            .map(ascending)
-            .chain(first.order.iter().cloned())
-            .collect();
-        if !goal.lookup.is_empty() || !order.starts_with(&goal.order) {
+        // One order must serve both. Within a group, the goal sorts only by its other values, so
+        // those must agree with the preference as far as both go.
+        let mut order = goal.order.clone();
+        let mut within_group = goal.order.clone();
+        within_group.retain(|key| !keys.contains(&key.expr));
+        if let Some(rest) = preference.strip_prefix(&within_group[..]) {
+            order.extend_from_slice(rest);
+        } else if !within_group.starts_with(preference) {
             return None;
         }
-        // The windows of a subquery can be adjacent to those that read their results.
-        let (mut windows, mut read) = (Vec::new(), Columns::new());
-        while let Node::Window(id, window) = &plan.node
-            && window.sorts_like(first)
-            && !read.contains_key(id)
-        {
-            windows.push((*id, WindowCall::clone(window)));
-            read.extend(
-                plan.node
-                    .expressions()
-                    .into_iter()
-                    .flat_map(Expr::typed_columns),
-            );
-            plan = &plan.inputs[0];
-        }
-        let input = if order.iter().any(|key| key.expr.is_volatile()) {
-            let keys: Vec<_> = order
-                .iter()
-                .map(|key| (new_column(), key.expr.clone()))
-                .collect();
-            order
-                .iter_mut()
-                .zip(&keys)
-                .for_each(|(key, (id, value))| key.expr = Expr::column(*id, value.ty));
-            let input = map(self.search(plan, &ALL)?, keys);
-            for (
-                _,
-                WindowCall {
-                    partition,
-                    order: own,
-                    ..
-                },
-            ) in &mut windows
-            {
-                partition
-                    .iter_mut()
-                    .chain(own.iter_mut().map(|key| &mut key.expr))
-                    .zip(&order)
-                    .for_each(|(own, key)| *own = key.expr.clone());
-            }
-            self.sort(input, &order, 0, 1.0)
-        } else {
-            self.sorted(plan, &order, goal.fraction)?
-        };
-        let input = guard(
-            input,
-            windows.iter_mut().map(|(_, window)| &mut window.call),
-        );
-        let (rows, cost) = (
-            input.estimate.rows,
-            2.0 * cost::ROW_BY_ROW * windows.len() as f64,
-        );
-        Some(streaming(Kind::Window(windows), input, rows, cost))
+        let input = self.sorted(input, &order, goal.fraction)?;
+        Some(self.unique(input, keys.to_vec()))
     }
+
+    /// Keeps the first of the rows with equal keys, and the order of the input.
+    pub(super) fn unique(&self, input: Tree, keys: Vec<Expr>) -> Tree {
+        let rows = self.estimates.groups(&keys, input.estimate.rows);
+        let cost_per_row = cost::of_all(&keys) + cost::BUILD;
+        streaming(Kind::Distinct(keys), input, rows, cost_per_row)
+    }
+}
+
+fn join_single_rows(left: Tree, right: Tree, right_columns: Columns) -> Tree {
+    let total = left.estimate.total + right.estimate.total;
+    let estimate = Estimate {
+        rows: 1.0,
+        startup: total,
+        total,
+    };
+    let join = Join {
+        kind: JoinKind::Inner,
+        method: JoinMethod::BuildRight,
+        keys: vec![Vec::new(), Vec::new()],
+        residual: Vec::new(),
+        right_columns: Arc::new(right_columns),
+    };
+    operator(Kind::Join(join), vec![left, right], estimate)
 }
