@@ -169,7 +169,8 @@ fn damaged_packed_arguments_are_applied_whole_or_not_at_all() {
     for (position, byte) in
         (0..valid.len()).flat_map(|position| [0, 2, 5, 0x7f].map(|byte| (position, byte)))
     {
-        let (mut db, mut damaged) = (Database::new(), valid.clone());
+        let mut db = Database::new();
+        let mut damaged = valid.clone();
         damaged[position] = byte;
         let damaged = String::from_utf8(damaged).unwrap();
         assert!(
@@ -663,7 +664,8 @@ fn only_replies_that_show_new_changes_wait_for_the_wal() {
 
 #[test]
 fn a_reverse_scan_mirrors_a_forward_scan_at_every_revision() {
-    let (mut db, mut rng) = (Database::new(), Rng::new(1));
+    let mut db = Database::new();
+    let mut rng = Rng::new(1);
     let keys = ["a", "a\0", "a\0b", "b", "c", "cc", "d", "e"];
     for value in 0..100 {
         db.write(&format!(
@@ -673,7 +675,8 @@ fn a_reverse_scan_mirrors_a_forward_scan_at_every_revision() {
         ));
     }
     for snapshot in (2..100).cycle().take(500) {
-        let (start, end) = (rng.pick(&keys), rng.pick(&keys));
+        let start = rng.pick(&keys);
+        let end = rng.pick(&keys);
         let [forward, backward] = [0, 1]
             .map(|reverse| db.run(1, snapshot, &format!("scan 0 {start} {end} {reverse} 99")));
         let [forward, backward] =
@@ -703,7 +706,8 @@ fn sequences_stop_or_cycle_at_their_bounds() {
 
 #[test]
 fn random_requests_keep_the_follower_in_step() {
-    let (mut db, mut rng) = (Database::new(), Rng::new(2));
+    let mut db = Database::new();
+    let mut rng = Rng::new(2);
     let starts = [
         "commit BLOCK 0 0",
         "lock BLOCK 0 0",
@@ -786,7 +790,8 @@ fn a_sample_has_the_rows_at_positions_within_its_range() {
 
 #[test]
 fn changes_lists_the_keys_between_two_revisions_in_either_order() {
-    let (mut db, null) = (Database::new(), Value::Null);
+    let mut db = Database::new();
+    let null = Value::Null;
     ["PUT b 2 PUT z 1", "PUT c 1", "PUT d 1"]
         .into_iter()
         .for_each(|operations| db.write(operations));

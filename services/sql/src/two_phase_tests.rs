@@ -112,10 +112,8 @@ fn random_steps_keep_the_follower_in_step() {
         TIMESTAMP,release,waits";
     let parts = "0,1,@,9223372036854775807,\"\",PUT a 1,DEL a,READ a z,HOLD a z,HOLD z \
         a,CATALOG,COUNTED,AT @,UPDATE ROWSKIP a,RESERVE,NEXT";
-    let ([starts, parts], mut rng) = (
-        [starts, parts].map(|list| Vec::from_iter(list.split(','))),
-        Rng::new(3),
-    );
+    let [starts, parts] = [starts, parts].map(|list| Vec::from_iter(list.split(',')));
+    let mut rng = Rng::new(3);
     for _ in 0..50 {
         let mut db = Database::new();
         for _ in 0..400 {

@@ -482,7 +482,8 @@ mod tests {
 
     #[test]
     fn a_plan_survives_encoding() {
-        let (plan, bytes) = (sample(), encode(&sample()).unwrap());
+        let plan = sample();
+        let bytes = encode(&sample()).unwrap();
         let decoded = decode(&bytes, &NoTables).unwrap();
         assert_eq!(decoded.kind.expressions(), plan.kind.expressions());
         assert_eq!(

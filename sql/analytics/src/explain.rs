@@ -98,7 +98,8 @@ impl Explainer<'_> {
                 .into_iter()
                 .flat_map(Expr::typed_columns),
         );
-        let (mut inputs, mut provided) = (Vec::new(), Columns::new());
+        let mut inputs = Vec::new();
+        let mut provided = Columns::new();
         for input in &operator.inputs {
             let (node, columns) = self.describe(input, &read)?;
             inputs.push(node);
@@ -138,10 +139,8 @@ impl Explainer<'_> {
             Kind::Exchange(exchange, senders) => self.exchange(operator, exchange, senders, inputs),
             _ => self.other(operator, inputs),
         };
-        (node.width, node.actual) = (
-            row_width(provided.values().copied()),
-            self.execution.measurement(operator),
-        );
+        node.width = row_width(provided.values().copied());
+        node.actual = self.execution.measurement(operator);
         Ok((node, provided))
     }
 
@@ -223,11 +222,9 @@ impl Explainer<'_> {
     }
 
     fn scan(&self, read: &TableRead, operator: &Operator) -> Result<PlanNode> {
-        let (context, table, (filter, lookups)) = (
-            &*self.execution.context,
-            &read.scan.table,
-            read.with_lookups(),
-        );
+        let context = &*self.execution.context;
+        let table = &read.scan.table;
+        let (filter, lookups) = read.with_lookups();
         let name = |position: usize| {
             table
                 .columns

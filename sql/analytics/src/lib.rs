@@ -76,18 +76,13 @@ impl Analytics {
     pub fn new() -> Self {
         let worker_count =
             std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
-        let (cache, workers) = (
-            Arc::new(ColumnCache::new()),
-            Arc::new(Semaphore::new(worker_count)),
-        );
-        let (feedback, disk, network) = Default::default();
         Self(Arc::new(Resources {
-            cache,
-            feedback,
+            cache: Arc::new(ColumnCache::new()),
+            feedback: Feedback::default(),
             worker_count,
-            workers,
-            disk,
-            network,
+            workers: Arc::new(Semaphore::new(worker_count)),
+            disk: OnceLock::new(),
+            network: distributed::Network::default(),
         }))
     }
 
@@ -112,23 +107,17 @@ impl Analytics {
     ) -> Result<(Tree, Arc<Execution>)> {
         sql_executor::leave_io_thread().await;
         let execution = Arc::new(Execution::new(context.clone(), self.0.clone(), is_measured));
-        let plan = optimizer::optimize(&query.plan, &execution).await?;
-        Ok((
-            if execution.tuning.round_trip {
-                codec::round_trip(&plan, &**context)?
-            } else {
-                plan
-            },
-            execution,
-        ))
+        let mut plan = optimizer::optimize(&query.plan, &execution).await?;
+        if execution.tuning.round_trip {
+            plan = codec::round_trip(&plan, &**context)?;
+        }
+        Ok((plan, execution))
     }
 }
 
 fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<RowStream> {
-    let (types, memory) = (
-        Vec::from_iter(query.columns.iter().map(|column| column.ty)),
-        execution.context.memory().clone(),
-    );
+    let types = Vec::from_iter(query.columns.iter().map(|column| column.ty));
+    let memory = execution.context.memory().clone();
     let batches = execution.run(
         plan,
         &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)),

@@ -200,7 +200,8 @@ mod tests {
                 Datum::from_text(text, ty, &DefaultEnv).unwrap(),
                 Datum::Null,
             ] {
-                let (mut builder, mut stored) = (Builder::new(ty, 2), Vec::new());
+                let mut builder = Builder::new(ty, 2);
+                let mut stored = Vec::new();
                 encode_value(&original, &mut stored);
                 builder.push(&original);
                 builder.push_stored(&mut &stored[..]).unwrap();

@@ -35,7 +35,8 @@ pub(crate) fn key_array(array: &ArrayRef, ty: Type) -> Result<ArrayRef> {
                 .unary::<_, Int64Type>(rank),
         ),
         _ if is_copied_into_keys(ty) => {
-            let (mut keys, mut key) = (BinaryViewBuilder::with_capacity(array.len()), Vec::new());
+            let mut keys = BinaryViewBuilder::with_capacity(array.len());
+            let mut key = Vec::new();
             for (row, view) in array.as_binary_view().views().iter().enumerate() {
                 key.clear();
                 match decimal::unpack(*view).filter(|_| ty == Type::Numeric) {

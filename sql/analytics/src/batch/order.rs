@@ -50,7 +50,8 @@ fn compare_bytes(left: &BinaryViewArray, i: usize, right: &BinaryViewArray, j: u
 }
 
 fn are_equal_bytes(left: &BinaryViewArray, i: usize, right: &BinaryViewArray, j: usize) -> bool {
-    let (a, b) = (left.views()[i], right.views()[j]);
+    let a = left.views()[i];
+    let b = right.views()[j];
     if a as u32 <= INLINE_BYTES {
         a == b
     } else {
@@ -64,7 +65,8 @@ pub(crate) fn compare_keys(
     left: &ArrayRef,
     right: &ArrayRef,
 ) -> Option<BooleanArray> {
-    let (rows, step) = (left.len(), usize::from(left.len() == right.len()));
+    let rows = left.len();
+    let step = usize::from(left.len() == right.len());
     if step == 0 && right.is_null(0) {
         return Some(BooleanArray::new_null(rows));
     }
@@ -125,7 +127,8 @@ pub(crate) fn sorted_positions(
         .map(|(array, options)| (Keys::new(array), array.nulls(), *options))
         .collect();
     let compare = |a: &u32, b: &u32| {
-        let (i, j) = (*a as usize, *b as usize);
+        let i = *a as usize;
+        let j = *b as usize;
         let orderings = columns.iter().map(|(keys, nulls, options)| {
             let (ordering, is_reversed) = match (
                 nulls.map_or([true; 2], |nulls| [nulls.is_valid(i), nulls.is_valid(j)]),

@@ -32,15 +32,14 @@ struct ColumnDecoder {
 impl Decoder {
     /// `positions` are ascending.
     pub(super) fn new(context: &Context, table: &Table, positions: &[usize]) -> Self {
-        let (mut columns, mut next) = (Vec::new(), 0);
+        let mut columns = Vec::new();
+        let mut next = 0;
         for &position in positions
             .iter()
             .filter(|position| **position != table.key_position())
         {
-            let (ty, missing) = (
-                column_type(table, position),
-                context.missing_value(table, position),
-            );
+            let ty = column_type(table, position);
+            let missing = context.missing_value(table, position);
             let values = Builder::new(ty.base(), 0);
             columns.push(ColumnDecoder {
                 skipped: position - next,
@@ -63,7 +62,8 @@ impl Decoder {
     }
 
     pub(super) fn push(&mut self, key: &[u8], mut row: &[u8]) -> Result<()> {
-        (self.rows, self.bytes) = (self.rows + 1, self.bytes + row.len());
+        self.rows += 1;
+        self.bytes += row.len();
         for column in &mut self.columns {
             for _ in 0..column.skipped {
                 if !row.is_empty() {

@@ -25,7 +25,7 @@ use crate::lock;
 pub(crate) const CHUNK_ROWS: usize = 4096;
 const TABLES_MAX: usize = 256;
 /// The engine keeps ten seconds of history, so entries must advance more often than that.
-const FOLLOW_INTERVAL: Duration = Duration::from_secs(3);
+const INVALIDATION_INTERVAL: Duration = Duration::from_secs(3);
 /// After this time without a scan, an entry may be evicted for another.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(10);
 const LIFETIME: Duration = Duration::from_secs(600);
@@ -36,7 +36,7 @@ type Key = (Oid, u32);
 pub(crate) struct ColumnCache {
     entries: Mutex<HashMap<Key, Arc<Entry>>>,
     memory: OnceLock<Memory>,
-    follower: Once,
+    invalidation_task: Once,
 }
 
 #[derive(Clone)]
@@ -108,7 +108,7 @@ impl ColumnCache {
         Self {
             entries: Mutex::default(),
             memory: OnceLock::new(),
-            follower: Once::new(),
+            invalidation_task: Once::new(),
         }
     }
 
@@ -152,12 +152,10 @@ impl ColumnCache {
         let (version, chunks) = known
             .map(|entry| (entry.version, entry.chunks.clone()))
             .unwrap_or_default();
-        let (store, range, owner, width) = (
-            stored.store.clone(),
-            stored.range.clone(),
-            table.owner.clone(),
-            table.columns.len(),
-        );
+        let store = stored.store.clone();
+        let range = stored.range.clone();
+        let owner = table.owner.clone();
+        let width = table.columns.len();
         Entry {
             store,
             range,
@@ -179,8 +177,8 @@ impl ColumnCache {
         {
             entries.remove(&oldest);
         }
-        self.follower
-            .call_once(|| _ = tokio::spawn(follow(Arc::downgrade(self))));
+        self.invalidation_task
+            .call_once(|| _ = tokio::spawn(invalidate_periodically(Arc::downgrade(self))));
     }
 
     /// Reserves memory for a chunk. It may evict tables that are idle, or whose owner is another
@@ -207,9 +205,9 @@ impl ColumnCache {
 }
 
 /// Drops the chunks that commits have changed, while the engine still knows which those are.
-async fn follow(cache: Weak<ColumnCache>) {
+async fn invalidate_periodically(cache: Weak<ColumnCache>) {
     loop {
-        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        tokio::time::sleep(INVALIDATION_INTERVAL).await;
         let Some(cache) = cache.upgrade() else { return };
         let entries: Vec<_> = lock(&cache.entries)
             .iter()

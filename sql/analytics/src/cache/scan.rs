@@ -24,7 +24,9 @@ impl ColumnCache {
         positions: Vec<usize>,
         is_enabled: bool,
     ) -> Batches {
-        let (cache, context, table) = (self.clone(), context.clone(), table.clone());
+        let cache = self.clone();
+        let context = context.clone();
+        let table = table.clone();
         produce(move |sink| async move {
             let stored = context.stored_rows(&table);
             let key = (is_enabled && stored.is_committed && stored.store.is_level_4())

@@ -93,7 +93,9 @@ fn describe(context: &Context, session: Activity) -> Row {
 }
 
 fn locks(session: &Activity) -> impl Iterator<Item = Row> {
-    let (database, process, none) = (session.database.0, session.process_id, None::<u32>);
+    let database = session.database.0;
+    let process = session.process_id;
+    let none = None::<u32>;
     session.locks.iter().map(move |lock| match *lock {
         HeldLock::Relation(oid) => row![
             "relation",

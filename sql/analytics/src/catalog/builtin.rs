@@ -252,10 +252,8 @@ pub(super) fn access_method(name: &str) -> Oid {
 /// The OID of the declared operator class, or else of the type's default one. Zero if there is
 /// none.
 pub(super) fn operator_class(method: Oid, declared: Option<&str>, ty: Type) -> Oid {
-    let (method, ty) = (
-        Datum::from(method),
-        Datum::from(methods::indexed_type(ty).oid()),
-    );
+    let method = Datum::from(method);
+    let ty = Datum::from(methods::indexed_type(ty).oid());
     let fits = |row: &Row| {
         declared.map_or_else(
             || row[6] == ty && row[7] == true.into(),

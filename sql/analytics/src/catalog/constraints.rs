@@ -70,10 +70,8 @@ fn describe(
                 .filter(|_| domain.is_none()),
         )
     };
-    let (deferral, parent) = (
-        definitions::deferral(context, table, constraint),
-        partitions::parent_constraint(context, table, constraint),
-    );
+    let deferral = definitions::deferral(context, table, constraint);
+    let parent = partitions::parent_constraint(context, table, constraint);
     row![
         constraint.oid,
         &*constraint.name,

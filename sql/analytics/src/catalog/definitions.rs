@@ -59,11 +59,9 @@ pub(super) fn view(context: &Context, table: &Table, pretty: bool) -> Option<Str
 
 pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: bool) -> String {
     let objects = context.catalog().objects();
-    let (name, target, options) = (
-        quote_ident(&index.name),
-        target(context, table, pretty),
-        objects.index_options(table.oid, index.oid),
-    );
+    let name = quote_ident(&index.name);
+    let target = target(context, table, pretty);
+    let options = objects.index_options(table.oid, index.oid);
     let keys: Vec<_> = index
         .keys
         .iter()
@@ -139,10 +137,8 @@ fn exclusion(
             key_options(context, key)
         )
     };
-    let (method, elements) = (
-        options.method.as_deref().unwrap_or("btree"),
-        Vec::from_iter(index.keys.iter().zip(&options.exclusion).map(element)),
-    );
+    let method = options.method.as_deref().unwrap_or("btree");
+    let elements = Vec::from_iter(index.keys.iter().zip(&options.exclusion).map(element));
     let mut text = format!(
         "EXCLUDE USING {method} ({}){}{}",
         elements.join(", "),

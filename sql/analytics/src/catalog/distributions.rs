@@ -31,7 +31,8 @@ fn is_visible(context: &Context, table: &Table) -> bool {
 
 async fn rows(selection: &Selection<'_>) -> Result<Vec<Row>> {
     let context = selection.context;
-    let (mut rows, mut budget) = (Vec::new(), context.memory().budget());
+    let mut rows = Vec::new();
+    let mut budget = context.memory().budget();
     for table in Vec::from_iter(
         selection
             .tables()
@@ -43,10 +44,8 @@ async fn rows(selection: &Selection<'_>) -> Result<Vec<Row>> {
             let Some(summary) = statistics.column(position) else {
                 continue;
             };
-            let (text, real) = (
-                |value: &Datum| value.to_text(column.ty.base(), context),
-                |number: f64| f64::from(number as f32),
-            );
+            let text = |value: &Datum| value.to_text(column.ty.base(), context);
+            let real = |number: f64| f64::from(number as f32);
             // As in PostgreSQL, a count that probably grows with the table is given as a negative
             // fraction of its rows.
             let share = summary.distinct / statistics.rows;

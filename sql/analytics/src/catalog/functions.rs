@@ -105,11 +105,9 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         .first()
         .and_then(Datum::as_int)
         .and_then(|number| (number as usize).checked_sub(1));
-    let (table, object, objects) = (
-        relation(context, oid),
-        object(context, oid),
-        context.catalog().objects(),
-    );
+    let table = relation(context, oid);
+    let object = object(context, oid);
+    let objects = context.catalog().objects();
     let routine = object.and_then(Object::routine);
     let is_visible = |catalog| {
         builtin::is_visible(catalog, oid)

@@ -193,11 +193,9 @@ fn tables_and_views<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a T
 fn constraints<'a>(
     selection: &Selection<'a>,
 ) -> impl Iterator<Item = (&'a Table, &'a Constraint)> + use<'a> {
-    let (context, all) = (
-        selection.context,
-        accessible(selection)
-            .flat_map(|table| table.constraints.iter().map(move |own| (table, own))),
-    );
+    let context = selection.context;
+    let all = accessible(selection)
+        .flat_map(|table| table.constraints.iter().map(move |own| (table, own)));
     all.filter(move |(table, constraint)| !definitions::is_exclusion(context, table, constraint))
 }
 
@@ -257,10 +255,8 @@ fn is_writable(context: &Context, table: &Table) -> &'static str {
 fn views(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let describe = |table: &Table| {
-        let (query, is_writable) = (
-            definitions::view(context, table, false)?,
-            is_writable(context, table),
-        );
+        let query = definitions::view(context, table, false)?;
+        let is_writable = is_writable(context, table);
         let check = context
             .catalog()
             .objects()
@@ -300,15 +296,14 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
         RoutineKind::Procedure => Some("PROCEDURE"),
         RoutineKind::Aggregate(_) => None,
     };
-    let (body, language) = (
-        if routine.language == Language::Sql {
-            "SQL"
-        } else {
-            "EXTERNAL"
-        },
-        routine.language.name().to_uppercase(),
-    );
-    let (database, schema) = (&*context.catalog().database().name, &*object.schema);
+    let body = if routine.language == Language::Sql {
+        "SQL"
+    } else {
+        "EXTERNAL"
+    };
+    let language = routine.language.name().to_uppercase();
+    let database = &*context.catalog().database().name;
+    let schema = &*object.schema;
     Some(row![
         database,
         schema,
@@ -337,18 +332,14 @@ fn parameters(context: &Context, object: &Object) -> Vec<Row> {
         .flat_map(|routine| &routine.parameters)
         .collect::<Vec<_>>();
     let rows = all.into_iter().enumerate().map(|(position, parameter)| {
-        let (name, mode) = (
-            Some(&*parameter.name).filter(|name| !name.is_empty()),
-            super::routines::mode(parameter).1.replace("VARIADIC", "IN"),
-        );
+        let name = Some(&*parameter.name).filter(|name| !name.is_empty());
+        let mode = super::routines::mode(parameter).1.replace("VARIADIC", "IN");
         let default = parameter
             .default
             .as_ref()
             .map(|stored| definitions::sql(context, &Table::default(), stored, false));
-        let (database, routine) = (
-            &*context.catalog().database().name,
-            format!("{}_{}", object.name, object.oid),
-        );
+        let database = &*context.catalog().database().name;
+        let routine = format!("{}_{}", object.name, object.oid);
         row![
             database,
             &*object.schema,
@@ -399,7 +390,8 @@ fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
 }
 
 fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
-    let (trigger, table) = (object.trigger()?, triggers::table_of(context, object)?);
+    let trigger = object.trigger()?;
+    let table = triggers::table_of(context, object)?;
     let condition = trigger
         .condition
         .as_ref()
@@ -576,10 +568,8 @@ fn sequences(selection: &Selection) -> Vec<Row> {
 fn table_constraints(selection: &Selection) -> Vec<Row> {
     let context = selection.context;
     let rows = constraints(selection).map(|(table, constraint)| {
-        let ((_, kind, _), deferral) = (
-            definitions::constraint_kind(constraint),
-            definitions::deferral(context, table, constraint),
-        );
+        let (_, kind, _) = definitions::constraint_kind(constraint);
+        let deferral = definitions::deferral(context, table, constraint);
         let [deferrable, deferred] =
             [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
         [

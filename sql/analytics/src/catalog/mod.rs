@@ -138,11 +138,9 @@ impl Declaration {
             .split(',')
             .map(|column| parse_column(column).expect("a valid column declaration"))
             .unzip();
-        let (schema, name, owner) = (
-            schema.into(),
-            self.name.into(),
-            names::BOOTSTRAP_USER.into(),
-        );
+        let schema = schema.into();
+        let name = self.name.into();
+        let owner = names::BOOTSTRAP_USER.into();
         let table = Table {
             oid: self.oid,
             schema,
@@ -227,10 +225,8 @@ pub(crate) fn can_search(table: &Table, position: usize) -> bool {
 /// About how many rows a system table has.
 pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
     let catalog = context.catalog();
-    let (relations, objects) = (
-        TABLES.len() + catalog.table_count(),
-        catalog.objects().count(),
-    );
+    let relations = TABLES.len() + catalog.table_count();
+    let objects = catalog.objects().count();
     let defined = match (
         &*table.name,
         TABLES.get(&table.oid).map(|system| system.source),

@@ -131,7 +131,8 @@ pub(super) fn constraint(context: &Context, table: &Table) -> Result<Option<Stri
 
 /// The `FOR VALUES` clause of a partition.
 pub(super) fn bound(context: &Context, table: &Table) -> Option<String> {
-    let (objects, parent) = (context.catalog().objects(), parent(context, table)?);
+    let objects = context.catalog().objects();
+    let parent = parent(context, table)?;
     let (_, keys) = objects.options(parent.oid).partitioning.as_ref()?;
     let value = |Constant(value): &Constant, part: usize| {
         literal(

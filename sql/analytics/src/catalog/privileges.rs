@@ -183,7 +183,8 @@ pub(super) fn explode(context: &Context, items: &[Datum]) -> Result<Datum> {
             )
         };
         let [grantee, letters, grantor] = ['=', '/', '/'].map(|stop| take_name(&mut text, stop));
-        let (grantee, grantor) = (role(grantee)?, role(grantor)?);
+        let grantee = role(grantee)?;
+        let grantor = role(grantor)?;
         for letter in letters.chars() {
             let name = NAMES
                 .split(' ')
@@ -324,10 +325,8 @@ fn held(
             .map(|(name, is_held)| (name.to_lowercase(), *is_held))
             .collect(),
     };
-    let (database, is_superuser) = (
-        context.catalog().database(),
-        context.is_superuser_role(role),
-    );
+    let database = context.catalog().database();
+    let is_superuser = context.is_superuser_role(role);
     Ok(match function {
         "pg_has_role" => names::role_argument(context, target)?.map(|other| {
             list(

@@ -331,7 +331,8 @@ pub(super) fn key_expressions(keys: &[IndexKey]) -> Option<String> {
 }
 
 fn attributes(selection: &Selection) -> Vec<Row> {
-    let (mut rows, mut properties) = (Vec::new(), HashMap::new());
+    let mut rows = Vec::new();
+    let mut properties = HashMap::new();
     for Class {
         table,
         is_partition,
@@ -339,7 +340,9 @@ fn attributes(selection: &Selection) -> Vec<Row> {
     } in classes(selection)
     {
         for (position, column) in table.columns.iter().enumerate() {
-            let (number, ty, missing) = (ordinal(position), column.ty, column.missing_value());
+            let number = ordinal(position);
+            let ty = column.ty;
+            let missing = column.missing_value();
             let look_up = || {
                 ["typstorage", "typcollation", "typalign", "typbyval"]
                     .map(|name| types::property(ty, name))
@@ -406,19 +409,18 @@ pub(super) fn defaults<'a>(
 }
 
 fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
-    let (options, method) = (
-        context
-            .catalog()
-            .objects()
-            .index_options(table.oid, index.oid),
-        index_method(context, table, index),
-    );
-    let (all, keys) = (keys_and_included(context, table, index), || {
+    let options = context
+        .catalog()
+        .objects()
+        .index_options(table.oid, index.oid);
+    let method = index_method(context, table, index);
+    let all = keys_and_included(context, table, index);
+    let keys = || {
         index
             .keys
             .iter()
             .map(|key| (key, key_column(context, table, key).ty))
-    });
+    };
     row![
         index.oid,
         table.oid,

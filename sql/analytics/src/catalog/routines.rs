@@ -219,10 +219,8 @@ pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) 
     } else {
         "FUNCTION"
     };
-    let (name, arguments) = (
-        qualified(&object.schema, &object.name),
-        arguments(context, routine, true),
-    );
+    let name = qualified(&object.schema, &object.name);
+    let arguments = arguments(context, routine, true);
     let mut lines = vec![format!("CREATE OR REPLACE {kind} {name}({arguments})")];
     lines.extend(result(context, routine).map(|result| format!(" RETURNS {result}")));
     lines.push(format!(" LANGUAGE {}", routine.language.name()));

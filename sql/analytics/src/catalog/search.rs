@@ -289,7 +289,8 @@ impl<'a> Selection<'a> {
 }
 
 fn candidates(context: &Context, term: &Term) -> Vec<Oid> {
-    let (catalog, oid) = (context.catalog(), term.value.as_int().unwrap_or(0) as Oid);
+    let catalog = context.catalog();
+    let oid = term.value.as_int().unwrap_or(0) as Oid;
     let system = |matches: &dyn Fn(&Table) -> bool| {
         Vec::from_iter(
             TABLES

@@ -146,14 +146,12 @@ async fn roles(context: &Context) -> Result<Vec<Row>> {
         .map(|user| (&*user.name, Some(user.is_superuser)))
         .chain(defined.into_iter().map(|name| (name, None)));
     let rows = all.map(|(name, user)| {
-        let (role, is_superuser) = (
-            context
-                .catalog()
-                .objects()
-                .role(name)
-                .and_then(|object| object.role()),
-            user == Some(true),
-        );
+        let role = context
+            .catalog()
+            .objects()
+            .role(name)
+            .and_then(|object| object.role());
+        let is_superuser = user == Some(true);
         let [inherits, can_login, bypasses] = role.map_or([true, false, false], |role| {
             [role.inherits, role.can_login, role.bypasses_row_security]
         });

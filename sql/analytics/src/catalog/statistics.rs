@@ -84,14 +84,12 @@ async fn continuous_views(context: &Context) -> Result<Vec<Row>> {
                 Some(0) => "current",
                 _ => "behind",
             };
-            let (pending, lag) = (
-                status.pending_rows.map(|rows| rows as i64),
-                Interval {
-                    months: 0,
-                    days: 0,
-                    micros: status.lag_micros,
-                },
-            );
+            let pending = status.pending_rows.map(|rows| rows as i64);
+            let lag = Interval {
+                months: 0,
+                days: 0,
+                micros: status.lag_micros,
+            };
             Some(row![
                 view.oid,
                 &*view.schema,

@@ -104,7 +104,8 @@ fn trigger_row(_: &Context, object: &Object) -> Option<Row> {
 }
 
 fn named_policy(context: &Context, object: &Object) -> Option<Row> {
-    let (policy, table) = (object.policy()?, table_of(context, object)?);
+    let policy = object.policy()?;
+    let table = table_of(context, object)?;
     let command = match policy.command {
         'r' => "SELECT",
         'a' => "INSERT",
@@ -118,14 +119,12 @@ fn named_policy(context: &Context, object: &Object) -> Option<Row> {
                 .map(|text| definitions::sql(context, table, text, false)),
         )
     });
-    let (kind, roles) = (
-        if policy.is_permissive {
-            "PERMISSIVE"
-        } else {
-            "RESTRICTIVE"
-        },
-        array(policy.roles.iter().map(String::as_str)),
-    );
+    let kind = if policy.is_permissive {
+        "PERMISSIVE"
+    } else {
+        "RESTRICTIVE"
+    };
+    let roles = array(policy.roles.iter().map(String::as_str));
     Some(row![
         &*table.schema,
         &*table.name,
@@ -169,7 +168,8 @@ pub(super) fn action(context: &Context, object: &Object) -> Option<String> {
 }
 
 pub(super) fn definition(context: &Context, object: &Object, pretty: bool) -> Option<String> {
-    let (trigger, table) = (object.trigger()?, table_of(context, object)?);
+    let trigger = object.trigger()?;
+    let table = table_of(context, object)?;
     let events = trigger.events.iter().map(|&own| match own {
         Event::Update if !trigger.columns.is_empty() => format!(
             "UPDATE OF {}",

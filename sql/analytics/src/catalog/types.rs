@@ -91,9 +91,10 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
 }
 
 fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
-    let (Type::User(user), function) = (ty, |name| builtin::function(name, None)) else {
+    let Type::User(user) = ty else {
         return Vec::new();
     };
+    let function = |name| builtin::function(name, None);
     let mut own = match (
         &user.kind,
         object(context, user.oid).and_then(|object| object.domain()),
@@ -132,12 +133,10 @@ pub(super) fn composite_relations<'a>(
     selection: &Selection<'a>,
 ) -> impl Iterator<Item = Table> + use<'a> {
     selection.objects().filter_map(|object| {
-        let (oid, schema, name, owner) = (
-            object.oid,
-            object.schema.clone(),
-            object.name.clone(),
-            object.owner.clone(),
-        );
+        let oid = object.oid;
+        let schema = object.schema.clone();
+        let name = object.name.clone();
+        let owner = object.owner.clone();
         Some(Table {
             oid,
             schema,

@@ -74,10 +74,9 @@ fn statements(context: &Context) -> Vec<Row> {
 
 fn advice(context: &Context) -> Vec<Row> {
     let rows = context.index_advice().into_iter().map(|advice| {
-        let (table, [scans, read, returned]) = (
-            advice.table,
-            [advice.scans, advice.rows_read, advice.rows_returned].map(|count| count as i64),
-        );
+        let table = advice.table;
+        let [scans, read, returned] =
+            [advice.scans, advice.rows_read, advice.rows_returned].map(|count| count as i64);
         row![
             table.oid,
             &*table.schema,

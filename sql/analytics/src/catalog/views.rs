@@ -112,7 +112,8 @@ fn indexes(context: &Context, table: &Table) -> Vec<Row> {
 }
 
 async fn sequences(selection: &Selection<'_>) -> Result<Vec<Row>> {
-    let (context, mut rows) = (selection.context, Vec::new());
+    let context = selection.context;
+    let mut rows = Vec::new();
     for table in selection.tables() {
         let Some(sequence) = table.sequence() else {
             continue;

@@ -21,7 +21,7 @@ use tonic::codegen::http::HeaderMap;
 use tonic::transport::{Channel, Endpoint};
 use url::Url;
 
-use super::{VERSION, blame};
+use super::{VERSION, with_group_name};
 use crate::lock;
 
 /// What one stream may send ahead of its reader. The connection has no such limit, or a slow query
@@ -53,7 +53,8 @@ pub(super) fn url_of(worker: &Worker) -> String {
 /// It connects on first use, and again after a failure.
 fn channel(storage: Storage, address: String) -> Channel {
     let connector = tower::service_fn(move |_| {
-        let (storage, address) = (storage.clone(), address.clone());
+        let storage = storage.clone();
+        let address = address.clone();
         async move {
             storage
                 .connect_worker(&address, VERSION)
@@ -72,7 +73,8 @@ fn channel(storage: Storage, address: String) -> Channel {
 #[async_trait]
 impl ChannelResolver for Resolver {
     async fn get_worker_client_for_url(&self, url: &Url) -> Result<Box<dyn WorkerChannel>> {
-        let (mut channels, now) = (lock(&self.channels.0), Instant::now());
+        let mut channels = lock(&self.channels.0);
+        let now = Instant::now();
         channels.retain(|_, (_, used)| now - *used < IDLE_TIMEOUT);
         let (channel, used) = channels
             .entry(url.path().into())
@@ -96,9 +98,9 @@ struct Client {
 }
 
 impl Client {
-    fn blame(&self) -> impl Fn(DataFusionError) -> DataFusionError + use<> {
+    fn with_group_name(&self) -> impl Fn(DataFusionError) -> DataFusionError + use<> {
         let group = self.group.clone();
-        move |error| blame(&group, error)
+        move |error| with_group_name(&group, error)
     }
 }
 
@@ -122,8 +124,11 @@ impl WorkerChannel for Client {
             .inner
             .coordinator_channel(headers, request, messages, metrics, context)
             .await
-            .map_err(self.blame())?;
-        Ok(replies.inspect_ok(keep).map_err(self.blame()).boxed())
+            .map_err(self.with_group_name())?;
+        Ok(replies
+            .inspect_ok(keep)
+            .map_err(self.with_group_name())
+            .boxed())
     }
 
     async fn execute_task(
@@ -137,10 +142,10 @@ impl WorkerChannel for Client {
             .inner
             .execute_task(headers, request, metrics, context)
             .await
-            .map_err(self.blame())?;
+            .map_err(self.with_group_name())?;
         Ok(streams
             .into_iter()
-            .map(|rows| rows.map_err(self.blame()).boxed())
+            .map(|rows| rows.map_err(self.with_group_name()).boxed())
             .collect())
     }
 

@@ -60,11 +60,9 @@ pub(crate) async fn collect(
     if stages.sends_records {
         return fall_back("row values cannot be sent between nodes");
     }
-    let (mut rows, mut held, mut bytes) = (
-        run(execution.clone(), plan.clone(), boundary, outputs.len()),
-        Vec::new(),
-        0,
-    );
+    let mut rows = run(execution.clone(), plan.clone(), boundary, outputs.len());
+    let mut held = Vec::new();
+    let mut bytes = 0;
     while bytes < HELD_BYTES {
         match rows.try_next().await {
             Ok(Some(batch)) => {
@@ -87,15 +85,11 @@ pub(crate) async fn collect(
 /// Dropping the result cancels every task.
 fn run(execution: Arc<Execution>, plan: Tree, boundary: Node, width: usize) -> Batches {
     produce(move |sink| async move {
-        let (context, buffers, reports) = (
-            &execution.context,
-            Arc::<Buffers>::default(),
-            Reports::default(),
-        );
-        let (channels, _charge) = (
-            execution.resources.network.channels.clone(),
-            buffers.charge_to(context.memory()),
-        );
+        let context = &execution.context;
+        let buffers = Arc::<Buffers>::default();
+        let reports = Reports::default();
+        let channels = execution.resources.network.channels.clone();
+        let _charge = buffers.charge_to(context.memory());
         let config = SessionConfig::new()
             .with_distributed_channel_resolver(Resolver {
                 channels,

@@ -120,7 +120,8 @@ impl ExecutionPlan for Fragment {
     }
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (schema, batches) = (self.schema(), worker::start(self.clone(), context)?);
+        let schema = self.schema();
+        let batches = worker::start(self.clone(), context)?;
         let batches = batches.map(move |batch| {
             batch
                 .and_then(|batch| batch.into_record_batch(&schema))

@@ -64,7 +64,8 @@ fn sql_error(error: &DataFusionError) -> Option<Failure> {
     };
     let (code, message, detail, hint): (String, String, _, _) = serde_json::from_str(text).ok()?;
     let mut error = Error::new(sqlstate::lookup(&code)?, message);
-    (error.detail, error.hint) = (detail, hint);
+    error.detail = detail;
+    error.hint = hint;
     Some(error.into())
 }
 
@@ -73,7 +74,7 @@ fn decode_error(error: DataFusionError) -> Failure {
 }
 
 /// Names the group in an error of the transport, whose own text is meant for developers.
-fn blame(group: &str, error: DataFusionError) -> DataFusionError {
+fn with_group_name(group: &str, error: DataFusionError) -> DataFusionError {
     encode_error(
         sql_error(&error).unwrap_or_else(|| match error.find_root() {
             DataFusionError::ResourcesExhausted(_) => unavailable(format_args!(

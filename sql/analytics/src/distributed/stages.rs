@@ -37,7 +37,8 @@ pub(super) struct Stages<'a> {
 
 /// The columns that an operator reads from one input when it is asked for `wanted`.
 fn needs(plan: &Operator, input: usize, wanted: &Columns) -> Columns {
-    let (mut passed, is_wanted) = (wanted.clone(), |id| wanted.contains_key(id));
+    let mut passed = wanted.clone();
+    let is_wanted = |id| wanted.contains_key(id);
     let read = match &plan.kind {
         Kind::Map(columns) => columns
             .iter()
@@ -99,7 +100,8 @@ impl<'a> Stages<'a> {
         let Kind::Exchange(exchange, senders) = &plan.kind else {
             return Err(Failure::internal("not an exchange"));
         };
-        let (fragment, tasks) = (self.fragment(plan, senders, outputs)?, senders.len());
+        let fragment = self.fragment(plan, senders, outputs)?;
+        let tasks = senders.len();
         let boundary: Box<dyn NetworkBoundary> = match exchange {
             Exchange::Collect(_) => Box::new(NetworkCoalesceExec::try_new(fragment, tasks, 1)?),
             Exchange::Broadcast => Box::new(NetworkBroadcastExec::try_new(
@@ -121,7 +123,8 @@ impl<'a> Stages<'a> {
         let mut stage = boundary.input_stage().clone();
         self.count += 1;
         if let Stage::Local(stage) = &mut stage {
-            (stage.query_id, stage.num) = (self.query, self.count);
+            stage.query_id = self.query;
+            stage.num = self.count;
         }
         Ok(boundary.with_input_stage(stage)?)
     }
@@ -132,7 +135,8 @@ impl<'a> Stages<'a> {
         senders: &[usize],
         outputs: &[Column],
     ) -> Result<Node> {
-        let (keys, mut inputs) = (exchange.kind.expressions(), Vec::new());
+        let keys = exchange.kind.expressions();
+        let mut inputs = Vec::new();
         self.sends_records |= outputs.iter().any(|(_, ty)| has_records(*ty));
         // A batch without columns might lose its length.
         let mut values = if outputs.is_empty() {

@@ -54,17 +54,16 @@ struct Task {
 
 pub(crate) fn serve(instance: Arc<Instance>, resources: Arc<Resources>) -> std::io::Result<()> {
     let storage = instance.storage().clone();
-    let (listener, (sender, admitted)) = (
-        UnixListener::bind(storage.worker_socket())?,
-        futures::channel::mpsc::unbounded(),
-    );
+    let listener = UnixListener::bind(storage.worker_socket())?;
+    let (sender, admitted) = futures::channel::mpsc::unbounded();
     tokio::spawn(async move {
         loop {
             let Ok((mut stream, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
-            let (storage, sender) = (storage.clone(), sender.clone());
+            let storage = storage.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 storage
                     .admit_to_worker(&mut stream, VERSION)
@@ -77,10 +76,8 @@ pub(crate) fn serve(instance: Arc<Instance>, resources: Arc<Resources>) -> std::
         let session = Task::admit(&instance, &resources)
             .map_err(encode_error)
             .and_then(|task| {
-                let (runtime, config) = (
-                    task.buffers.runtime()?,
-                    task.configure(query.builder.config().take().unwrap_or_default()),
-                );
+                let runtime = task.buffers.runtime()?;
+                let config = task.configure(query.builder.config().take().unwrap_or_default());
                 // The given builder would register all of DataFusion's functions.
                 Ok(WorkerQueryContext::default()
                     .builder
@@ -93,10 +90,8 @@ pub(crate) fn serve(instance: Arc<Instance>, resources: Arc<Resources>) -> std::
     let worker = Worker::from_session_builder(session).into_worker_server();
     let service = tower::service_fn(move |request: Request<tonic::body::Body>| {
         let ended = CancellationToken::new();
-        let (guard, response) = (
-            ended.clone().drop_guard(),
-            CALL_ENDED.scope(ended, worker.clone().oneshot(request)),
-        );
+        let guard = ended.clone().drop_guard();
+        let response = CALL_ENDED.scope(ended, worker.clone().oneshot(request));
         let keep_guard = move |frame| {
             let _guard = &guard;
             frame
@@ -128,19 +123,15 @@ pub(super) fn start(fragment: Fragment, context: Arc<TaskContext>) -> Result<Bat
 
 impl Task {
     fn admit(instance: &Arc<Instance>, resources: &Arc<Resources>) -> Result<Arc<Self>> {
-        let (instance, resources, (buffers, canceller)) =
-            (instance.clone(), resources.clone(), Default::default());
         let task = Arc::new(Self {
-            instance,
-            resources,
-            buffers,
+            instance: instance.clone(),
+            resources: resources.clone(),
+            buffers: Arc::default(),
             ended: CALL_ENDED.get(),
-            canceller,
+            canceller: Canceller::default(),
         });
-        let (own, others) = (
-            task.clone(),
-            task.resources.network.tasks.fetch_add(1, Relaxed),
-        );
+        let own = task.clone();
+        let others = task.resources.network.tasks.fetch_add(1, Relaxed);
         task.when_ended(move || {
             own.canceller.cancel();
             own.resources.network.tasks.fetch_sub(1, Relaxed);
@@ -162,10 +153,8 @@ impl Task {
     }
 
     fn configure(self: &Arc<Self>, config: SessionConfig) -> SessionConfig {
-        let (channels, storage) = (
-            self.resources.network.channels.clone(),
-            self.instance.storage().clone(),
-        );
+        let channels = self.resources.network.channels.clone();
+        let storage = self.instance.storage().clone();
         config
             .with_distributed_channel_resolver(Resolver {
                 channels,
@@ -233,10 +222,8 @@ impl Task {
         let charge = self.buffers.charge_to(context.memory());
         self.when_ended(|| drop(charge));
         let root = codec::decode(&fragment.plan, &*context).map_err(unavailable)?;
-        let (values, plan) = (
-            Vec::from_iter(root.kind.expressions().into_iter().cloned()),
-            &root.inputs[0],
-        );
+        let values = Vec::from_iter(root.kind.expressions().into_iter().cloned());
+        let plan = &root.inputs[0];
         // Every input is opened, because its senders keep the rows of one that was never opened.
         let mut inputs = Vec::new();
         for input in &fragment.inputs {
@@ -258,7 +245,8 @@ impl Task {
             worker,
             inputs,
         );
-        let (mut rows, mut sent_bytes) = (batch::limit_size(execution.run(plan, &values)?), 0);
+        let mut rows = batch::limit_size(execution.run(plan, &values)?);
+        let mut sent_bytes = 0;
         while let Some(mut batch) = rows.try_next().await? {
             if let Some((count, seed)) = header.hashed {
                 hash_keys(&mut batch, &values[values.len() - count..], seed)?;

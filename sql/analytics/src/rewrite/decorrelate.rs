@@ -110,7 +110,8 @@ fn as_join(expr: &Expr, context: &Context) -> Option<(Plan, Vec<Expr>, Expr)> {
         _ => return None,
     };
     fold(&mut input, context);
-    let (columns, correlated) = (input.columns(), take_correlated(&mut input));
+    let columns = input.columns();
+    let correlated = take_correlated(&mut input);
     let (mut sides, rest) = split_keys(&correlated, &columns);
     if correlated.is_empty()
         || !rest.is_empty()

@@ -23,7 +23,7 @@ pub(crate) type Columns = BTreeMap<ColumnId, Type>;
 pub(crate) fn simplify(mut plan: Plan, context: &Context, decorrelation: bool) -> Plan {
     // The recheck of a locked row must run its subqueries again, and a policy's subquery must stay
     // below the query's own conditions.
-    let is_delicate = |node: &Node| match node {
+    let prevents_decorrelation = |node: &Node| match node {
         Node::Scan(scan) => {
             context
                 .catalog()
@@ -33,12 +33,20 @@ pub(crate) fn simplify(mut plan: Plan, context: &Context, decorrelation: bool) -
         }
         other => matches!(other, Node::Lock(_)),
     };
-    let decorrelation = decorrelation && !plan.nodes().any(is_delicate);
-    prepare(&mut plan, context, decorrelation.then_some(&is_delicate));
+    let decorrelation = decorrelation && !plan.nodes().any(prevents_decorrelation);
+    prepare(
+        &mut plan,
+        context,
+        decorrelation.then_some(&prevents_decorrelation),
+    );
     push_down(plan, Vec::new())
 }
 
-fn prepare(plan: &mut Plan, context: &Context, is_delicate: Option<&dyn Fn(&Node) -> bool>) {
+fn prepare(
+    plan: &mut Plan,
+    context: &Context,
+    prevents_decorrelation: Option<&dyn Fn(&Node) -> bool>,
+) {
     if matches!(plan.node, Node::Join(..)) {
         semi_join::separate(plan);
     }
@@ -64,15 +72,15 @@ fn prepare(plan: &mut Plan, context: &Context, is_delicate: Option<&dyn Fn(&Node
         plan.nodes()
             .any(|node| matches!(node, Node::Scan(_) | Node::Shared(..) | Node::WorkTable(..)))
     };
-    if is_delicate
-        .is_some_and(|is_delicate| has_subquery && reads_table() && !plan.nodes().any(is_delicate))
-    {
+    if prevents_decorrelation.is_some_and(|prevents_decorrelation| {
+        has_subquery && reads_table() && !plan.nodes().any(prevents_decorrelation)
+    }) {
         decorrelate::convert(plan, &context.eval());
     }
     let rewritten = planned_inputs(plan);
     plan.inputs[..rewritten]
         .iter_mut()
-        .for_each(|input| prepare(input, context, is_delicate));
+        .for_each(|input| prepare(input, context, prevents_decorrelation));
 }
 
 /// Whether evaluating an expression on any row is harmless: it has no effect and raises no error.
@@ -160,7 +168,8 @@ pub(crate) fn split_keys<'a>(
         reads_any(expr) && expr.typed_columns().all(|(id, _)| !right.contains_key(&id))
     };
     let is_right = |expr: &Expr| reads_any(expr) && reads_only(expr, right);
-    let (mut keys, mut rest) = (vec![Vec::new(); 2], Vec::new());
+    let mut keys = vec![Vec::new(); 2];
+    let mut rest = Vec::new();
     for test in conditions {
         let is_equality = test.kind == ExprKind::Compare(Comparison::Eq) && !test.is_volatile();
         match &test.args[..] {

@@ -87,8 +87,10 @@ pub(super) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
 
 fn push_into_join(mut kind: JoinKind, on: Vec<Expr>, mut plan: Plan, mut above: Vec<Expr>) -> Plan {
     let lateral = is_lateral(&plan);
-    let (mut right, left) = (plan.inputs.remove(1), plan.inputs.remove(0));
-    let (left_columns, right_columns) = (left.columns(), right.columns());
+    let mut right = plan.inputs.remove(1);
+    let left = plan.inputs.remove(0);
+    let left_columns = left.columns();
+    let right_columns = right.columns();
     if kind == JoinKind::Left && above.iter().any(|test| rejects_null(test, &right_columns)) {
         kind = JoinKind::Inner;
     }

@@ -12,7 +12,8 @@ pub(super) fn convert(mut filter: Plan) -> Plan {
     let Node::Filter(condition) = &filter.node else {
         return filter;
     };
-    let (mut plan, mut rest) = (filter.inputs.remove(0), Vec::new());
+    let mut plan = filter.inputs.remove(0);
+    let mut rest = Vec::new();
     for test in condition.conjuncts() {
         match as_join(test) {
             Some((kind, right, on)) => plan = plan.join(kind, right, vec![on]),

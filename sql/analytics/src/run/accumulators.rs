@@ -35,13 +35,12 @@ pub(super) fn accumulators(
     context: &Arc<Context>,
     vectorization: bool,
 ) -> Box<dyn Accumulators> {
-    let (function, has_filter) = (&call.function, call.filter.is_some());
+    let function = &call.function;
+    let has_filter = call.filter.is_some();
     let is_plain =
         vectorization && function.routine().is_none() && !call.distinct && call.order.is_empty();
-    let (is_average, ty) = (
-        function.name == "avg",
-        call.args.first().map_or(Type::Int8, |arg| arg.ty),
-    );
+    let is_average = function.name == "avg";
+    let ty = call.args.first().map_or(Type::Int8, |arg| arg.ty);
     match (function.name, ty) {
         ("count", _) if is_plain => Box::new(Counts {
             has_filter,
@@ -170,10 +169,8 @@ impl Accumulators for FloatSums {
     fn update(&mut self, operands: &Batch, groups: &[usize], count: usize) -> Result<()> {
         // Adding to a negative zero keeps every value as it is.
         self.sums.resize(count, (-0.0, 0));
-        let (values, mut has_overflowed) = (
-            operands.arrays[0].as_primitive::<Float64Type>().values(),
-            false,
-        );
+        let values = operands.arrays[0].as_primitive::<Float64Type>().values();
+        let mut has_overflowed = false;
         for_each_row(operands, self.has_filter, groups, |row, group| {
             let (sum, count) = self.sums[group];
             self.sums[group] = (sum + values[row], count + 1);
@@ -234,18 +231,15 @@ impl ExactSum {
     fn add(&mut self, (digits, scale): decimal::Scaled) -> Option<()> {
         let shifted =
             |digits: i128, places: u8| digits.checked_mul(10_i128.checked_pow(places.into())?);
-        (self.digits, self.scale) = match scale.cmp(&self.scale) {
-            Ordering::Equal => (self.digits.checked_add(digits.into())?, scale),
-            Ordering::Less => (
-                self.digits
-                    .checked_add(shifted(digits.into(), self.scale - scale)?)?,
-                self.scale,
-            ),
-            Ordering::Greater => (
-                shifted(self.digits, scale - self.scale)?.checked_add(digits.into())?,
-                scale,
-            ),
+        let digits = i128::from(digits);
+        self.digits = match scale.cmp(&self.scale) {
+            Ordering::Equal => self.digits.checked_add(digits)?,
+            Ordering::Less => self
+                .digits
+                .checked_add(shifted(digits, self.scale - scale)?)?,
+            Ordering::Greater => shifted(self.digits, scale - self.scale)?.checked_add(digits)?,
         };
+        self.scale = self.scale.max(scale);
         Some(())
     }
 }
@@ -253,7 +247,8 @@ impl ExactSum {
 impl Accumulators for ExactSums {
     fn update(&mut self, operands: &Batch, groups: &[usize], count: usize) -> Result<()> {
         self.sums.resize(count, ExactSum::default());
-        let (array, sums) = (&operands.arrays[0], &mut self.sums[..]);
+        let array = &operands.arrays[0];
+        let sums = &mut self.sums[..];
         if let Some(integers) = array
             .as_primitive_opt::<Int64Type>()
             .map(Int64Array::values)
@@ -264,7 +259,8 @@ impl Accumulators for ExactSums {
             });
             return Ok(());
         }
-        let (views, mut left_out) = (&array.as_binary_view().views()[..], Vec::new());
+        let views = &array.as_binary_view().views()[..];
+        let mut left_out = Vec::new();
         for_each_row(operands, self.has_filter, groups, |row, group| {
             sums[group].count += 1;
             if decimal::unpack(views[row])
@@ -308,7 +304,9 @@ impl Accumulators for ExactSums {
             }
         }
         let [plus, divide] = ["+", "/"].map(|symbol| resolve_operator(symbol, &[Type::Numeric; 2]));
-        let (plus, divide, mut results) = (plus?, divide?, Builder::new(self.result, sums.len()));
+        let plus = plus?;
+        let divide = divide?;
+        let mut results = Builder::new(self.result, sums.len());
         for (group, sum) in groups.zip(sums) {
             let total = || Datum::from(Numeric::from_scaled(sum.digits, sum.scale));
             let total = match (i64::try_from(sum.digits), self.large.remove(&group)) {
@@ -380,13 +378,15 @@ impl General {
     }
 
     fn result(&self, state: State) -> sql_types::Result<Datum> {
-        let (call, context) = (&self.call, &*self.context);
+        let call = &self.call;
+        let context = &*self.context;
         let mut rows = match state {
             State::Running(accumulator) => return accumulator.finish(context),
             State::Buffered(rows) => rows,
             State::Distinct(rows) => rows.into_iter().collect(),
         };
-        let (mut accumulator, width) = (call.function.accumulator(), call.args.len());
+        let mut accumulator = call.function.accumulator();
+        let width = call.args.len();
         sort_interruptibly(&mut rows, context, |left, right| {
             compare(&call.order, &left[width..], &right[width..])
         })?;

@@ -25,14 +25,14 @@ pub(super) enum Count {
 }
 
 /// The row counts of one read of a table. They are reported when its last stream is dropped.
-pub(super) struct Tally {
+pub(super) struct ScanCounts {
     context: Arc<Context>,
     table: Arc<Table>,
     filter: Expr,
     counts: [AtomicUsize; 3],
 }
 
-impl Tally {
+impl ScanCounts {
     pub(super) fn of_scan(context: &Arc<Context>, read: &TableRead) -> Option<Arc<Self>> {
         Some(Self::new(context, read, read.filter.clone()?))
     }
@@ -73,7 +73,7 @@ impl Tally {
     }
 }
 
-impl Drop for Tally {
+impl Drop for ScanCounts {
     fn drop(&mut self) {
         let [read, returned, sought] = self
             .counts
@@ -84,10 +84,16 @@ impl Drop for Tally {
     }
 }
 
-pub(super) fn count(batches: Batches, tally: &Option<Arc<Tally>>, kind: Count) -> Batches {
-    match tally.clone() {
-        Some(tally) => batches
-            .inspect_ok(move |batch| _ = tally.counts[kind as usize].fetch_add(batch.rows, Relaxed))
+pub(super) fn count(
+    batches: Batches,
+    scan_counts: &Option<Arc<ScanCounts>>,
+    kind: Count,
+) -> Batches {
+    match scan_counts.clone() {
+        Some(scan_counts) => batches
+            .inspect_ok(move |batch| {
+                _ = scan_counts.counts[kind as usize].fetch_add(batch.rows, Relaxed)
+            })
             .boxed(),
         None => batches,
     }

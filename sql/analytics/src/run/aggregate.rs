@@ -114,10 +114,8 @@ impl Spec {
     }
 
     async fn run(self: Arc<Self>, mut input: Batches, sink: Sink) -> Result<()> {
-        let (mut state, mut runs) = (
-            self.state()?,
-            Runs::new(self.keys[..self.presorted].iter().copied().enumerate()),
-        );
+        let mut state = self.state()?;
+        let mut runs = Runs::new(self.keys[..self.presorted].iter().copied().enumerate());
         while let Some(batch) = input.try_next().await? {
             let (complete, rest) = runs.split(batch)?;
             if let Some(complete) = complete {
@@ -168,7 +166,8 @@ impl Frame {
             spec.calls.push(call.clone());
             columns.push((*id, call.function.ret));
         }
-        let (spec, places) = (Arc::new(spec), positions(outputs, &columns)?);
+        let spec = Arc::new(spec);
+        let places = positions(outputs, &columns)?;
         let inputs = if columns.is_empty() {
             vec![Box::pin(futures::stream::empty()) as Batches]
         } else {

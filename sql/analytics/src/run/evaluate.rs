@@ -74,7 +74,8 @@ impl Execution {
         layout: &[Column],
         exprs: &[Expr],
     ) -> Batches {
-        let (execution, exprs) = (self.clone(), positional(exprs, layout));
+        let execution = self.clone();
+        let exprs = positional(exprs, layout);
         if let Some(positions) = exprs.iter().map(Expr::as_column).collect() {
             return project(input, positions);
         }
@@ -121,14 +122,12 @@ impl Execution {
                 )
             })
             .collect();
-        let (mut end, mut bytes) = (
-            if columns.is_empty() {
-                batch.rows
-            } else {
-                start
-            },
-            0,
-        );
+        let mut end = if columns.is_empty() {
+            batch.rows
+        } else {
+            start
+        };
+        let mut bytes = 0;
         while end < batch.rows && bytes < batch::MAX_BYTES {
             let row = reader.read(batch, end)?;
             for (expr, needs_io, values) in &mut columns {
@@ -185,11 +184,9 @@ impl Execution {
         tries_kernel: bool,
     ) -> Result<BooleanBuffer> {
         let rows = UInt32Array::from_iter_values(candidates.set_indices_u32());
-        let (mut reader, mut selected, needs_io) = (
-            RowReader::new([condition]),
-            BooleanBufferBuilder::new(batch.rows),
-            condition.needs_io(),
-        );
+        let mut reader = RowReader::new([condition]);
+        let mut selected = BooleanBufferBuilder::new(batch.rows);
+        let needs_io = condition.needs_io();
         selected.append_n(batch.rows, false);
         if tries_kernel {
             let unread: ArrayRef = Arc::new(NullArray::new(rows.len()));
@@ -253,15 +250,14 @@ impl Frame {
         condition: Option<&Expr>,
         outputs: &[Column],
     ) -> Result<Vec<Batches>> {
-        let (conditions, kept) = (
-            positional(condition.into_iter().flat_map(Expr::conjuncts), layout),
-            positions(outputs, layout)?,
-        );
+        let conditions = positional(condition.into_iter().flat_map(Expr::conjuncts), layout);
+        let retained = positions(outputs, layout)?;
         let filter = |mut input: Batches| {
-            let (execution, mut conditions, kept) =
-                (self.execution.clone(), conditions.clone(), kept.clone());
+            let execution = self.execution.clone();
+            let mut conditions = conditions.clone();
+            let retained = retained.clone();
             if conditions.is_empty() {
-                return project(input, kept);
+                return project(input, retained);
             }
             if conditions.iter().any(Expr::is_row_wise) {
                 input = batch::row_by_row(input);
@@ -270,7 +266,7 @@ impl Frame {
                 while let Some(batch) = input.try_next().await? {
                     execution.pause().await?;
                     let selected = execution.select(&mut conditions, &batch).await?;
-                    sink.send(batch.project(kept.iter().copied()).filter(selected)?)
+                    sink.send(batch.project(retained.iter().copied()).filter(selected)?)
                         .await;
                 }
                 Ok(())

@@ -65,7 +65,9 @@ impl Frame {
     }
 
     pub(super) fn exchange(&self, operator: &Tree, outputs: &[Column]) -> Batches {
-        let (frame, operator, outputs) = (self.clone(), operator.clone(), outputs.to_vec());
+        let frame = self.clone();
+        let operator = operator.clone();
+        let outputs = outputs.to_vec();
         produce(|sink| async move {
             let collected = distributed::collect(&frame.execution, &operator, &outputs).await?;
             sink.send_all(collected.map_or_else(

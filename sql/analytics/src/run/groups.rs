@@ -102,7 +102,9 @@ impl Runs {
         if self.keys.is_empty() || batch.rows == 0 {
             return Ok((None, batch));
         }
-        let (last, mut start, mut end) = (key(batch.rows - 1)?, 0, batch.rows - 1);
+        let last = key(batch.rows - 1)?;
+        let mut start = 0;
+        let mut end = batch.rows - 1;
         while start < end {
             let middle = start.midpoint(end);
             if key(middle)? == last {

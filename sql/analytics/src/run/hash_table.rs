@@ -100,13 +100,13 @@ pub(super) struct Search<'a> {
 
 impl HashTable {
     pub(super) fn new(keys: Vec<ArrayRef>, rows: usize, tracks_matches: bool) -> Result<Self> {
-        let (hasher, buckets, complete) = (
-            Hasher::new(),
-            (2 * rows).next_power_of_two().max(2),
-            complete_rows(&keys),
-        );
-        let (hashes, shift) = (hasher.hash(&keys, rows)?, 64 - buckets.ilog2());
-        let (mut heads, mut next) = (vec![NONE; buckets], vec![NONE; rows]);
+        let hasher = Hasher::new();
+        let buckets = (2 * rows).next_power_of_two().max(2);
+        let complete = complete_rows(&keys);
+        let hashes = hasher.hash(&keys, rows)?;
+        let shift = 64 - buckets.ilog2();
+        let mut heads = vec![NONE; buckets];
+        let mut next = vec![NONE; rows];
         for row in (0..rows).rev().filter(|row| {
             complete
                 .as_ref()
@@ -173,7 +173,9 @@ impl HashTable {
 impl Search<'_> {
     /// Up to `limit` more pairs with equal keys, as rows of the batch and of the table.
     pub(super) fn next_pairs(&mut self, wanted: Pairs, limit: usize) -> (Vec<u32>, Vec<u32>) {
-        let (table, mut own, mut others) = (self.table, Vec::new(), Vec::new());
+        let table = self.table;
+        let mut own = Vec::new();
+        let mut others = Vec::new();
         while let Some(&(mut other)) = self.positions.get(self.row) {
             while other != NONE {
                 if own.len() == limit {

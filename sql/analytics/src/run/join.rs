@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sql_planner::{Budget, Expr, JoinKind};
 use sql_types::{Datum, Type};
 
-use super::advice::{Count, Tally, count};
+use super::advice::{Count, ScanCounts, count};
 use super::hash_table::{ENTRY_BYTES, HashTable, Hasher, Pairs};
 use super::{Execution, Frame, columns_of, parallel, positional, references};
 use crate::batch::{self, Batch, Batches, Column, Sink, data_type, key_array, key_type, produce};
@@ -108,7 +108,8 @@ impl Spec {
         splits: u32,
     ) -> BoxFuture<'static, Result<Vec<Batches>>> {
         Box::pin(async move {
-            let (mut batches, mut budget) = (Vec::new(), self.execution.context.memory().budget());
+            let mut batches = Vec::new();
+            let mut budget = self.execution.context.memory().budget();
             while let Some(batch) = input.try_next().await? {
                 budget.charge_bytes(batch.size() + ENTRY_BYTES * batch.rows)?;
                 batches.push(batch.compact()?);
@@ -163,7 +164,8 @@ impl Spec {
         splits: u32,
         sink: Sink,
     ) -> Result<()> {
-        let (hasher, file) = (Hasher::new(), self.execution.spill_file()?);
+        let hasher = Hasher::new();
+        let file = self.execution.spill_file()?;
         let mut parts: Vec<_> = (0..1 << PARTITION_BITS)
             .map(|_| [Run::new(&file), Run::new(&file)])
             .collect();
@@ -235,10 +237,8 @@ impl Spec {
             (false, Some(_)) => Pairs::OnePerProbeRow,
             (false, None) => Pairs::OnePerTableRow,
         };
-        let (mut search, mut matched) = (
-            held.table.search(self.keys_of(PROBE, batch), batch.rows)?,
-            vec![false; batch.rows],
-        );
+        let mut search = held.table.search(self.keys_of(PROBE, batch), batch.rows)?;
+        let mut matched = vec![false; batch.rows];
         let pairs_max = if residual.iter().any(Expr::is_row_wise) {
             1
         } else {
@@ -248,7 +248,8 @@ impl Spec {
             self.execution.pause().await?;
             let first = search.row;
             let (own, others) = search.next_pairs(wanted, pairs_max);
-            let (mut own, mut others) = (UInt32Array::from(own), UInt32Array::from(others));
+            let mut own = UInt32Array::from(own);
+            let mut others = UInt32Array::from(others);
             if !residual.is_empty() {
                 let passing = self
                     .execution
@@ -285,10 +286,8 @@ impl Spec {
                     .filter(|_| self.returns_pairs);
                 let mut rows: Vec<_> = pairs.chain(alone).collect();
                 rows.sort_by_key(|(row, _)| *row);
-                (own, others) = (
-                    UInt32Array::from_iter_values(rows.iter().map(|(row, _)| *row)),
-                    rows.iter().map(|(_, other)| *other).collect(),
-                );
+                own = UInt32Array::from_iter_values(rows.iter().map(|(row, _)| *row));
+                others = rows.iter().map(|(_, other)| *other).collect();
             }
             if self.returns_pairs || self.returns_alone[PROBE].is_some() {
                 sink.send(assemble(
@@ -359,24 +358,22 @@ impl Frame {
             columns: columns.clone(),
         });
         if matches!(join.method, JoinMethod::Lookup | JoinMethod::LookupInOrder) {
-            let (frame, outer, inner) = (
-                self.clone(),
-                self.stream(&inputs[0], &exprs[left])?,
-                (inputs[1].clone(), exprs[1 - left].clone()),
-            );
+            let frame = self.clone();
+            let outer = self.stream(&inputs[0], &exprs[left])?;
+            let inner = (inputs[1].clone(), exprs[1 - left].clone());
             return Ok(parallel::share(
                 produce(|sink| frame.look_up(spec, left, outer, inner, sink)),
                 self.streams,
             ));
         }
-        let tallies = [HELD, PROBE]
-            .map(|role| Tally::of_join(&self.execution.context, join, inputs, side(role)));
+        let scan_counts = [HELD, PROBE]
+            .map(|role| ScanCounts::of_join(&self.execution.context, join, inputs, side(role)));
         let input = |role: usize, rows| {
             spec.keyed(
                 role,
                 count(
-                    count(rows, &tallies[role], Count::Read),
-                    &tallies[1 - role],
+                    count(rows, &scan_counts[role], Count::Read),
+                    &scan_counts[1 - role],
                     Count::Sought,
                 ),
             )
@@ -395,9 +392,9 @@ impl Frame {
         let results = parallel::deferred(self.streams, spec.join(held, probes, splits)).into_iter();
         Ok(results
             .map(|rows| {
-                tallies
-                    .iter()
-                    .fold(rows, |rows, tally| count(rows, tally, Count::Returned))
+                scan_counts.iter().fold(rows, |rows, scan_counts| {
+                    count(rows, scan_counts, Count::Returned)
+                })
             })
             .collect())
     }
@@ -422,10 +419,8 @@ impl Frame {
                     max_rows
                 };
                 let piece = rest.slice(0, rows);
-                (rest, max_rows) = (
-                    rest.slice(rows, rest.rows - rows),
-                    batch::MAX_ROWS.min(4 * max_rows),
-                );
+                rest = rest.slice(rows, rest.rows - rows);
+                max_rows = batch::MAX_ROWS.min(4 * max_rows);
                 let keys = Batch {
                     arrays: spec.keys_of(left, &piece).to_vec(),
                     rows,
@@ -440,10 +435,8 @@ impl Frame {
                     ..self.clone()
                 }
                 .stream(&right, &exprs)?;
-                let (own, found) = (
-                    spec.keyed(left, stream::iter([Ok(piece)]).boxed()),
-                    spec.keyed(1 - left, found),
-                );
+                let own = spec.keyed(left, stream::iter([Ok(piece)]).boxed());
+                let found = spec.keyed(1 - left, found);
                 let (held, probe) = if left == HELD {
                     (own, found)
                 } else {

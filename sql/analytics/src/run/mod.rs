@@ -112,17 +112,18 @@ fn project(input: Batches, positions: Vec<usize>) -> Batches {
 
 impl Execution {
     pub(crate) fn new(context: Arc<Context>, resources: Arc<Resources>, is_measured: bool) -> Self {
-        let (tuning, measurements) = (Tuning::new(&context), is_measured.then(Mutex::default));
-        let (notes, spill_file, steps) = Default::default();
+        let tuning = Tuning::new(&context);
+        let measurements = is_measured.then(Mutex::default);
+
         Self {
             context,
             tuning,
             resources,
             measurements,
-            notes,
+            notes: Mutex::default(),
             task: None,
-            spill_file,
-            steps,
+            spill_file: Mutex::default(),
+            steps: AtomicUsize::new(0),
         }
     }
 
@@ -233,13 +234,14 @@ impl Execution {
 
     /// Counts an operator's rows. `progress` holds their number and that of the operator's
     /// unfinished streams.
-    fn watch(
+    fn instrument(
         self: &Arc<Self>,
         operator: &Tree,
         mut input: Batches,
         progress: Arc<[AtomicUsize; 2]>,
     ) -> Batches {
-        let (execution, operator) = (self.clone(), operator.clone());
+        let execution = self.clone();
+        let operator = operator.clone();
         produce(|sink| async move {
             let [rows, unfinished] = &*progress;
             execution.measure(&operator, |measured| measured.loops += 1);
@@ -303,7 +305,10 @@ impl Frame {
         let progress = Arc::new([0, streams.len()].map(AtomicUsize::new));
         Ok(streams
             .into_iter()
-            .map(|stream| self.execution.watch(operator, stream, progress.clone()))
+            .map(|stream| {
+                self.execution
+                    .instrument(operator, stream, progress.clone())
+            })
             .collect())
     }
 
@@ -404,13 +409,13 @@ impl Frame {
             .filter(is_computed)
             .map(|(id, expr)| ((*id, expr.ty), expr.clone()))
             .unzip();
-        let kept: Vec<_> = outputs
+        let retained: Vec<_> = outputs
             .iter()
             .copied()
             .filter(|(id, _)| columns.iter().all(|(own, _)| own != id))
             .collect();
-        exprs.extend(references(&kept));
-        layout.extend(kept);
+        exprs.extend(references(&retained));
+        layout.extend(retained);
         let places = positions(outputs, &layout)?;
         Ok(self
             .values(input, &exprs)?
@@ -426,10 +431,8 @@ impl Frame {
         [limit, offset]: [Option<Expr>; 2],
         outputs: &[Column],
     ) -> Result<Batches> {
-        let (mut input, context) = (
-            self.stream(input, &references(outputs))?,
-            self.execution.context.clone(),
-        );
+        let mut input = self.stream(input, &references(outputs))?;
+        let context = self.execution.context.clone();
         Ok(produce(|sink| async move {
             let mut skip = evaluate_count(offset, &context, "OFFSET")
                 .await?
@@ -442,7 +445,8 @@ impl Frame {
             {
                 let skipped = skip.min(batch.rows);
                 let taken = take.min(batch.rows - skipped);
-                (skip, take) = (skip - skipped, take - taken);
+                skip -= skipped;
+                take -= taken;
                 sink.send(batch.slice(skipped, taken)).await;
             }
             Ok(())
@@ -455,15 +459,13 @@ impl Frame {
         windows: &[(ColumnId, WindowCall)],
         outputs: &[Column],
     ) -> Result<Batches> {
-        let kept: Vec<_> = outputs
+        let retained: Vec<_> = outputs
             .iter()
             .copied()
             .filter(|(id, _)| windows.iter().all(|(own, _)| own != id))
             .collect();
-        let (mut exprs, mut calls) = (
-            references(&kept),
-            Vec::from_iter(windows.iter().map(|(_, window)| window.clone())),
-        );
+        let mut exprs = references(&retained);
+        let mut calls = Vec::from_iter(windows.iter().map(|(_, window)| window.clone()));
         for WindowCall {
             call,
             partition,
@@ -494,7 +496,9 @@ impl Frame {
         };
         let places = outputs
             .iter()
-            .filter_map(|(id, _)| result(id).or_else(|| kept.iter().position(|(own, _)| own == id)))
+            .filter_map(|(id, _)| {
+                result(id).or_else(|| retained.iter().position(|(own, _)| own == id))
+            })
             .collect();
         Ok(project(
             crate::window::run(

@@ -52,7 +52,9 @@ pub(super) fn deferred(
 impl Frame {
     /// Uses the workers that are free. The statement's own thread always takes part.
     pub(super) fn gather(&self, input: &Tree, workers: usize, outputs: &[Column]) -> Batches {
-        let (frame, input, outputs) = (self.clone(), input.clone(), outputs.to_vec());
+        let frame = self.clone();
+        let input = input.clone();
+        let outputs = outputs.to_vec();
         produce(move |sink| async move {
             let free = std::iter::from_fn(|| {
                 frame
@@ -68,8 +70,9 @@ impl Frame {
                 .with_streams(permits.len() + 1)
                 .start(&input, &outputs)?;
             // Dropping the set stops the workers.
-            let (own, (sender, results), mut tasks) =
-                (streams.remove(0), mpsc::channel(1), JoinSet::new());
+            let own = streams.remove(0);
+            let (sender, results) = mpsc::channel(1);
+            let mut tasks = JoinSet::new();
             for ((stream, mut sender), permit) in streams
                 .into_iter()
                 .zip(std::iter::repeat(sender))

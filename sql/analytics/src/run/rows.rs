@@ -192,7 +192,8 @@ fn expand(
         sets.push((rows.fuse(), width));
     }
     Ok(Box::new((1..).map_while(move |number| {
-        let (mut row, mut found) = (Row::new(), false);
+        let mut row = Row::new();
+        let mut found = false;
         for (rows, width) in &mut sets {
             match rows.next().inspect(|_| found = true) {
                 Some(Ok(mut values)) => row.append(&mut values),
@@ -214,9 +215,9 @@ struct Pending {
 }
 
 impl Pending {
-    fn take(&mut self, kept: &Batch, added: &[Column]) -> Result<Batch> {
+    fn take(&mut self, retained: &Batch, added: &[Column]) -> Result<Batch> {
         let Self { sources, rows, .. } = std::mem::take(self);
-        let mut batch = kept.take(&UInt32Array::from(sources))?;
+        let mut batch = retained.take(&UInt32Array::from(sources))?;
         batch
             .arrays
             .extend(Batch::from_rows(&rows, &batch::types(added)).arrays);
@@ -234,18 +235,16 @@ impl Frame {
         added: Vec<Column>,
         outputs: &[Column],
     ) -> Result<Batches> {
-        let kept: Vec<_> = outputs
+        let retained: Vec<_> = outputs
             .iter()
             .copied()
             .filter(|(id, _)| added.iter().all(|(own, _)| own != id))
             .collect();
-        let layout = columns_of(references(&kept).iter().chain(exprs));
-        let places = positions(outputs, &[&kept[..], &added].concat())?;
-        let (mut input, kept, exprs) = (
-            self.start(input, &layout)?.remove(0),
-            positions(&kept, &layout)?,
-            positional(exprs, &layout),
-        );
+        let layout = columns_of(references(&retained).iter().chain(exprs));
+        let places = positions(outputs, &[&retained[..], &added].concat())?;
+        let mut input = self.start(input, &layout)?.remove(0);
+        let retained = positions(&retained, &layout)?;
+        let exprs = positional(exprs, &layout);
         let execution = self.execution.clone();
         if action.is_row_wise() || exprs.iter().any(Expr::is_row_wise) {
             input = batch::row_by_row(input);
@@ -261,19 +260,15 @@ impl Frame {
             Action::Expand(functions, _) if functions.iter().flatten().any(Function::is_lazy)
         );
         let output = produce(|sink| async move {
-            let (mut reader, mut pending, needs_io) = (
-                RowReader::new(&exprs),
-                Pending::default(),
-                exprs.iter().any(Expr::needs_io),
-            );
+            let mut reader = RowReader::new(&exprs);
+            let mut pending = Pending::default();
+            let needs_io = exprs.iter().any(Expr::needs_io);
             while let Some(batch) = input.try_next().await? {
-                let kept = batch.project(kept.iter().copied());
+                let retained = batch.project(retained.iter().copied());
                 for source in 0..batch.rows {
-                    let (row, mut values, mut bytes) = (
-                        reader.read(&batch, source)?,
-                        Vec::with_capacity(exprs.len()),
-                        0,
-                    );
+                    let row = reader.read(&batch, source)?;
+                    let mut values = Vec::with_capacity(exprs.len());
+                    let mut bytes = 0;
                     for expr in &exprs {
                         values.push(execution.value(expr, needs_io, row).await?);
                         execution.count(&values[values.len() - 1], &mut bytes)?;
@@ -285,7 +280,7 @@ impl Frame {
                                 rows,
                                 bytes: 0,
                             };
-                            sink.send(piece.take(&kept, &added)?).await;
+                            sink.send(piece.take(&retained, &added)?).await;
                         }
                         continue;
                     }
@@ -297,12 +292,12 @@ impl Frame {
                             || pending.rows.len() >= max_rows
                             || pending.bytes >= batch::MAX_BYTES
                         {
-                            sink.send(pending.take(&kept, &added)?).await;
+                            sink.send(pending.take(&retained, &added)?).await;
                             max_rows = batch::MAX_ROWS.min(2 * max_rows);
                         }
                     }
                 }
-                sink.send(pending.take(&kept, &added)?).await;
+                sink.send(pending.take(&retained, &added)?).await;
             }
             Ok(())
         });

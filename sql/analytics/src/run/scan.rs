@@ -8,7 +8,7 @@ use sql_executor::{Row, Scan};
 use sql_planner::{Comparison, Expr, ExprKind, SubqueryKind};
 use sql_types::{Datum, Type};
 
-use super::advice::{Count, Tally, count};
+use super::advice::{Count, ScanCounts, count};
 use super::{Execution, Frame, columns_of, parallel, references};
 use crate::batch::{self, Batch, Batches, Column, Sink, produce};
 use crate::error::{Failure, Result};
@@ -58,7 +58,8 @@ impl Execution {
 
 impl Frame {
     pub(super) fn scan(&self, read: &TableRead, outputs: &[Column]) -> Result<Vec<Batches>> {
-        let (table, execution) = (&read.scan.table, &self.execution);
+        let table = &read.scan.table;
+        let execution = &self.execution;
         let outputs: Vec<_> = outputs
             .iter()
             .map(|(id, ty)| (id - read.scan.first, *ty))
@@ -72,15 +73,16 @@ impl Frame {
                 positions,
                 execution.tuning.columnar_cache,
             );
-            let tally = Tally::of_scan(&execution.context, read);
-            let chunks = parallel::share(count(chunks, &tally, Count::Read), self.streams);
+            let scan_counts = ScanCounts::of_scan(&execution.context, read);
+            let chunks = parallel::share(count(chunks, &scan_counts, Count::Read), self.streams);
             let streams = self.filter(chunks, &layout, read.filter.as_ref(), &outputs)?;
             return Ok(streams
                 .into_iter()
-                .map(|stream| count(stream, &tally, Count::Returned))
+                .map(|stream| count(stream, &scan_counts, Count::Returned))
                 .collect());
         }
-        let (frame, mut filters) = (self.with_streams(1), self.filters(read));
+        let frame = self.with_streams(1);
+        let mut filters = self.filters(read);
         let is_lookup = filters.len() > 1;
         let read = read.clone();
         let open = move |filter| {
@@ -141,7 +143,8 @@ impl Frame {
         filter: Option<Expr>,
         outputs: &[Column],
     ) -> Result<Batches> {
-        let (context, types) = (&self.execution.context, batch::types(outputs));
+        let context = &self.execution.context;
+        let types = batch::types(outputs);
         let scan = Scan::ordered(
             context,
             &read.scan.table,
@@ -168,12 +171,10 @@ impl Frame {
         outputs: &[Column],
     ) -> Result<Batches> {
         let layout = columns_of(references(outputs).iter().chain(&filter));
-        let (table, context, condition, columns) = (
-            read.scan.table.clone(),
-            self.execution.context.clone(),
-            filter.clone(),
-            layout.clone(),
-        );
+        let table = read.scan.table.clone();
+        let context = self.execution.context.clone();
+        let condition = filter.clone();
+        let columns = layout.clone();
         let rows = produce(|sink| async move {
             send_rows(
                 &sink,
@@ -189,12 +190,14 @@ impl Frame {
     }
 
     pub(super) fn values_list(&self, operator: &Tree) -> Batches {
-        let (execution, operator) = (self.execution.clone(), operator.clone());
+        let execution = self.execution.clone();
+        let operator = operator.clone();
         produce(|sink| async move {
             let Kind::Values(columns, lists) = &operator.kind else {
                 return Err(Failure::internal("not a VALUES list"));
             };
-            let (mut rows, mut bytes) = (Vec::new(), 0);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
             let max_rows = if lists.iter().flatten().any(Expr::is_row_wise) {
                 1
             } else {
@@ -225,8 +228,9 @@ impl Frame {
         let ExprKind::Subquery(subquery) = &expr.kind else {
             return Err(Failure::internal("a shared relation is not a subquery"));
         };
-        let (execution, subquery, outer) =
-            (self.execution.clone(), subquery.clone(), expr.args.clone());
+        let execution = self.execution.clone();
+        let subquery = subquery.clone();
+        let outer = expr.args.clone();
         let columns: Vec<_> = positions.into_iter().zip(batch::types(outputs)).collect();
         Ok(produce(|sink| async move {
             let outer = execution.row(&outer, &mut 0).await?;

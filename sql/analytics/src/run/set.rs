@@ -47,10 +47,8 @@ impl Frame {
         keys: &[Expr],
         outputs: &[Column],
     ) -> Result<Batches> {
-        let (mut input, width) = (
-            self.stream(input, &[&references(outputs)[..], keys].concat())?,
-            outputs.len(),
-        );
+        let mut input = self.stream(input, &[&references(outputs)[..], keys].concat())?;
+        let width = outputs.len();
         let mut seen = Groups::new(
             keys.iter().map(|key| key.ty).collect(),
             true,
@@ -66,7 +64,8 @@ impl Frame {
     }
 
     pub(super) fn recursion(&self, operator: &Tree) -> Batches {
-        let (frame, operator) = (self.clone(), operator.clone());
+        let frame = self.clone();
+        let operator = operator.clone();
         produce(|sink| async move {
             let Kind::Recursion(id, all, columns, sides) = &operator.kind else {
                 return Err(Failure::internal("not a recursion"));
@@ -77,12 +76,11 @@ impl Frame {
             } else {
                 Some(Groups::new(batch::types(columns), true, memory)?)
             };
-            let (mut input, mut _previous) = (
-                frame.stream(&operator.inputs[0], &sides[0])?,
-                memory.budget(),
-            );
+            let mut input = frame.stream(&operator.inputs[0], &sides[0])?;
+            let mut _previous = memory.budget();
             loop {
-                let (mut found, mut budget) = (Vec::new(), memory.budget());
+                let mut found = Vec::new();
+                let mut budget = memory.budget();
                 while let Some(mut batch) = input.try_next().await? {
                     if let Some(seen) = &mut seen {
                         batch = batch.take(&seen.assign(&batch.arrays, batch.rows)?)?;
@@ -96,7 +94,8 @@ impl Frame {
                 }
                 let mut next = frame.clone();
                 next.work_tables.push((*id, found.into()));
-                (input, _previous) = (next.stream(&operator.inputs[1], &sides[1])?, budget);
+                input = next.stream(&operator.inputs[1], &sides[1])?;
+                _previous = budget;
             }
         })
     }

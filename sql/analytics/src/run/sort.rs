@@ -103,7 +103,8 @@ impl Sorter {
             return Ok(());
         };
         self.budget.charge_bytes(row_bytes * batch.rows)?;
-        (self.row_bytes, self.sample) = (self.row_bytes.max(row_bytes), batch.slice(0, 0));
+        self.row_bytes = self.row_bytes.max(row_bytes);
+        self.sample = batch.slice(0, 0);
         self.unsorted_rows += batch.rows;
         self.unsorted.push(batch.compact()?);
         let is_full = |sorter: &Self| sorter.budget.bytes() > sorter.execution.tuning.work_bytes;
@@ -158,10 +159,11 @@ impl Sorter {
     }
 
     async fn spill(&mut self) -> Result<()> {
-        let (mut runs, mut level) = (self.take_sorted(), 0);
+        let mut runs = self.take_sorted();
+        let mut level = 0;
         loop {
-            let (mut merged, mut run) =
-                (self.merge(runs)?, Run::new(&self.execution.spill_file()?));
+            let mut merged = self.merge(runs)?;
+            let mut run = Run::new(&self.execution.spill_file()?);
             while let Some(batch) = merged.try_next().await? {
                 self.execution.pause().await?;
                 run.push(batch)?;
@@ -176,7 +178,8 @@ impl Sorter {
             else {
                 return Ok(());
             };
-            (runs, level) = (self.read_spilled(first)?, level + 1);
+            runs = self.read_spilled(first)?;
+            level += 1;
         }
     }
 
@@ -231,7 +234,8 @@ impl Frame {
             .zip(order.iter().map(|key| key.expr.ty))
             .collect();
         let streams = inputs.iter().zip(sides).map(|(input, side)| {
-            let (mut exprs, keys) = (exprs.clone(), keys.clone());
+            let mut exprs = exprs.clone();
+            let keys = keys.clone();
             let definitions: Vec<_> = columns
                 .iter()
                 .map(|(id, _)| *id)
@@ -267,28 +271,19 @@ impl Frame {
         let keys: Vec<_> = (outputs.len()..)
             .zip(sort.order.iter().map(|key| key.expr.ty))
             .collect();
-        let (mut input, mut runs) = (
-            self.stream(input, &exprs)?,
-            Runs::new(keys[..sort.presorted].iter().copied()),
-        );
-        let (unsorted, unsorted_rows, sorted, spilled, sample, row_bytes) = Default::default();
-        let options = options(&sort.order);
-        let (execution, fetch, budget) = (
-            self.execution.clone(),
-            sort.fetch,
-            self.execution.context.memory().budget(),
-        );
+        let mut input = self.stream(input, &exprs)?;
+        let mut runs = Runs::new(keys[..sort.presorted].iter().copied());
         let mut sorter = Sorter {
-            execution,
-            options,
-            fetch,
-            unsorted,
-            unsorted_rows,
-            sorted,
-            spilled,
-            sample,
-            row_bytes,
-            budget,
+            execution: self.execution.clone(),
+            options: options(&sort.order),
+            fetch: sort.fetch,
+            unsorted: Vec::new(),
+            unsorted_rows: 0,
+            sorted: Vec::new(),
+            spilled: Vec::new(),
+            sample: Batch::default(),
+            row_bytes: 0,
+            budget: self.execution.context.memory().budget(),
         };
         let output = produce(|sink| async move {
             while let Some(batch) = input.try_next().await? {

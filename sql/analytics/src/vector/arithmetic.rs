@@ -33,10 +33,8 @@ fn combine<T: ArrowPrimitiveType>(
     [left, right]: &[ArrayRef; 2],
     operation: impl Fn(T::Native, T::Native) -> Option<T::Native>,
 ) -> Option<ArrayRef> {
-    let (left, right) = (
-        left.as_primitive_opt::<T>()?,
-        right.as_primitive_opt::<T>()?,
-    );
+    let left = left.as_primitive_opt::<T>()?;
+    let right = right.as_primitive_opt::<T>()?;
     let result: PrimitiveArray<T> =
         try_binary(left, right, |a, b| or_give_up(operation(a, b))).ok()?;
     Some(Arc::new(result))

@@ -47,11 +47,10 @@ fn compare_decimals(
     left: &ArrayRef,
     right: &ArrayRef,
 ) -> Option<BooleanArray> {
-    let (nulls, mut is_complete) = (NullBuffer::union(left.nulls(), right.nulls()), true);
-    let (left, right) = (
-        &left.as_binary_view().views()[..],
-        &right.as_binary_view().views()[..],
-    );
+    let nulls = NullBuffer::union(left.nulls(), right.nulls());
+    let mut is_complete = true;
+    let left = &left.as_binary_view().views()[..];
+    let right = &right.as_binary_view().views()[..];
     let outcomes = [-1, 0, 1].map(|sign: i8| comparison.holds(sign.cmp(&0)));
     let values = BooleanBuffer::collect_bool(left.len(), |row| {
         let aligned = decimal::unpack(left[row])
@@ -74,10 +73,8 @@ pub(super) fn is_in(left: &Expr, list: &Expr, batch: &Batch) -> Option<BooleanAr
         .as_array()
         .filter(|items| !items.is_empty())?;
     let ty = list.ty.element().map_or(left.ty, Type::base);
-    let (keys, list) = (
-        keys(left, batch)?,
-        key_array(&to_array(&mut items.iter(), ty), ty).ok()?,
-    );
+    let keys = keys(left, batch)?;
+    let list = key_array(&to_array(&mut items.iter(), ty), ty).ok()?;
     let found = match keys.data_type() {
         DataType::Int64 => {
             let keys = keys.as_primitive::<Int64Type>();

@@ -157,7 +157,8 @@ impl Aggregate {
     }
 
     pub(super) fn reset(&mut self) {
-        (self.previous, self.running) = (None, None);
+        self.previous = None;
+        self.running = None;
         self.running_memory.clear();
         self.queues.iter_mut().for_each(|queue| queue.restart(0..0));
     }
@@ -204,6 +205,7 @@ impl Queue {
     fn restart(&mut self, rows: Range<usize>) {
         self.front.clear();
         self.memory.clear();
-        (self.rows, self.back) = (rows, Partial::default());
+        self.rows = rows;
+        self.back = Partial::default();
     }
 }

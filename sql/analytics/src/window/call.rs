@@ -42,7 +42,8 @@ impl Call {
         operands: &mut Vec<Source>,
         context: &Context,
     ) -> Result<Self> {
-        let (call, first) = (&window.call, operands.len());
+        let call = &window.call;
+        let first = operands.len();
         for expr in call.args.iter().chain(&call.filter) {
             operands.push(source(expr)?);
         }
@@ -92,7 +93,8 @@ impl Call {
             source.map_or(Datum::Null, |source| arguments(source)[0].clone())
         };
         let count = || arguments(row).get(1).map_or(Some(1), Datum::as_int);
-        let (number, rows) = (|index: usize| Datum::Int(index as i64 + 1), partition.len());
+        let number = |index: usize| Datum::Int(index as i64 + 1);
+        let rows = partition.len();
         Ok(match &mut self.kind {
             Kind::PercentRank(_) | Kind::CumeDist(_) | Kind::Ntile if !partition.is_complete => {
                 None
@@ -179,7 +181,8 @@ fn ntile(buckets: i64, row: i64, rows: i64) -> Result<i64> {
             "argument of ntile must be greater than zero",
         ));
     }
-    let (size, larger) = (rows / buckets, rows % buckets);
+    let size = rows / buckets;
+    let larger = rows % buckets;
     Ok(1 + if row < larger * (size + 1) {
         row / (size + 1)
     } else {

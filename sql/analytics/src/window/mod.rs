@@ -88,7 +88,8 @@ impl Window {
             .chain(first.order.iter().map(|key| &key.expr))
             .map(source)
             .collect::<sql_types::Result<_>>()?;
-        let (mut operands, mut calls) = (Vec::new(), Vec::new());
+        let mut operands = Vec::new();
+        let mut calls = Vec::new();
         for window in &windows {
             calls.push(Call::new(window, &mut operands, &context).await?);
         }
@@ -182,7 +183,8 @@ impl Window {
                 let bytes = batch.size();
                 self.pending_memory.charge_bytes(bytes)?;
                 self.pending.push_back((batch.clone(), bytes));
-                (self.unread, self.unread_start) = (Some(batch), 0);
+                self.unread = Some(batch);
+                self.unread_start = 0;
             }
             None => (self.input, self.partition.is_complete) = (None, true),
         }
@@ -211,7 +213,8 @@ impl Window {
                 .filter(|_| self.partition.len() > 0);
             if difference.is_some_and(|key| key < self.partition_keys) {
                 self.partition.is_complete = true;
-                (self.unread, self.unread_start) = (Some(batch), position);
+                self.unread = Some(batch);
+                self.unread_start = position;
                 break;
             }
             let mut operands = Row::with_capacity(self.operands.len());

@@ -72,6 +72,8 @@ impl Partition {
     pub(super) fn clear(&mut self) {
         self.rows.clear();
         self.memory.clear();
-        (self.dropped, self.last_group, self.is_complete) = (0, 0, false);
+        self.dropped = 0;
+        self.last_group = 0;
+        self.is_complete = false;
     }
 }

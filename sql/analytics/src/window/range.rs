@@ -125,10 +125,8 @@ impl Distance {
         limit: &Limit,
         env: &dyn Env,
     ) -> Result<bool> {
-        let (key, is_null_limit) = (
-            &operands[self.key],
-            matches!(limit, Limit::Value(Datum::Null)),
-        );
+        let key = &operands[self.key];
+        let is_null_limit = matches!(limit, Limit::Value(Datum::Null));
         let order = match (key, limit) {
             (Datum::Null, _) | (_, Limit::Value(Datum::Null)) => key.is_null().cmp(&is_null_limit),
             (Datum::Int(key) | Datum::Time(key), Limit::Wide(limit)) => i128::from(*key).cmp(limit),

@@ -65,7 +65,8 @@ fn conversions() -> Vec<Signature> {
         ("domain_", Type::AnyElement),
     ];
     let own = types::scalars().map(|ty| (types::conversion_prefix(ty), ty));
-    let (mut seen, mut functions) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut functions = Vec::new();
     for (prefix, ty) in generic
         .map(|(prefix, ty)| (prefix.to_owned(), ty))
         .into_iter()
