@@ -12,7 +12,7 @@ use datafusion_distributed::{
     GetWorkerInfoResponse, SetPlanRequest, WorkerChannel, WorkerToCoordinatorMsg,
 };
 use datafusion_execution::TaskContext;
-use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricsSet};
+use datafusion_physical_plan::metrics::ExecutionPlanMetricsSet;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use hyper_util::rt::TokioIo;
@@ -21,6 +21,7 @@ use tonic::codegen::http::HeaderMap;
 use tonic::transport::{Channel, Endpoint};
 use url::Url;
 
+use super::report::Report;
 use super::{VERSION, with_group_name};
 use crate::lock;
 
@@ -37,8 +38,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Clone, Default)]
 pub(super) struct Channels(Arc<Mutex<HashMap<String, (Channel, Instant)>>>);
 
-/// The final metrics of a query's tasks.
-pub(super) type Reports = Arc<Mutex<Vec<MetricsSet>>>;
+/// The sum of the reports that have arrived from a query's tasks.
+pub(super) type Reports = Arc<Mutex<Report>>;
 
 pub(super) struct Resolver {
     pub(super) channels: Channels,
@@ -89,7 +90,7 @@ impl ChannelResolver for Resolver {
     }
 }
 
-/// Keeps the metrics that arrive. The library's own collection waits forever for those of a task
+/// Sums the reports that arrive. The library's own collection waits forever for those of a task
 /// that never ran.
 struct Client {
     inner: Box<dyn WorkerChannel>,
@@ -115,9 +116,11 @@ impl WorkerChannel for Client {
         context: &Arc<TaskContext>,
     ) -> Result<BoxStream<'static, Result<WorkerToCoordinatorMsg>>> {
         let reports = self.reports.clone();
-        let keep = move |message: &WorkerToCoordinatorMsg| {
+        let add_report = move |message: &WorkerToCoordinatorMsg| {
             if let WorkerToCoordinatorMsg::TaskMetrics(metrics) = message {
-                lock(&reports).extend_from_slice(&metrics.pre_order_plan_metrics);
+                for of_node in &metrics.pre_order_plan_metrics {
+                    lock(&reports).add(of_node);
+                }
             }
         };
         let replies = self
@@ -126,7 +129,7 @@ impl WorkerChannel for Client {
             .await
             .map_err(self.with_group_name())?;
         Ok(replies
-            .inspect_ok(keep)
+            .inspect_ok(add_report)
             .map_err(self.with_group_name())
             .boxed())
     }

@@ -18,7 +18,7 @@ use url::Url;
 use super::buffers::Buffers;
 use super::channels::{Reports, Resolver, STREAM_WINDOW_BYTES};
 use super::decode_error;
-use super::fragment::{Codec, Fragment, Node, Report};
+use super::fragment::{Codec, Fragment, Node};
 use super::stages::Stages;
 use crate::batch::{Batch, Batches, Column, produce};
 use crate::error::{Failure, Result};
@@ -110,13 +110,10 @@ fn run(execution: Arc<Execution>, plan: Tree, boundary: Node, width: usize) -> B
         while let Some(batch) = rows.try_next().await.map_err(decode_error)? {
             sink.send(Batch::from(batch).project(0..width)).await;
         }
-        let mut sent_bytes = 0;
-        for report in lock(&reports).iter().filter_map(Report::find) {
-            sent_bytes += report.sent_bytes;
-            context.add_keys_read(report.keys_read);
-            execution.add_measurements(&report.measurements);
-        }
-        execution.annotate(&plan, "Bytes Sent", sent_bytes.into());
+        let report = lock(&reports);
+        context.add_keys_read(report.keys_read);
+        execution.add_measurements(&report.measurements);
+        execution.annotate(&plan, "Bytes Sent", report.sent_bytes.into());
         Ok(())
     })
 }

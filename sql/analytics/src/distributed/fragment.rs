@@ -10,14 +10,15 @@ use datafusion_common::{Result, internal_datafusion_err};
 use datafusion_execution::{SendableRecordBatchStream, TaskContext};
 use datafusion_physical_expr::{EquivalenceProperties, Partitioning, PhysicalExpr};
 use datafusion_physical_plan::execution_plan::{Boundedness, EmissionType};
-use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet};
+use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricsSet};
 use datafusion_physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion_physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
-use sql_executor::{Delegation, Measurement};
+use sql_executor::Delegation;
 
+use super::report::Report;
 use super::{encode_error, worker};
 
 pub(super) type Node = Arc<dyn ExecutionPlan>;
@@ -33,15 +34,9 @@ pub(super) struct Header {
     /// For a shuffle, how many of the plan's last values are replaced by their hash, and its seed.
     pub(super) hashed: Option<(usize, u64)>,
     pub(super) is_measured: bool,
-}
-
-/// What a task did.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Report {
-    pub(super) keys_read: usize,
-    pub(super) sent_bytes: usize,
-    /// By the address of the operator in the coordinator.
-    pub(super) measurements: Vec<(usize, Measurement)>,
+    /// For the task's report: the address of each operator's original in the coordinator, in the
+    /// order of [`descendants`](crate::operator::Operator::descendants).
+    pub(super) originals: Vec<usize>,
 }
 
 #[derive(Clone)]
@@ -78,17 +73,8 @@ impl Fragment {
         }))
     }
 
-    /// It travels as the name of a metric.
     pub(super) fn report(&self, report: &Report) {
-        MetricBuilder::new(&self.metrics).global_counter(serde_json::json!(report).to_string());
-    }
-}
-
-impl Report {
-    pub(super) fn find(metrics: &MetricsSet) -> Option<Self> {
-        metrics
-            .iter()
-            .find_map(|metric| serde_json::from_str(metric.value().name()).ok())
+        report.publish(&self.metrics);
     }
 }
 

@@ -5,6 +5,7 @@ mod buffers;
 mod channels;
 mod coordinator;
 mod fragment;
+mod report;
 mod stages;
 mod worker;
 

@@ -1,5 +1,6 @@
 //! Cuts a plan at its exchanges, into the stages of a DataFusion plan.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
@@ -30,6 +31,8 @@ pub(super) struct Stages<'a> {
     is_measured: bool,
     query: Uuid,
     count: usize,
+    /// The address of the operator from which each one of a stage was copied, by its own.
+    originals: HashMap<usize, usize>,
     /// Whether a stage returns row values, which name the types of their fields in a way that only
     /// one process knows.
     pub(super) sends_records: bool,
@@ -76,6 +79,10 @@ fn needs(plan: &Operator, input: usize, wanted: &Columns) -> Columns {
     passed
 }
 
+fn address(operator: &Operator) -> usize {
+    std::ptr::from_ref(operator).addr()
+}
+
 fn has_records(ty: Type) -> bool {
     match ty.base() {
         Type::Array(element) => has_records(*element),
@@ -91,6 +98,7 @@ impl<'a> Stages<'a> {
             is_measured,
             query: Uuid::new_v4(),
             count: 0,
+            originals: HashMap::new(),
             sends_records: false,
         }
     }
@@ -148,33 +156,38 @@ impl<'a> Stages<'a> {
         let types = values
             .iter()
             .map(|value| data_type(value.ty))
-            .chain(hashed.map(|_| DataType::UInt64));
+            .chain(hashed.map(|_| DataType::UInt64))
+            .map(|ty| ty.to_string())
+            .collect();
+        values.extend(keys.into_iter().cloned());
+        let stage = self.cut(
+            &exchange.inputs[0],
+            &values.iter().flat_map(Expr::typed_columns).collect(),
+            &mut inputs,
+        )?;
         let header = Header {
             statement: self.statement.clone(),
             workers: senders
                 .iter()
                 .map(|number| (*number, url_of(&self.workers[*number])))
                 .collect(),
-            types: types.map(|ty| ty.to_string()).collect(),
+            types,
             hashed,
             is_measured: self.is_measured,
+            originals: stage
+                .descendants()
+                .map(|copy| self.originals[&address(copy)])
+                .collect(),
         };
-        values.extend(keys.into_iter().cloned());
-        let own = self.cut(
-            &exchange.inputs[0],
-            &values.iter().flat_map(Expr::typed_columns).collect(),
-            &mut inputs,
-        )?;
         let root = Operator {
             kind: Kind::Append(Vec::new(), vec![values]),
-            inputs: vec![own],
+            inputs: vec![stage],
             ..*exchange
         };
         Ok(Fragment::node(header, &codec::encode(&root)?, inputs)?)
     }
 
-    /// Replaces exchanges with references to `boundaries`. Each operator's signature becomes the
-    /// address of its original.
+    /// Replaces exchanges with references to `boundaries`.
     fn cut(&mut self, plan: &Tree, wanted: &Columns, boundaries: &mut Vec<Node>) -> Result<Tree> {
         let (kind, inputs) = if let Kind::Exchange(..) = plan.kind {
             let columns = Vec::from_iter(wanted.clone());
@@ -187,11 +200,14 @@ impl<'a> Stages<'a> {
                 });
             (plan.kind.clone(), inputs.collect::<Result<_>>()?)
         };
-        Ok(Arc::new(Operator {
+        let copy = Arc::new(Operator {
             kind,
             inputs,
             estimate: plan.estimate,
-            signature: Some(Arc::as_ptr(plan).addr() as u64),
-        }))
+            // A task sees only some of the rows, so its counts must not correct later estimates.
+            signature: None,
+        });
+        self.originals.insert(address(&copy), address(plan));
+        Ok(copy)
     }
 }

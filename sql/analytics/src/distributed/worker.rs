@@ -1,6 +1,7 @@
 //! Runs tasks for any node's queries. A task is one stage on one worker, and lasts as long as the
 //! call that brought its plan.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,7 +23,8 @@ use tower::ServiceExt;
 
 use super::buffers::Buffers;
 use super::channels::{KEEPALIVE, Resolver};
-use super::fragment::{Codec, Fragment, Report};
+use super::fragment::{Codec, Fragment};
+use super::report::Report;
 use super::{VERSION, decode_error, encode_error, unavailable};
 use crate::batch::{self, Batch, Batches, Sink, key_array, produce};
 use crate::error::{Failure, Result};
@@ -260,10 +262,12 @@ impl Task {
                 .fetch_add(batch.size() as u64, Relaxed);
             sink.send(batch.compact()?).await;
         }
-        let measurements = plan
-            .descendants()
-            .filter_map(|own| Some((own.signature? as usize, execution.measurement(own)?)))
-            .collect();
+        let mut measurements = BTreeMap::new();
+        for (operator, original) in plan.descendants().zip(&header.originals) {
+            if let Some(measured) = execution.measurement(operator) {
+                measurements.insert(*original, measured);
+            }
+        }
         fragment.report(&Report {
             keys_read: context.add_keys_read(0) as usize,
             sent_bytes,

@@ -17,9 +17,9 @@ mod scan;
 mod set;
 mod sort;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -151,28 +151,17 @@ impl Execution {
         self.measurements.is_some()
     }
 
-    /// Adds what a worker has measured, by the operator's address.
-    pub(crate) fn add_measurements(&self, measured: &[(usize, Measurement)]) {
+    /// Adds what workers have measured, by the operator's address.
+    pub(crate) fn add_measurements(&self, measurements: &BTreeMap<usize, Measurement>) {
         let Some(mut all) = self.measurements.as_ref().map(lock) else {
             return;
         };
-        for (
-            address,
-            Measurement {
-                loops,
-                rows,
-                startup,
-                total,
-            },
-        ) in measured.iter().copied()
-        {
-            let sum = all.entry(address).or_default();
-            *sum = Measurement {
-                loops: sum.loops + loops,
-                rows: sum.rows + rows,
-                startup: sum.startup + startup,
-                total: sum.total + total,
-            };
+        for (address, measured) in measurements {
+            let sum = all.entry(*address).or_default();
+            sum.loops += measured.loops;
+            sum.rows += measured.rows;
+            sum.startup += measured.startup;
+            sum.total += measured.total;
         }
     }
 
@@ -259,12 +248,8 @@ impl Execution {
                 rows.fetch_add(batch.rows, Relaxed);
                 sink.send(batch).await;
             }
-            // A task sees only some of the rows.
-            let signature = operator.signature.filter(|_| execution.task.is_none());
-            if let (1, Some(signature)) = (
-                unfinished.fetch_sub(1, std::sync::atomic::Ordering::AcqRel),
-                signature,
-            ) {
+            let is_last_stream = unfinished.fetch_sub(1, AcqRel) == 1;
+            if is_last_stream && let Some(signature) = operator.signature {
                 execution.resources.feedback.record(
                     signature,
                     operator.estimate.rows,
