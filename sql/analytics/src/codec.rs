@@ -1,10 +1,12 @@
 //! Encodes operators, so that another process with the same catalog can run them.
 //!
 //! Tables and types are named by OID. Subqueries, lateral joins and row locks need the session, and
-//! cannot be encoded. The format is not stored, so it only has to agree between the processes of
-//! one version.
+//! cannot be encoded. The format is not stored, and a worker admits only processes of its own
+//! release, so it may change in any release.
+//!
+//! It is not built on serde, because tables and types are decoded through the receiver's catalog,
+//! and the depth of a plan must be limited. A derived `Deserialize` has no such context.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sql_executor::Estimate;
@@ -20,7 +22,9 @@ use sql_types::{
     Volatility, sqlstate,
 };
 
+use crate::batch::Column;
 use crate::operator::{Aggregate, Join, JoinMethod, Kind, Operator, Sort, TableRead, Tree};
+use crate::rewrite::Columns;
 
 const VERSION: usize = 1;
 const BYTES_MAX: usize = 64 << 20;
@@ -29,10 +33,9 @@ const DEPTH_MAX: usize = 12_000;
 
 pub(crate) fn encode(plan: &Operator) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    VERSION
-        .put(&mut bytes)
-        .and_then(|()| plan.put(&mut bytes))
-        .map(|()| bytes)
+    VERSION.put(&mut bytes)?;
+    plan.put(&mut bytes)?;
+    Ok(bytes)
 }
 
 pub(crate) fn decode(bytes: &[u8], catalog: &dyn Catalog) -> Result<Operator> {
@@ -44,9 +47,11 @@ pub(crate) fn decode(bytes: &[u8], catalog: &dyn Catalog) -> Result<Operator> {
     if bytes.len() > BYTES_MAX || usize::take(&mut input)? != VERSION {
         return Err(malformed());
     }
-    Some(Operator::take(&mut input)?)
-        .filter(|_| input.bytes.is_empty())
-        .ok_or_else(malformed)
+    let plan = Operator::take(&mut input)?;
+    if !input.bytes.is_empty() {
+        return Err(malformed());
+    }
+    Ok(plan)
 }
 
 /// The same plan, with every part that another process could run encoded and decoded.
@@ -76,6 +81,7 @@ struct Input<'a> {
 }
 
 impl Input<'_> {
+    /// Every recursive type passes through here, so that no input can overflow the stack.
     fn nested<T>(&mut self, take: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         self.depth += 1;
         let value = if self.depth <= DEPTH_MAX {
@@ -111,9 +117,10 @@ macro_rules! values {
             }
 
             fn take(input: &mut Input) -> Result<Self> {
-                if let Ok($pattern) = decode_value(&mut input.bytes) {
-                    $from.ok_or_else(malformed)
-                } else { Err(malformed()) }
+                let Ok($pattern) = decode_value(&mut input.bytes) else {
+                    return Err(malformed());
+                };
+                $from.ok_or_else(malformed)
             }
         }
     )*};
@@ -129,6 +136,7 @@ values! {
     Arc<str>: |text| Datum::Text(text.clone()), Datum::Text(text) => Some(text);
 }
 
+/// A struct is written as its fields, in the listed order.
 macro_rules! structs {
     ($($ty:ident { $($field:ident),* })*) => {$(
         impl Wire for $ty {
@@ -208,7 +216,8 @@ enums! {
         Repeat(kind, all, counts),
         Recursion(id, all, columns, sides),
         Gather(workers),
-        OnWorker(worker), Receive(position, columns)
+        OnWorker(worker),
+        Receive(position, columns)
     }
     ExprKind {
         Literal(value),
@@ -259,41 +268,63 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
-/// Types that are written as another.
-macro_rules! conversions {
-    (
-        $(
-            [$($parameter:ident),*] $ty:ty: |$own:ident, $out:ident| $put:expr,
-            |$value:ident: $from:ty| $take:expr;
-        )*
-    ) => {$(
-        impl<$($parameter: Wire),*> Wire for $ty {
-            fn put(&self, $out: &mut Vec<u8>) -> Result<()> {
-                let $own = self;
-                $put
-            }
+/// A list of at most one item.
+impl<T: Wire> Wire for Option<T> {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        put_all(self.iter(), out)
+    }
 
-            fn take(input: &mut Input) -> Result<Self> {
-                let $value: $from = input.nested(Wire::take)?;
-                $take.ok_or_else(malformed)
-            }
-        }
-    )*};
+    fn take(input: &mut Input) -> Result<Self> {
+        Ok(input.nested(Vec::take)?.into_iter().next())
+    }
 }
 
-conversions! {
-    [T] Option<T>: |own, out| put_all(own.iter(), out),
-    |items: Vec<T>| Some(items.into_iter().next());
-    [T] [T; 2]: |own, out| put_all(own.iter(), out), |items: Vec<T>| items.try_into().ok();
-    [T] Box<T>: |own, out| T::put(own, out), |value: T| Some(Box::new(value));
-    [] Tree: |own, out| Operator::put(own, out), |value: Operator| Some(Arc::new(value));
-    [] Arc<BTreeMap<usize, Type>>: |own, out| Vec::from_iter(BTreeMap::clone(own)).put(out),
-        |items: Vec<(usize, Type)>| Some(Arc::new(items.into_iter().collect()));
+impl<T: Wire> Wire for [T; 2] {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        put_all(self.iter(), out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let items: Vec<T> = input.nested(Vec::take)?;
+        items.try_into().map_err(|_| malformed())
+    }
+}
+
+impl<T: Wire> Wire for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        T::put(self, out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        input.nested(T::take).map(Box::new)
+    }
+}
+
+impl Wire for Tree {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        Operator::put(self, out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        input.nested(Operator::take).map(Arc::new)
+    }
+}
+
+impl Wire for Arc<Columns> {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        Vec::from_iter(Columns::clone(self)).put(out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let columns: Vec<Column> = input.nested(Vec::take)?;
+        Ok(Arc::new(Columns::from_iter(columns)))
+    }
 }
 
 impl<A: Wire, B: Wire> Wire for (A, B) {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        self.0.put(out).and_then(|()| self.1.put(out))
+        self.0.put(out)?;
+        self.1.put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
@@ -303,35 +334,47 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
 impl Wire for Expr {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        self.kind
-            .put(out)
-            .and_then(|()| self.args.put(out))
-            .and_then(|()| self.ty.put(out))
+        self.kind.put(out)?;
+        self.args.put(out)?;
+        self.ty.put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
-        Ok(Self::new(
-            Wire::take(input)?,
-            Wire::take(input)?,
-            Wire::take(input)?,
-        ))
+        let kind = Wire::take(input)?;
+        let args = Wire::take(input)?;
+        let ty = Wire::take(input)?;
+        Ok(Self::new(kind, args, ty))
     }
 }
+
+const ARRAY_DATUM: usize = 0;
+const RECORD_DATUM: usize = 1;
+const SCALAR_DATUM: usize = 2;
 
 /// The row encoding names the types of a record's fields in a way that only one process knows.
 impl Wire for Datum {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
         match self {
-            Self::Array(items) => 0_usize.put(out).and_then(|()| put_all(items.iter(), out)),
-            Self::Record(fields) => 1_usize.put(out).and_then(|()| put_all(fields.iter(), out)),
-            _ => 2_usize.put(out).map(|()| encode_value(self, out)),
+            Self::Array(items) => {
+                ARRAY_DATUM.put(out)?;
+                put_all(items.iter(), out)
+            }
+            Self::Record(fields) => {
+                RECORD_DATUM.put(out)?;
+                put_all(fields.iter(), out)
+            }
+            _ => {
+                SCALAR_DATUM.put(out)?;
+                encode_value(self, out);
+                Ok(())
+            }
         }
     }
 
     fn take(input: &mut Input) -> Result<Self> {
         match usize::take(input)? {
-            0 => Ok(Self::Array(Vec::take(input)?.into())),
-            1 => Ok(Self::Record(Vec::take(input)?.into())),
+            ARRAY_DATUM => Ok(Self::Array(Vec::take(input)?.into())),
+            RECORD_DATUM => Ok(Self::Record(Vec::take(input)?.into())),
             _ => decode_value(&mut input.bytes).map_err(|_| malformed()),
         }
     }
@@ -397,40 +440,41 @@ impl Wire for Arc<Table> {
     }
 }
 
+/// A built-in function is named by its overload, and a routine by its OID. Resolving a call can
+/// change the other fields, so they follow.
 impl Wire for Function {
     fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        (
-            (Arc::<str>::from(self.name), self.overload_number()),
-            self.routine(),
-        )
-            .put(out)?;
-        (
-            (self.args.clone(), self.ret),
-            (
-                (self.kind, self.exclusion()),
-                (self.strict, self.volatility),
-            ),
-        )
-            .put(out)
+        Arc::<str>::from(self.name).put(out)?;
+        self.overload_number().put(out)?;
+        self.routine().put(out)?;
+        self.args.put(out)?;
+        self.ret.put(out)?;
+        self.kind.put(out)?;
+        self.exclusion().put(out)?;
+        self.strict.put(out)?;
+        self.volatility.put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
-        let ((name, number), routine): ((Arc<str>, Option<usize>), Option<u32>) =
-            Wire::take(input)?;
-        let ((args, ret), ((kind, exclusion), (strict, volatility))) = Wire::take(input)?;
-        let mut function = match routine {
-            Some(oid) => Self::of_routine(oid, Vec::new(), ret, kind, strict, volatility),
-            None => number
-                .and_then(|number| Self::numbered(&name, number))
-                .ok_or_else(malformed)?,
+        let name: Arc<str> = Wire::take(input)?;
+        let overload: Option<usize> = Wire::take(input)?;
+        let routine: Option<u32> = Wire::take(input)?;
+        let args = Wire::take(input)?;
+        let ret = Wire::take(input)?;
+        let kind = Wire::take(input)?;
+        let exclusion = Wire::take(input)?;
+        let strict = Wire::take(input)?;
+        let volatility = Wire::take(input)?;
+        let mut function = match (routine, overload) {
+            (Some(oid), _) => Self::of_routine(oid, Vec::new(), ret, kind, strict, volatility),
+            (None, Some(number)) => Self::numbered(&name, number).ok_or_else(malformed)?,
+            (None, None) => return Err(malformed()),
         };
-        (
-            function.args,
-            function.ret,
-            function.kind,
-            function.strict,
-            function.volatility,
-        ) = (args, ret, kind, strict, volatility);
+        function.args = args;
+        function.ret = ret;
+        function.kind = kind;
+        function.strict = strict;
+        function.volatility = volatility;
         Ok(function.excluding(exclusion))
     }
 }
