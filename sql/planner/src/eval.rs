@@ -153,7 +153,10 @@ impl<'a> ShortCircuit<'a> {
             (ExprKind::And | ExprKind::Or | ExprKind::Coalesce, Datum::Null) => {
                 self.result = Datum::Null
             }
-            (_, value) => (self.result, self.next) = (value, count),
+            (_, value) => {
+                self.result = value;
+                self.next = count;
+            }
         }
     }
 }

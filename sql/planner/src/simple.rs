@@ -101,7 +101,8 @@ impl SimpleSelect {
         if let Node::Limit(limit, offset) = &plan.node
             && limit.iter().chain(offset).all(Expr::is_constant)
         {
-            (self.limit, self.offset) = (limit.clone(), offset.clone());
+            self.limit = limit.clone();
+            self.offset = offset.clone();
             plan = &plan.inputs[0];
         }
         if let Node::Lock(locks) = &plan.node {

@@ -71,10 +71,8 @@ impl SubqueryCache {
 
     /// Reserves memory for a result, and also returns its size.
     fn charge(&self, key: &[u8], rows: Vec<Vec<Datum>>) -> Result<(Rows, usize)> {
-        let (mut budget, bytes) = (
-            self.memory.budget(),
-            ENTRY_BYTES + key.len() + rows.iter().map(|row| row_size(row)).sum::<usize>(),
-        );
+        let mut budget = self.memory.budget();
+        let bytes = ENTRY_BYTES + key.len() + rows.iter().map(|row| row_size(row)).sum::<usize>();
         budget.charge_bytes(bytes)?;
         Ok((
             Arc::new(SubqueryRows {

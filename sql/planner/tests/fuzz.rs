@@ -113,9 +113,12 @@ fn mutated_statements() {
         .filter(|line| !line.starts_with("--"))
         .map(|line| line.split_whitespace().collect())
         .collect();
-    let (words, mut rng, mut accepted) = (lines.concat(), StdRng::seed_from_u64(1), 0);
+    let words = lines.concat();
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut accepted = 0;
     for line in lines.iter().cycle().take(15_000) {
-        let (mut line, source) = (line.clone(), rng.random_range(0..words.len() - 3));
+        let mut line = line.clone();
+        let source = rng.random_range(0..words.len() - 3);
         let start = rng.random_range(0..line.len());
         let end = line.len().min(start + rng.random_range(0..3));
         line.splice(

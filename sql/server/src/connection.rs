@@ -146,7 +146,8 @@ impl Connection {
         if let Some(message) = self.take_short_message() {
             return Ok(message);
         }
-        let (wire, mut budget) = (&mut self.wire, self.client.session.memory().budget());
+        let wire = &mut self.wire;
+        let mut budget = self.client.session.memory().budget();
         let message = self.client.revoked.run_until_cancelled(async {
             let (kind, len) = wire.peek().await?;
             if (SHORT_MESSAGE_BYTES..=MESSAGE_BYTES_MAX).contains(&len) {

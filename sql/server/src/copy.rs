@@ -191,10 +191,8 @@ impl Layout {
                 }
             },
         );
-        let (null, delimiter) = (
-            options.text("null")?.unwrap_or(null).into(),
-            options.byte("delimiter", delimiter)?,
-        );
+        let null = options.text("null")?.unwrap_or(null).into();
+        let delimiter = options.byte("delimiter", delimiter)?;
         let quote = options.byte("quote", b'"')?;
         let escape = options.byte("escape", quote)?;
         let ignores_extra_columns = options.flag(IGNORE_EXTRA_COLUMNS)?;

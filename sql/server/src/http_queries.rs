@@ -108,7 +108,8 @@ async fn run_session(
     )
     .await?;
     client.set_token(request.token.filter(|token| may_contain_token(token)));
-    let (canceller, revoked) = (client.session.canceller(), client.revoked.clone());
+    let canceller = client.session.canceller();
+    let revoked = client.revoked.clone();
     let cancel_when_unwanted = async {
         revoked.run_until_cancelled(stream.read_u8()).await;
         loop {
@@ -125,7 +126,8 @@ async fn run_session(
 }
 
 async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
-    let (mut tables, mut bytes) = (Vec::new(), 0);
+    let mut tables = Vec::new();
+    let mut bytes = 0;
     for statement in client
         .session
         .parse_query(sql_types::utf8(sql.as_bytes())?)
@@ -145,7 +147,8 @@ async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
                 mut rows,
                 command,
             } => {
-                let (env, mut count) = (client.session.environment(), 0);
+                let env = client.session.environment();
+                let mut count = 0;
                 while let Some(batch) = rows.next_batch().await? {
                     count += batch.len();
                     for row in batch {
@@ -163,8 +166,8 @@ async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
                     }
                 }
                 table.columns = columns.iter().map(|column| column.name.clone()).collect();
-                (table.tag, table.is_truncated) =
-                    (row_tag(command, count), count > table.rows.len());
+                table.tag = row_tag(command, count);
+                table.is_truncated = count > table.rows.len();
             }
         }
         tables.push(table);

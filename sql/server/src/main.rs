@@ -154,7 +154,8 @@ fn listen(address: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
 
 async fn accept(listener: TcpListener, server: Arc<Server>) {
     let sockets_max = server.setup.connections_max + usize::from(BACKLOG);
-    let (sockets, handshakes) = (Arc::new(Semaphore::new(sockets_max)), Handshakes::default());
+    let sockets = Arc::new(Semaphore::new(sockets_max));
+    let handshakes = Handshakes::default();
     while let Ok(permit) = sockets.clone().acquire_owned().await {
         let Ok((stream, peer)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;

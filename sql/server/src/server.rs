@@ -74,15 +74,14 @@ impl Server {
             MemoryPool::new(setup.memory_mib << 20),
         );
         analytics.start_worker(&instance)?;
-        let (certificates, clients, metrics) = Default::default();
         let server = Arc::new(Server {
             setup,
             storage,
-            certificates,
+            certificates: Default::default(),
             instance,
-            clients,
+            clients: Default::default(),
             next_process_id: 1.into(),
-            metrics,
+            metrics: Default::default(),
         });
         tokio::spawn(server.clone().report_metrics(analytics));
         tokio::spawn(server.clone().revoke_sessions());
@@ -194,10 +193,8 @@ impl Client {
         database: String,
         options: Vec<(String, String)>,
     ) -> Result<Client> {
-        let (process_id, user) = (
-            server.next_process_id.fetch_add(1, Relaxed) & i32::MAX,
-            identity.user.name.clone(),
-        );
+        let process_id = server.next_process_id.fetch_add(1, Relaxed) & i32::MAX;
+        let user = identity.user.name.clone();
         let has_other_users = server.storage.users().await?.len() > 1;
         let generation = server.storage.generation(&user);
         let login = Login {
@@ -214,7 +211,8 @@ impl Client {
         };
         let needs_share =
             has_other_users && server.clients().len() >= server.setup.connections_max / 2;
-        let (mut clients, total) = (server.clients(), server.setup.connections_max);
+        let mut clients = server.clients();
+        let total = server.setup.connections_max;
         if clients.len() >= total || clients.contains_key(&process_id) {
             return too_many("sorry, too many clients already".to_owned());
         }
@@ -230,7 +228,8 @@ impl Client {
                  other roles"
             ));
         }
-        let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
+        let cancel_key = rand::random();
+        let revoked = CancellationToken::new();
         clients.insert(
             process_id,
             Entry {

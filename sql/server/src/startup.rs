@@ -117,7 +117,8 @@ impl Handshake<'_> {
                 .accept(self.wire.take_stream()?)
                 .await
                 .map_err(disconnected)?;
-            (self.is_tls, self.certificate_user) = (true, tls.user_of(stream.get_ref().1));
+            self.is_tls = true;
+            self.certificate_user = tls.user_of(stream.get_ref().1);
             self.wire = Wire::new(stream);
         }
         Ok(())

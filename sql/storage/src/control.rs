@@ -75,14 +75,10 @@ impl Storage {
             .name("leases".to_owned())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         let node_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(&config.socket) >> 33;
-        let (client, config) = (
-            node_id << 32 | u64::from(std::process::id()),
-            Arc::new(config),
-        );
-        let (node, leader) = (
-            Link::new(&config, Target::ThisNode),
-            Link::new(&config, Target::Leader),
-        );
+        let client = node_id << 32 | u64::from(std::process::id());
+        let config = Arc::new(config);
+        let node = Link::new(&config, Target::ThisNode);
+        let leader = Link::new(&config, Target::Leader);
         Ok(Storage(Arc::new(Shared {
             config,
             client,

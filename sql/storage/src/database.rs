@@ -148,7 +148,8 @@ impl Database {
         mut positions: &[u64],
         bytes_max: usize,
     ) -> Result<Vec<(Bytes, Bytes)>> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while !positions.is_empty() && bytes < bytes_max {
             let args = positions.iter().copied().take(BATCH_KEYS_MAX).fold(
                 Args::default().arg(&range.start).arg(&range.end),

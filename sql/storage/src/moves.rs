@@ -9,7 +9,8 @@ pub(crate) type Move = (Bytes, Option<Bytes>);
 
 /// Reduces a sequence of moves to one for each row that existed before it.
 pub(crate) fn compose(moves: Vec<Move>) -> impl Iterator<Item = Move> {
-    let (mut destinations, mut origins) = (BTreeMap::new(), HashMap::new());
+    let mut destinations = BTreeMap::new();
+    let mut origins = HashMap::new();
     for (from, to) in moves {
         // A key whose first row has left can only hold a new row.
         if let Some(origin) = origins

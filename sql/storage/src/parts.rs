@@ -19,9 +19,11 @@ pub(crate) fn encode<'a>(
     operations: &'a [Operation],
     packs: bool,
 ) -> Box<dyn Iterator<Item = Args> + Send + 'a> {
-    let (mut operations, mut puts) = (operations.iter(), Vec::new());
+    let mut operations = operations.iter();
+    let mut puts = Vec::new();
     Box::new(std::iter::from_fn(move || {
-        let (mut part, mut count) = (Args::default(), 0);
+        let mut part = Args::default();
+        let mut count = 0;
         while count < OPERATIONS_MAX * LOADED_PER_OPERATION
             && part.bytes() + puts.len() < PART_BYTES
         {

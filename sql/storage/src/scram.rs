@@ -39,10 +39,8 @@ pub(crate) fn verifier(password: &str) -> String {
 }
 
 fn verifier_with_salt(password: &str, salt: &[u8]) -> String {
-    let (password, mut salted) = (
-        stringprep::saslprep(password).unwrap_or(password.into()),
-        [0; 32],
-    );
+    let password = stringprep::saslprep(password).unwrap_or(password.into());
+    let mut salted = [0; 32];
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
         ITERATIONS,
@@ -50,10 +48,8 @@ fn verifier_with_salt(password: &str, salt: &[u8]) -> String {
         password.as_bytes(),
         &mut salted,
     );
-    let (stored_key, server_key) = (
-        digest(&SHA256, &sign(&salted, b"Client Key")),
-        sign(&salted, b"Server Key"),
-    );
+    let stored_key = digest(&SHA256, &sign(&salted, b"Client Key"));
+    let server_key = sign(&salted, b"Server Key");
     format!(
         "{MECHANISM}${ITERATIONS}:{}${}:{}",
         STANDARD.encode(salt),

@@ -43,7 +43,8 @@ impl SortedRows {
     /// Fails if the key or the value is too large.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         check_sizes(key, value)?;
-        let (own, mut head) = (&key[SHARED_BYTES..], [0; 16]);
+        let own = &key[SHARED_BYTES..];
+        let mut head = [0; 16];
         head.iter_mut().zip(own).for_each(|(to, from)| *to = *from);
         self.items.push(Item(
             u128::from_be_bytes(head) >> OFFSET_BITS << OFFSET_BITS | self.packed.len() as u128,

@@ -217,10 +217,8 @@ impl WriteBuffer {
     /// Ends a nested statement. Its writes become those of the enclosing one, unless they are
     /// rolled back to the mark.
     pub(crate) fn unnest(&mut self, rollback: Option<Mark>) {
-        let (pending, published) = (
-            std::mem::take(&mut self.pending),
-            self.enclosing.pop().unwrap_or_default(),
-        );
+        let pending = std::mem::take(&mut self.pending);
+        let published = self.enclosing.pop().unwrap_or_default();
         self.pending = self.enclosing.pop().unwrap_or_default();
         match rollback {
             Some(mark) => self.forget_since(mark),
@@ -462,7 +460,8 @@ impl WriteBuffer {
     pub(crate) fn parts(&mut self, packs: bool) -> Box<dyn Iterator<Item = Args> + Send + '_> {
         self.undo = None;
         self.publish();
-        let (published, dropped) = (&self.published, Vec::from_iter(self.dropped()));
+        let published = &self.published;
+        let dropped = Vec::from_iter(self.dropped());
         let is_kept = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
         let loads = Vec::from_iter(self.loads.iter().filter(|(range, _)| is_kept(&range.start)));
         let loaded = loads.into_iter().flat_map(move |(range, rows)| {

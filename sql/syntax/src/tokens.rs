@@ -59,7 +59,8 @@ fn line_length(text: &[u8]) -> usize {
 }
 
 fn comment_length(text: &[u8]) -> usize {
-    let (mut end, mut depth) = (2, 1);
+    let mut end = 2;
+    let mut depth = 1;
     while depth > 0 && end < text.len() {
         (end, depth) = match text[end..] {
             [b'/', b'*', ..] => (end + 2, depth + 1),

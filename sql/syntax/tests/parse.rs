@@ -109,7 +109,8 @@ fn no_text_has_more_tokens_than_are_counted() {
         "'", "'", "e'", "\\", "\"", "$", "$a$", "$$", "$1", "--", "/*", "*/", "\n", " ", " ", "a",
         "1", "+", ".", "é", "u&", "b",
     ];
-    let (mut rng, mut valid) = (StdRng::seed_from_u64(1), 0);
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut valid = 0;
     for _ in 0..100_000 {
         let sql: String = (0..rng.random_range(1..14))
             .map(|_| *pieces.choose(&mut rng).unwrap())

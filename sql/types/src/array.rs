@@ -338,7 +338,8 @@ impl Parser<'_> {
             PROGRAM_LIMIT_EXCEEDED,
             "number of array dimensions exceeds the maximum allowed ({DIMENSIONS_MAX})"
         );
-        let (mut length, mut inner) = (0, None);
+        let mut length = 0;
+        let mut inner = None;
         while !self.eat('}') {
             if length > 0 && !self.eat(self.element.delimiter()) {
                 return Err(self.malformed());
@@ -367,7 +368,8 @@ impl Parser<'_> {
         } else {
             Datum::from_text(&text, self.element, self.env)?
         };
-        (self.rest, self.bytes) = (rest, self.bytes + item.memory_size());
+        self.rest = rest;
+        self.bytes += item.memory_size();
         self.items.push(item);
         check_size(self.bytes)
     }
@@ -377,7 +379,8 @@ impl Parser<'_> {
 fn split_item(input: &str, delimiter: char) -> Option<(String, &str)> {
     let quoted = input.starts_with('"');
     let mut chars = input[usize::from(quoted)..].chars();
-    let (mut item, mut significant) = (String::new(), 0);
+    let mut item = String::new();
+    let mut significant = 0;
     loop {
         let rest = chars.as_str();
         match chars.next()? {

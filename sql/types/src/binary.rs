@@ -123,11 +123,9 @@ impl Datum {
 }
 
 fn write_array(value: &Datum, ty: Type, out: &mut Vec<u8>) {
-    let (element, items, dimensions) = (
-        ty.element().unwrap_or(Type::Unknown),
-        value.as_array().unwrap_or_default(),
-        array::dimensions(value, ty),
-    );
+    let element = ty.element().unwrap_or(Type::Unknown);
+    let items = value.as_array().unwrap_or_default();
+    let dimensions = array::dimensions(value, ty);
     write_ints(
         &[
             dimensions.len() as i32,
@@ -324,12 +322,10 @@ impl Reader<'_> {
     }
 
     fn numeric(&mut self) -> Result<Numeric> {
-        let (count, weight, sign, scale) = (
-            self.word()?,
-            self.word()? as i16,
-            self.word()?,
-            self.word()?,
-        );
+        let count = self.word()?;
+        let weight = self.word()? as i16;
+        let sign = self.word()?;
+        let scale = self.word()?;
         let mut digits = BigInt::ZERO;
         for _ in 0..count {
             let digit = self.word()?;
@@ -388,7 +384,8 @@ impl Reader<'_> {
     }
 
     fn network(&mut self, ty: Type) -> Result<Datum> {
-        let ([family, prefix, _, length], octets) = (self.take()?, std::mem::take(&mut self.0));
+        let [family, prefix, _, length] = self.take()?;
+        let octets = std::mem::take(&mut self.0);
         let is_valid = matches!((family, length, octets.len()), (2, 4, 4) | (3, 16, 16))
             && prefix <= 8 * length;
         let network = Network::from_octets(octets, prefix);
@@ -418,10 +415,8 @@ impl Reader<'_> {
     }
 
     fn composite(&mut self, ty: Type) -> Result<Datum> {
-        let (attributes, mut values) = (
-            Vec::from_iter(ty.attributes().into_iter().flatten()),
-            Vec::new(),
-        );
+        let attributes = Vec::from_iter(ty.attributes().into_iter().flatten());
+        let mut values = Vec::new();
         ensure!(
             self.int()? as usize == attributes.len(),
             DATATYPE_MISMATCH,
@@ -450,7 +445,9 @@ impl Reader<'_> {
     }
 
     fn array(&mut self, element: Type, lower_bound: i64) -> Result<Datum> {
-        let (count, _has_nulls, ()) = (self.int()? as u32, self.int()?, self.expect_type(element)?);
+        let count = self.int()? as u32;
+        let _has_nulls = self.int()?;
+        let () = self.expect_type(element)?;
         let dimensions = (0..count.min(7)).map(|_| {
             Ok(Dimension {
                 length: self.int()? as u32 as usize,

@@ -34,7 +34,8 @@ fn numeric_rank(ty: Type) -> Option<usize> {
 
 fn required_context(from: Type, to: Type) -> Option<CastContext> {
     use CastContext::{Assignment, Explicit, Implicit};
-    let (from, to) = (from.base(), to.base());
+    let from = from.base();
+    let to = to.base();
     if let (Some(from), Some(to)) = (numeric_rank(from), numeric_rank(to)) {
         return Some(if from <= to { Implicit } else { Assignment });
     } else if let (Some(from), Type::Array(to)) = (from.element(), to) {
@@ -102,7 +103,8 @@ pub fn cast_is_noop(from: Type, to: Type) -> bool {
 
 /// Whether a cast depends on the time, the time zone or the catalog.
 pub fn cast_volatility(from: Type, to: Type) -> Volatility {
-    let (from, to) = (from.element().unwrap_or(from), to.element().unwrap_or(to));
+    let from = from.element().unwrap_or(from);
+    let to = to.element().unwrap_or(to);
     let either = |test: fn(Type) -> bool| test(from) || test(to);
     let uses_text = either(|ty| ty.is_string() || ty == Type::Unknown);
     let text_varies = either(|ty| {
@@ -201,7 +203,8 @@ pub(crate) fn float_to_int(value: f64) -> Option<i64> {
 
 /// Converts a value. The caller has checked [`can_cast`].
 pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> {
-    let (from, to) = (from.base(), to.base());
+    let from = from.base();
+    let to = to.base();
     if value.is_null() || cast_is_noop(from, to) {
         return Ok(value);
     }

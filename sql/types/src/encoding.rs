@@ -379,7 +379,8 @@ fn take_all<T>(mut input: &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Opti
 
 #[inline]
 fn take_varint<T: TryFrom<i64>>(input: &mut &[u8]) -> Option<T> {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     loop {
         let byte = *input.split_off_first()?;
         value |= u64::from(byte & 0x7f).checked_shl(shift)?;

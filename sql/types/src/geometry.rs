@@ -35,10 +35,8 @@ impl Rectangle {
 
     pub(crate) fn of(value: &Datum) -> Self {
         let numbers = Vec::from_iter(coordinates(value));
-        let (first, last) = (
-            numbers.first_chunk().copied(),
-            numbers.last_chunk().copied(),
-        );
+        let first = numbers.first_chunk().copied();
+        let last = numbers.last_chunk().copied();
         Self {
             low: last.unwrap_or_default(),
             high: first.unwrap_or_default(),

@@ -70,7 +70,8 @@ pub(crate) fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let [a, b, c] = words(&last);
     add(&mut state, [a, b, c << 8]);
     for (step, bits) in [14, 11, 25, 16, 4, 14, 24].into_iter().enumerate() {
-        let (target, source) = ((step + 2) % 3, state[(step + 1) % 3]);
+        let target = (step + 2) % 3;
+        let source = state[(step + 1) % 3];
         state[target] = (state[target] ^ source).wrapping_sub(source.rotate_left(bits));
     }
     u64::from(state[1]) << 32 | u64::from(state[2])
@@ -78,7 +79,9 @@ pub(crate) fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
 
 fn mix(state: &mut [u32; 3]) {
     for (step, bits) in [4, 6, 8, 16, 19, 4].into_iter().enumerate() {
-        let (target, next, source) = (step % 3, (step + 1) % 3, (step + 2) % 3);
+        let target = step % 3;
+        let next = (step + 1) % 3;
+        let source = (step + 2) % 3;
         state[target] = state[target].wrapping_sub(state[source]) ^ state[source].rotate_left(bits);
         state[source] = state[source].wrapping_add(state[next]);
     }

@@ -33,7 +33,8 @@ pub(crate) fn pairs(json: &Json) -> impl ExactSizeIterator<Item = (&str, Option<
 }
 
 pub(crate) fn parse(text: &str) -> Result<Datum> {
-    let (mut rest, mut pairs) = (text.trim_ascii_start(), Vec::new());
+    let mut rest = text.trim_ascii_start();
+    let mut pairs = Vec::new();
     while !rest.is_empty() {
         pairs.push(take_pair(&mut rest).ok_or_else(|| {
             error!(
@@ -49,7 +50,8 @@ pub(crate) fn parse(text: &str) -> Result<Datum> {
 fn take_pair(rest: &mut &str) -> Option<(String, Option<String>)> {
     let key = take_word(rest, '=')?;
     *rest = rest.strip_prefix("=>")?.trim_ascii_start();
-    let (is_quoted, value) = (rest.starts_with('"'), take_word(rest, ',')?);
+    let is_quoted = rest.starts_with('"');
+    let value = take_word(rest, ',')?;
     *rest = rest
         .strip_prefix(',')
         .or(rest.is_empty().then_some(""))?
@@ -63,7 +65,8 @@ fn take_pair(rest: &mut &str) -> Option<(String, Option<String>)> {
 /// Reads a word that is quoted, or else ends before `stop` or a space, and the spaces after it.
 fn take_word(rest: &mut &str, stop: char) -> Option<String> {
     let is_quoted = rest.starts_with('"');
-    let (mut chars, mut word) = (rest[usize::from(is_quoted)..].chars(), String::new());
+    let mut chars = rest[usize::from(is_quoted)..].chars();
+    let mut word = String::new();
     while is_quoted
         || chars
             .as_str()

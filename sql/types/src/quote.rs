@@ -51,7 +51,8 @@ pub fn parse_qualified_name(text: &str) -> Result<Vec<String>> {
         let mut part = String::new();
         if !rest.starts_with('"') {
             let (word, tail) = rest.split_at(rest.find(['.', ' ']).unwrap_or(rest.len()));
-            (part, rest) = (word.to_ascii_lowercase(), tail);
+            part = word.to_ascii_lowercase();
+            rest = tail;
         }
         while let Some(quoted) = rest.strip_prefix('"') {
             let (segment, tail) = quoted.split_once('"').ok_or_else(invalid)?;

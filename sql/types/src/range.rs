@@ -132,10 +132,8 @@ pub(crate) fn format(value: &Datum, subtype: Type, env: &dyn Env) -> String {
     let Some([lower, upper]) = bounds(value) else {
         return "empty".into();
     };
-    let (open, close) = (
-        if lower.offset == 0 { '[' } else { '(' },
-        if upper.offset == 0 { ']' } else { ')' },
-    );
+    let open = if lower.offset == 0 { '[' } else { '(' };
+    let close = if upper.offset == 0 { ']' } else { ')' };
     format!(
         "{open}{},{}{close}",
         quote_field(&lower.value, subtype, "()[]", env),

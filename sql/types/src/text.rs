@@ -359,7 +359,8 @@ pub(crate) fn decode_hex(text: &str) -> Result<Vec<u8>> {
 }
 
 pub(crate) fn unescape_bytes(text: &str) -> Result<Vec<u8>> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     loop {
         let (byte, length) = match *rest {
             [] => return Ok(bytes),
@@ -407,10 +408,8 @@ fn parse_composite(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
             "malformed record literal: \"{text}\""
         )
     };
-    let (mut rest, mut values) = (
-        text.trim_ascii().strip_prefix('(').ok_or_else(malformed)?,
-        Vec::new(),
-    );
+    let mut rest = text.trim_ascii().strip_prefix('(').ok_or_else(malformed)?;
+    let mut values = Vec::new();
     for attribute in ty.attributes().into_iter().flatten() {
         let field;
         let start = if values.is_empty() {
@@ -436,7 +435,9 @@ fn parse_composite(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
 /// Unescapes a field of a record or a bound of a range, up to one of `stops`. No text at all stands
 /// for NULL.
 pub(crate) fn split_field<'a>(text: &'a str, stops: &str) -> Option<(Option<String>, &'a str)> {
-    let (mut chars, mut field, mut quoted) = (text.chars(), String::new(), false);
+    let mut chars = text.chars();
+    let mut field = String::new();
+    let mut quoted = false;
     loop {
         let rest = chars.as_str();
         match chars.next()? {

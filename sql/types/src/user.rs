@@ -126,10 +126,8 @@ impl Type {
             .by_content
             .entry(content)
             .or_insert_with_key(|content| {
-                let (number, array_name) = (
-                    definitions.by_number.len(),
-                    format!("_{}", &name[..name.floor_char_boundary(62)]),
-                );
+                let number = definitions.by_number.len();
+                let array_name = format!("_{}", &name[..name.floor_char_boundary(62)]);
                 let ty = Type::User(Box::leak(Box::new(UserType {
                     oid,
                     name: name.to_owned(),

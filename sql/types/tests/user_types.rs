@@ -34,10 +34,8 @@ fn parse(text: &str, ty: Type) -> Datum {
 
 #[test]
 fn labels_can_be_added_and_renamed() {
-    let (old, new) = (
-        mood(&[("low", 1.0), ("high", 2.0)]),
-        mood(&[("calm", 1.0), ("mid", 1.5), ("high", 2.0)]),
-    );
+    let old = mood(&[("low", 1.0), ("high", 2.0)]);
+    let new = mood(&[("calm", 1.0), ("mid", 1.5), ("high", 2.0)]);
     assert_eq!(parse("low", old).to_text(new, &DefaultEnv), "calm");
     assert!(parse("low", old) < parse("mid", new) && parse("mid", new) < parse("high", old));
     assert_eq!(

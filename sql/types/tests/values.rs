@@ -226,10 +226,8 @@ fn malformed_patterns_and_names_are_user_errors() {
         accepted(TimeZone::parse(&fuzz("<+05:30>-05:30|UTC+3|-7.5")));
         accepted(parse_qualified_name(&fuzz(r#"a."b""c" . d"#)));
         accepted(call("~~", &[text("añb%"), text(fuzz(r"a_%\%"))]));
-        let (english, words) = (
-            (Type::RegConfig, Datum::Int(13_200)),
-            fuzz("Dogs <b>ran</b> well-fed to a.b.org/é?x &amp; -1.5 me@a.org"),
-        );
+        let english = (Type::RegConfig, Datum::Int(13_200));
+        let words = fuzz("Dogs <b>ran</b> well-fed to a.b.org/é?x &amp; -1.5 me@a.org");
         accepted(call("to_tsvector", &[english.clone(), text(&*words)]));
         let query = call(
             "websearch_to_tsquery",
@@ -281,10 +279,8 @@ fn malformed_patterns_and_names_are_user_errors() {
 #[test]
 fn oversized_values_are_refused() {
     let code = |result: Result<Datum>| result.err().map(|error| error.code);
-    let (large, count) = (
-        text("a".repeat(1 << 20)),
-        (Type::Int4, Datum::from(i32::MAX)),
-    );
+    let large = text("a".repeat(1 << 20));
+    let count = (Type::Int4, Datum::from(i32::MAX));
     for result in [
         call("repeat", &[large.clone(), count.clone()]),
         call("lpad", &[text("a"), count]),

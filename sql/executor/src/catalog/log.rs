@@ -60,10 +60,8 @@ impl Log {
                 ..Self::default()
             });
         };
-        let (mut entries, keys) = (
-            self.entries.clone(),
-            Vec::from_iter((old + 1..=new).map(entry_key)),
-        );
+        let mut entries = self.entries.clone();
+        let keys = Vec::from_iter((old + 1..=new).map(entry_key));
         for (number, entry) in
             (old + 1..).zip(transaction.get_committed(&keys, View::Statement).await?)
         {
@@ -85,14 +83,12 @@ impl Log {
             .position
             .zip(other.position)
             .filter(|(own, theirs)| self.epoch == other.epoch && own != theirs)?;
-        let (entries, mut changes) = (
-            if own > theirs {
-                &self.entries
-            } else {
-                &other.entries
-            },
-            BTreeSet::new(),
-        );
+        let entries = if own > theirs {
+            &self.entries
+        } else {
+            &other.entries
+        };
+        let mut changes = BTreeSet::new();
         for number in own.min(theirs) + 1..=own.max(theirs) {
             changes.extend(entries.get(&number)?);
         }
@@ -174,7 +170,8 @@ mod tests {
 
     #[test]
     fn changes_are_known_only_without_gaps() {
-        let (old, new) = (log(Some(3), &[3]), log(Some(5), &[2, 4, 5]));
+        let old = log(Some(3), &[3]);
+        let new = log(Some(5), &[2, 4, 5]);
         assert_eq!(
             new.changes(&old),
             Some([(record::TABLE, 4), (record::TABLE, 5)].into())

@@ -85,27 +85,24 @@ impl Catalog {
             grants: [(PUBLIC.to_owned(), [Privilege::Usage].into())].into(),
             comment: Some("standard public schema".to_owned()),
         };
-        let (schemas, schema_names, tables, names, objects, properties, records, log) =
-            Default::default();
-        let (version, base, changed, unlinked, rules, domains, numbers) = Default::default();
         let mut catalog = Self {
-            version,
+            version: Default::default(),
             generation: next_generation(),
             database,
-            schemas,
-            schema_names,
-            tables,
-            names,
-            objects,
-            properties,
-            records,
-            log,
-            base,
-            changed,
-            unlinked,
-            rules,
-            domains,
-            numbers,
+            schemas: Default::default(),
+            schema_names: Default::default(),
+            tables: Default::default(),
+            names: Default::default(),
+            objects: Default::default(),
+            properties: Default::default(),
+            records: Default::default(),
+            log: Default::default(),
+            base: Default::default(),
+            changed: Default::default(),
+            unlinked: Default::default(),
+            rules: Default::default(),
+            domains: Default::default(),
+            numbers: Default::default(),
             scan_methods: ScanMethods::ALL,
             variants: Mutex::default(),
         };
@@ -205,7 +202,8 @@ impl Catalog {
     /// Gives the declarations that have changed, and those whose types have, the present
     /// definitions of their types.
     pub(crate) fn link(&mut self) {
-        let (unlinked, mut known) = (std::mem::take(&mut self.unlinked), HashMap::new());
+        let unlinked = std::mem::take(&mut self.unlinked);
+        let mut known = HashMap::new();
         let affected = self.with_type_users(unlinked);
         let mut relink = |types: Vec<&mut Type>| {
             let mut has_changed = false;

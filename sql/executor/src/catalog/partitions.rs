@@ -131,10 +131,8 @@ impl Partitions {
                 }
                 PartitionBound::Range([lower, upper]) => {
                     let value = RangeLimit::Value(Constant(value.clone()));
-                    let (reaches_down, reaches_up) = (
-                        lower[0] <= value,
-                        value < upper[0] || (value == upper[0] && upper.len() > 1),
-                    );
+                    let reaches_down = lower[0] <= value;
+                    let reaches_up = value < upper[0] || (value == upper[0] && upper.len() > 1);
                     match comparison {
                         Comparison::Lt => lower[0] < value,
                         Comparison::LtEq => reaches_down,

@@ -152,10 +152,8 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
 }
 
 pub(crate) fn decode(record: &[u8]) -> Result<Table> {
-    let (mut table, Additions { bound, missing }): (Table, _) = (
-        layout::decode_record(record)?,
-        layout::decode_record(record)?,
-    );
+    let mut table: Table = layout::decode_record(record)?;
+    let Additions { bound, missing } = layout::decode_record(record)?;
     definitions(&mut table)
         .into_iter()
         .zip(bound)
@@ -220,7 +218,10 @@ impl Relations<'_> {
         table.schema = source.schema.clone().unwrap_or(table.schema);
         for (position, column) in table.columns.iter_mut().enumerate() {
             match source.columns.get(position) {
-                Some(Some(name)) => (column.name, column.dropped) = (name.clone(), false),
+                Some(Some(name)) => {
+                    column.name = name.clone();
+                    column.dropped = false;
+                }
                 _ => column.dropped = true,
             }
         }
@@ -246,17 +247,15 @@ impl Relations<'_> {
                 } + &quote_ident(&relation.name),
             )
         };
-        let (style, mut plain) = (
-            Style {
-                catalog: &PlainNames {
-                    relations: self,
-                    owner: table,
-                },
-                class_name: &class_name,
-                is_pretty: true,
+        let style = Style {
+            catalog: &PlainNames {
+                relations: self,
+                owner: table,
             },
-            table.clone(),
-        );
+            class_name: &class_name,
+            is_pretty: true,
+        };
+        let mut plain = table.clone();
         let texts = definitions(&mut plain)
             .into_iter()
             .map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
@@ -299,13 +298,11 @@ impl Relations<'_> {
     /// Binds the plain SQL of a relation, if it has any. Text that cannot be bound stays, so that
     /// it fails only the statements that need it.
     pub(crate) fn upgrade(&self, old: &Table) -> Option<Table> {
-        let (mut table, resolver) = (
-            old.clone(),
-            PlainNames {
-                relations: self,
-                owner: old,
-            },
-        );
+        let mut table = old.clone();
+        let resolver = PlainNames {
+            relations: self,
+            owner: old,
+        };
         let mut texts = Some(definitions(&mut table))
             .filter(|texts| !texts.iter().all(|(text, _)| definition::is_bound(text)))?;
         if let Some((text, _)) = texts.pop_if(|_| old.view().is_some())

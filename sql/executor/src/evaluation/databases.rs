@@ -197,7 +197,8 @@ impl Instance {
     }
 
     async fn lock_name(&self, name: &str) -> Result<(Transaction, Bytes, Option<Bytes>)> {
-        let (transaction, key) = (self.directory(), name_key(name));
+        let transaction = self.directory();
+        let key = name_key(name);
         let mut locked = transaction
             .lock_keys(
                 std::slice::from_ref(&key),

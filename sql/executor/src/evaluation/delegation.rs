@@ -103,7 +103,8 @@ impl Context {
     /// The names of a partitioned table's key columns, and its scheme. `None` if it has computed
     /// keys or subpartitions.
     pub fn scheme(&self, table: Oid) -> Option<(Vec<String>, Scheme)> {
-        let (catalog, rules) = (self.catalog(), self.catalog().rules(table).ok()?);
+        let catalog = self.catalog();
+        let rules = self.catalog().rules(table).ok()?;
         let partitions = rules.partitions.as_ref()?;
         let names = partitions
             .key
@@ -170,12 +171,10 @@ impl Instance {
         let transaction = database.store.reader_at(snapshot);
         let catalog = self.catalog(&database, &transaction).await?;
         let scope = Scope::of_new_session(self, database, (user, 0), settings, transaction);
-        let (memory, interrupt) = (
-            scope
-                .memory
-                .sibling(memory_bytes.min(scope.memory.limit()), 0),
-            canceller.interrupt(None),
-        );
+        let memory = scope
+            .memory
+            .sibling(memory_bytes.min(scope.memory.limit()), 0);
+        let interrupt = canceller.interrupt(None);
         Ok(Scope {
             catalog,
             memory,

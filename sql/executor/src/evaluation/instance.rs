@@ -114,7 +114,8 @@ impl Instance {
     }
 
     pub(crate) fn open_known(&self, database: Database) -> Arc<OpenDatabase> {
-        let (oid, mut all) = (database.oid, lock(&self.open));
+        let oid = database.oid;
+        let mut all = lock(&self.open);
         let known = all
             .iter()
             .position(|known| known.oid == oid)

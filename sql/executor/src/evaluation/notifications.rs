@@ -127,8 +127,9 @@ impl Context {
     /// Writes the notifications just before the commit, and returns the channels to listen on after
     /// it.
     pub(crate) async fn write_signals(&self, signals: &[Signal]) -> Result<BTreeSet<String>> {
-        let (mut channels, mut sent, mut seen) =
-            (self.listening_channels(), Vec::new(), HashSet::new());
+        let mut channels = self.listening_channels();
+        let mut sent = Vec::new();
+        let mut seen = HashSet::new();
         for signal in signals {
             match signal {
                 Signal::Notify(notification, _) => {
@@ -229,16 +230,14 @@ impl OpenDatabase {
                 .for_each(|(events, _)| events.end("it has missed notifications"));
             return Ok(head.next);
         }
-        let (mut scan, mut wanted) = (
-            transaction.scan(
-                KeyRange {
-                    start: entry_key(position),
-                    end: entry_key(head.next),
-                },
-                ScanOptions::default(),
-            ),
-            Vec::new(),
+        let mut scan = transaction.scan(
+            KeyRange {
+                start: entry_key(position),
+                end: entry_key(head.next),
+            },
+            ScanOptions::default(),
         );
+        let mut wanted = Vec::new();
         while let Some(page) = scan.next_page().await? {
             let page = page
                 .iter()

@@ -17,7 +17,9 @@ const SAMPLE_BYTES_MAX: usize = 1 << 20;
 impl Context {
     /// The committed rows of a table, and about the size of their keys and values with its indexes.
     pub(crate) async fn stored_size(&self, table: &Table) -> Result<(u64, u64)> {
-        let (store, mut count, mut bytes) = (&self.session().database.store, 0, 0);
+        let store = &self.session().database.store;
+        let mut count = 0;
+        let mut bytes = 0;
         for storage in table
             .indexes
             .iter()
@@ -49,12 +51,10 @@ impl Context {
     /// it or a table that it is part of.
     #[doc(hidden)]
     pub async fn placement(&self) -> Result<Vec<Row>> {
-        let (catalog, store, mut locations, mut rows) = (
-            self.catalog(),
-            &self.session().database.store,
-            BTreeMap::new(),
-            Vec::new(),
-        );
+        let catalog = self.catalog();
+        let store = &self.session().database.store;
+        let mut locations = BTreeMap::new();
+        let mut rows = Vec::new();
         ensure!(
             store.is_level_4(),
             OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -57,10 +57,8 @@ impl Context {
     }
 
     pub(crate) fn require_database_privilege(&self, privilege: Privilege) -> Result<()> {
-        let (is_allowed, name) = (
-            self.is_superuser() || self.has_database_privilege(self.user(), privilege),
-            &self.catalog().database().name,
-        );
+        let is_allowed = self.is_superuser() || self.has_database_privilege(self.user(), privilege);
+        let name = &self.catalog().database().name;
         ensure!(
             is_allowed,
             INSUFFICIENT_PRIVILEGE,

@@ -31,7 +31,8 @@ impl Context {
                 .role(name)
                 .and_then(|object| object.role())
         };
-        let (mut pending, mut seen) = (Vec::from_iter(definition(role)), BTreeSet::new());
+        let mut pending = Vec::from_iter(definition(role));
+        let mut seen = BTreeSet::new();
         while let Some(role) = pending.pop() {
             for name in role.members.iter().filter(|name| {
                 seen.insert(*name)
@@ -97,13 +98,11 @@ impl Context {
     #[doc(hidden)]
     pub fn is_restricted(&self, role: &str, table: &Table) -> bool {
         let objects = self.catalog().objects();
-        let (options, bypasses) = (
-            objects.options(table.oid),
-            objects
-                .role(role)
-                .and_then(|role| role.role())
-                .is_some_and(|role| role.bypasses_row_security),
-        );
+        let options = objects.options(table.oid);
+        let bypasses = objects
+            .role(role)
+            .and_then(|role| role.role())
+            .is_some_and(|role| role.bypasses_row_security);
         options.has_row_security
             && !bypasses
             && !self.is_superuser_role(role)

@@ -44,7 +44,8 @@ impl Rows {
         count: usize,
         context: &Context,
     ) -> Result<Vec<Row>> {
-        let (mut rows, mut budget) = (Vec::new(), context.budget());
+        let mut rows = Vec::new();
+        let mut budget = context.budget();
         while rows.len() < count
             && let Some(batch) = self.next_batch().await?
         {

@@ -43,11 +43,9 @@ impl Scope {
             .pool
             .memory(&user.name, instance.limits.memory_bytes);
         let catalog = lock(&database.catalog).clone();
-        let (canceller, now, name) = (
-            Canceller::default(),
-            sql_types::now(),
-            (catalog.database().oid, catalog.database().name.clone()),
-        );
+        let canceller = Canceller::default();
+        let now = sql_types::now();
+        let name = (catalog.database().oid, catalog.database().name.clone());
         let activity = Activity {
             process_id,
             database: name,

@@ -28,16 +28,14 @@ impl Context {
             cycle,
             ..
         } = sequence_of(table)?;
-        let (id, options) = (
-            table.storage.to_be_bytes(),
-            SequenceOptions {
-                start,
-                increment,
-                min,
-                max,
-                cycle,
-            },
-        );
+        let id = table.storage.to_be_bytes();
+        let options = SequenceOptions {
+            start,
+            increment,
+            min,
+            max,
+            cycle,
+        };
         self.require_writable("nextval()")?;
         self.guard(table.oid);
         let mut values = Vec::with_capacity(count);

@@ -40,7 +40,8 @@ impl PendingMetrics {
     }
 
     fn record(&self, database: &str, (kind, name, value): (MetricKind, String, f64)) {
-        let (mut all, key) = (lock(&self.0), (kind == MetricKind::Counter, name));
+        let mut all = lock(&self.0);
+        let key = (kind == MetricKind::Counter, name);
         let values = all.entry(database.to_owned()).or_default();
         if values.len() < PENDING_METRICS_MAX || values.contains_key(&key) {
             let known = values.entry(key).or_default();
@@ -90,10 +91,8 @@ pub(crate) fn validate(context: &Context, object: &Object) -> Result<()> {
         .inputs()
         .filter_map(|input| value_type(input.ty))
         .collect();
-    let (found, needed) = (
-        describe(&export.params, &export.results),
-        describe(&params, value_type(routine.result).as_slice()),
-    );
+    let found = describe(&export.params, &export.results);
+    let needed = describe(&params, value_type(routine.result).as_slice());
     ensure!(
         found == needed,
         INVALID_FUNCTION_DEFINITION,
@@ -111,7 +110,8 @@ pub(crate) fn call(
     args: &[Datum],
     result: Type,
 ) -> Result<Datum> {
-    let (mut params, mut texts) = (Vec::new(), Vec::new());
+    let mut params = Vec::new();
+    let mut texts = Vec::new();
     for (input, value) in routine.inputs().zip(args) {
         context.check_domains(input.ty, value)?;
         match (value_type(input.ty), value) {

@@ -147,10 +147,8 @@ fn split_entry(entry: &[u8]) -> (&[u8], &[u8]) {
 
 /// The value of an index entry that has these first columns of a row, unless they are too large.
 pub(crate) fn covering_entry(table: &Table, row_key: &[u8], columns: &[Datum]) -> Option<Bytes> {
-    let (key, columns) = (
-        &row_key[PREFIX_BYTES..],
-        encode_row(table, columns, &mut Vec::new()),
-    );
+    let key = &row_key[PREFIX_BYTES..];
+    let columns = encode_row(table, columns, &mut Vec::new());
     let length = u16::try_from(key.len())
         .ok()
         .filter(|_| columns.len() <= COVERED_BYTES_MAX)?;

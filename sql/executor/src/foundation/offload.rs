@@ -25,7 +25,8 @@ thread_local! {
 
 /// Runs a task within which [`leave_io_thread`] has an effect. It needs a multi-threaded runtime.
 pub async fn with_offloading<T>(task: impl Future<Output = T>) -> T {
-    let (mut task, mut has_left) = (pin!(task), false);
+    let mut task = pin!(task);
+    let mut has_left = false;
     poll_fn(|context| {
         let mut poll = || {
             HAS_LEFT.set(Some(has_left));

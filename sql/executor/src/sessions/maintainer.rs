@@ -94,7 +94,8 @@ impl Maintainer {
 
     async fn poll(&mut self, instance: &Arc<Instance>, transaction: &Transaction) -> Result<()> {
         self.collect_attempts().await;
-        let (now, revision) = (sql_types::now(), transaction.revision().await?);
+        let now = sql_types::now();
+        let revision = transaction.revision().await?;
         if self.settled_at == Some(revision) {
             self.views
                 .values_mut()
@@ -115,12 +116,10 @@ impl Maintainer {
             progress.pin = (!has_given_up)
                 .then(|| transaction.pin_history(position.source_storage, position.revision));
         }
-        let (catalog, mut is_settled) = (
-            instance
-                .catalog(&instance.open_known(self.database.clone()), transaction)
-                .await?,
-            true,
-        );
+        let catalog = instance
+            .catalog(&instance.open_known(self.database.clone()), transaction)
+            .await?;
+        let mut is_settled = true;
         let mut due = HashMap::<_, Vec<_>>::new();
         for position in &all {
             let (revision, keys) = position.changes(&catalog, transaction, 0).await?;
@@ -130,7 +129,8 @@ impl Maintainer {
             let is_current = keys.is_some() && position.error.is_none();
             is_settled &= is_current && !trails;
             if is_current {
-                (progress.current_at, progress.failure) = (now, None);
+                progress.current_at = now;
+                progress.failure = None;
             }
             let is_due =
                 !is_current || (trails && now.abs_diff(position.time) >= ADVANCE_INTERVAL_MICROS);
@@ -170,7 +170,10 @@ impl Maintainer {
                 continue;
             };
             match result {
-                Ok(pin) => (progress.pin, progress.failure) = (pin.or(progress.pin.take()), None),
+                Ok(pin) => {
+                    progress.pin = pin.or(progress.pin.take());
+                    progress.failure = None;
+                }
                 Err(_) => {
                     let first = progress
                         .failure
@@ -210,7 +213,8 @@ async fn attempt(
         return Ok(None);
     };
     let result = async {
-        let (database, name) = (catalog.database(), catalog.require(view)?.owner.clone());
+        let database = catalog.database();
+        let name = catalog.require(view)?.owner.clone();
         let is_superuser = instance
             .storage
             .users()

@@ -29,7 +29,8 @@ type Statements = (Arc<Text>, Vec<(Range<usize>, Statement)>);
 
 /// Reserves memory, and returns the work of parsing.
 fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
-    let (tokens, mut budget) = (sql_syntax::count_tokens(sql), memory.budget());
+    let tokens = sql_syntax::count_tokens(sql);
+    let mut budget = memory.budget();
     let [peak, retained] = [PARSING_BYTES, RETAINED_BYTES]
         .map(|[per_token, per_byte]| tokens * per_token + sql.len() * per_byte);
     budget.charge_bytes(peak).map_err(|error| {

@@ -318,7 +318,8 @@ impl Session {
         statement: &Ddl,
         command: &'static str,
     ) -> Result<Outcome> {
-        let (session, context) = (&self.scope.session, self.environment());
+        let session = &self.scope.session;
+        let context = self.environment();
         context.require_writable(command)?;
         ensure!(
             context.user() == session.user.name,

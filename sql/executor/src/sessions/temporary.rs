@@ -14,12 +14,10 @@ use crate::syntax::{Ddl, Name, ObjectKind};
 impl Session {
     /// Applies the `ON COMMIT` clauses, as the last step of the transaction.
     pub(super) async fn apply_commit_actions(&mut self) -> Result<()> {
-        let (catalog, transaction, mut emptied, mut dropped) = (
-            self.scope.catalog.clone(),
-            self.scope.transaction.clone(),
-            Vec::new(),
-            Vec::new(),
-        );
+        let catalog = self.scope.catalog.clone();
+        let transaction = self.scope.transaction.clone();
+        let mut emptied = Vec::new();
+        let mut dropped = Vec::new();
         let schema = self
             .scope
             .session

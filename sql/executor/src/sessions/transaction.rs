@@ -166,7 +166,8 @@ impl Session {
     }
 
     pub(super) fn start_statement(&mut self, source: &Source) -> Result<()> {
-        let (settings, memory) = (self.scope.session.settings(), &self.scope.session.memory);
+        let settings = self.scope.session.settings();
+        let memory = &self.scope.session.memory;
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
         self.scope.statement_time = sql_types::now();
         self.scope.interrupt = self
@@ -250,10 +251,8 @@ impl Session {
                     PROGRAM_LIMIT_EXCEEDED,
                     "at most {SAVEPOINTS_MAX} savepoints can be open"
                 );
-                let (storage, session) = (
-                    self.scope.transaction.savepoint(),
-                    Checkpoint::new(&self.scope),
-                );
+                let storage = self.scope.transaction.savepoint();
+                let session = Checkpoint::new(&self.scope);
                 let open = self.open();
                 open.savepoints.push(Savepoint {
                     name: name.clone(),
@@ -292,8 +291,9 @@ impl Session {
                     .await?;
                 self.restore(savepoint.session);
 
-                (self.open().guarded, self.open().status) =
-                    (savepoint.guarded, Status::InTransaction);
+                let open = self.open();
+                open.guarded = savepoint.guarded;
+                open.status = Status::InTransaction;
                 self.scope
                     .transaction
                     .set_isolation(self.scope.session.settings().isolation)?;
@@ -314,10 +314,8 @@ impl Session {
                 ),
             );
         }
-        let (modes, commit) = (
-            self.scope.session.settings(),
-            commit && self.status() != Status::Failed,
-        );
+        let modes = self.scope.session.settings();
+        let commit = commit && self.status() != Status::Failed;
         if commit {
             self.commit().await?
         } else {
@@ -362,7 +360,8 @@ impl Session {
             Box::pin(holder.rollback()).await;
         }
         let mut activity = lock(&session.activity);
-        (activity.transaction, activity.transaction_start) = (None, None);
+        activity.transaction = None;
+        activity.transaction_start = None;
     }
 
     fn restore(&mut self, checkpoint: Checkpoint) {

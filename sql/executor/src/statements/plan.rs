@@ -123,10 +123,8 @@ impl Plan {
             )?;
             Ok((Arc::new(operation), cte.result))
         });
-        let (ctes, checks) = (
-            ctes.collect::<Result<Vec<_>>>()?,
-            checks.next().unwrap_or_default(),
-        );
+        let ctes = ctes.collect::<Result<Vec<_>>>()?;
+        let checks = checks.next().unwrap_or_default();
         let operation = match (bound.statement, merge) {
             (BoundStatement::Query(query), Some(merge)) => {
                 Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?))

@@ -88,7 +88,8 @@ async fn suspend(plan: &Plan, context: &Context) -> Result<Outcome> {
 async fn defer(plan: &Arc<Plan>, context: &Context) -> Result<RowStream> {
     let reading = reading_context(context).await?;
     let start = {
-        let (plan, reading) = (plan.clone(), reading.clone());
+        let plan = plan.clone();
+        let reading = reading.clone();
         async move { plan.rows(&reading, Demand::Gradual).await }
     };
     let batches = stream::once(start)
@@ -110,7 +111,8 @@ async fn reading_context(context: &Context) -> Result<Arc<Context>> {
 /// Charges the memory of a suspended query to its statement, and makes its reads count as the
 /// transaction's.
 fn account_for(mut batches: RowStream, context: &Context, reading: &Context) -> Result<RowStream> {
-    let (own, reader) = (context.transaction().clone(), reading.transaction().clone());
+    let own = context.transaction().clone();
+    let reader = reading.transaction().clone();
     let mut budget = context.budget();
     budget
         .charge_bytes(READ_AHEAD_BYTES.min(context.memory().limit() / 16) + own.reader_bytes())?;

@@ -151,7 +151,8 @@ async fn set_constraints(scope: &mut Scope, names: Option<&[Name]>, deferred: bo
 /// The constraints with this name in the first schema that has any.
 fn find_constraints(context: &Context, name: &Name, must_be_deferrable: bool) -> Result<Vec<Oid>> {
     for schema in context.searched_schemas(name.schema.as_deref()) {
-        let (mut found, objects) = (Vec::new(), context.catalog().objects());
+        let mut found = Vec::new();
+        let objects = context.catalog().objects();
         let namesakes = context.catalog().find(&Property::Name(name.name.clone()));
         let holders: BTreeSet<_> = namesakes
             .map(|oid| {

@@ -18,10 +18,8 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
         behavior,
         missing_ok: if_exists,
     } = command;
-    let (subtype, cascade) = (
-        subtype.trim_start_matches("AT_"),
-        behavior == DropBehavior::Cascade,
-    );
+    let subtype = subtype.trim_start_matches("AT_");
+    let cascade = behavior == DropBehavior::Cascade;
     let options = |list: &[Node]| -> Vec<_> {
         list.iter()
             .filter_map(|option| {

@@ -66,15 +66,14 @@ pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
         !table.inh_relations.is_empty() && table.partbound.is_none(),
         "INHERITS",
     )])?;
-    let (on_commit, partition_of) = (
-        on_commit(&table.relation, &table.oncommit)?,
-        table
-            .inh_relations
-            .first()
-            .map(Name::from)
-            .zip(table.partbound),
-    );
-    let (mut elements, mut constraints) = (Vec::new(), Vec::new());
+    let on_commit = on_commit(&table.relation, &table.oncommit)?;
+    let partition_of = table
+        .inh_relations
+        .first()
+        .map(Name::from)
+        .zip(table.partbound);
+    let mut elements = Vec::new();
+    let mut constraints = Vec::new();
     for element in table.table_elts {
         match element {
             Node::ColumnDef(definition) => {
@@ -150,7 +149,8 @@ pub(super) fn view(view: ast::ViewStmt) -> Result<Ddl> {
         .filter(|level| *level != "NO");
     view_options
         .extend(checks.map(|level| ("check_option".to_owned(), Some(level.to_lowercase()))));
-    let (kind, query) = (ObjectKind::View, Box::new(view.query));
+    let kind = ObjectKind::View;
+    let query = Box::new(view.query);
     let definition = QueryDefinition {
         kind,
         columns: view.aliases.0,
@@ -210,7 +210,9 @@ pub(crate) fn column(
         ),
         None => (column_type(&definition)?, Vec::new()),
     };
-    let (name, mut nullable, mut not_null) = (definition.colname, false, false);
+    let name = definition.colname;
+    let mut nullable = false;
+    let mut not_null = false;
     for item in with_attributes(definition.constraints)? {
         match item.contype.trim_start_matches("CONSTR_") {
             "NOTNULL" => not_null = true,
@@ -249,7 +251,8 @@ pub(crate) fn column(
 /// In a column's list, `DEFERRABLE` and similar words are items of their own. This applies them to
 /// the constraint before them.
 fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> {
-    let (mut merged, mut is_immediate) = (Vec::<ast::Constraint>::new(), false);
+    let mut merged = Vec::<ast::Constraint>::new();
+    let mut is_immediate = false;
     for item in items {
         let Some(attribute) = item.contype.strip_prefix("CONSTR_ATTR_") else {
             is_immediate = false;
@@ -266,7 +269,10 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
         match attribute {
             "DEFERRABLE" => target.deferrable = true,
             "NOT_DEFERRABLE" => is_immediate = true,
-            "DEFERRED" => (target.deferrable, target.initdeferred) = (true, true),
+            "DEFERRED" => {
+                target.deferrable = true;
+                target.initdeferred = true;
+            }
             "IMMEDIATE" | "ENFORCED" => {}
             _ => return Err(Error::unsupported("NOT ENFORCED")),
         }
@@ -299,10 +305,8 @@ pub(crate) fn constraint(
         deferrable: definition.deferrable,
         initially_deferred: definition.initdeferred,
     };
-    let (name, validate) = (
-        Some(definition.conname.clone()).filter(|name| !name.is_empty()),
-        !definition.skip_validation,
-    );
+    let name = Some(definition.conname.clone()).filter(|name| !name.is_empty());
+    let validate = !definition.skip_validation;
     let (columns, rule) = match kind {
         "EXCLUSION" => {
             let (shape, operators) = indexes::exclusion(definition)?;

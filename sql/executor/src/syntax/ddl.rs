@@ -177,14 +177,12 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
             )
         }
         Node::TruncateStmt(truncate) => {
-            let (names, cascade) = (
-                truncate
-                    .relations
-                    .iter()
-                    .map(|table| (Name::from(table), table.inh))
-                    .collect(),
-                truncate.behavior == DropBehavior::Cascade,
-            );
+            let names = truncate
+                .relations
+                .iter()
+                .map(|table| (Name::from(table), table.inh))
+                .collect();
+            let cascade = truncate.behavior == DropBehavior::Cascade;
             (
                 Ddl::Truncate {
                     names,

@@ -155,10 +155,8 @@ pub(super) fn parameters(method: &str, options: &[DefElem]) -> Result<Vec<(Strin
         )
     })?;
     let parsed = options.iter().enumerate().map(|(position, option)| {
-        let (name, value) = (
-            option.defname.clone(),
-            option.arg.given().map_or(Ok("true".to_owned()), text)?,
-        );
+        let name = option.defname.clone();
+        let value = option.arg.given().map_or(Ok("true".to_owned()), text)?;
         ensure!(
             known.contains(&name.as_str()),
             INVALID_PARAMETER_VALUE,

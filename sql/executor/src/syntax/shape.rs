@@ -36,7 +36,10 @@ impl Shape {
             &start[..token_length(start.as_bytes())?],
             &["select", "insert", "update", "delete"],
         );
-        let (mut rest, mut previous, mut depth, mut in_values) = (sql, "", 0, false);
+        let mut rest = sql;
+        let mut previous = "";
+        let mut depth = 0;
+        let mut in_values = false;
         while !rest.is_empty() {
             let token;
             (token, rest) = rest.split_at(token_length(rest.as_bytes())?);

@@ -46,10 +46,8 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
         Node::DeclareCursorStmt(cursor) => {
             reject(&[(cursor.options & CURSOR_BINARY != 0, "DECLARE BINARY")])?;
             let has = |option| cursor.options & option != 0;
-            let (hold, scroll) = (
-                has(CURSOR_HOLD),
-                has(CURSOR_SCROLL | CURSOR_NO_SCROLL).then(|| has(CURSOR_SCROLL)),
-            );
+            let hold = has(CURSOR_HOLD);
+            let scroll = has(CURSOR_SCROLL | CURSOR_NO_SCROLL).then(|| has(CURSOR_SCROLL));
             return Ok(planned(
                 cursor.query,
                 Destination::Cursor {
@@ -188,7 +186,8 @@ fn transaction_modes<'a>(
 }
 
 fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
-    let (name, local) = (set.name.clone(), set.is_local);
+    let name = set.name.clone();
+    let local = set.is_local;
 
     let modes = set.args.iter().filter_map(|mode| {
         if let Node::DefElem(mode) = mode {
@@ -294,7 +293,8 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
 }
 
 fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
-    let (mut options, mut summary) = (ExplainOptions::new(false), None);
+    let mut options = ExplainOptions::new(false);
+    let mut summary = None;
     for option in &explain.options {
         match option.defname.as_str() {
             "analyze" => options.analyze = is_enabled(option)?,
@@ -362,7 +362,8 @@ fn copy(copy: ast::CopyStmt) -> Result<Statement> {
             option.arg.items().iter().map(text).collect::<Result<_>>()?,
         ))
     });
-    let (options, columns): (CopyOptions, _) = (options.collect::<Result<_>>()?, copy.attlist.0);
+    let options: CopyOptions = options.collect::<Result<_>>()?;
+    let columns = copy.attlist.0;
     Ok(match copy.relation.as_ref().map(Name::from) {
         Some(table) if copy.is_from => Statement::Utility(Utility::CopyFrom {
             table,

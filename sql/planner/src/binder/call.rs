@@ -145,7 +145,8 @@ impl Binder<'_> {
 
     /// Returns the arguments in the order of the function's parameters.
     pub(super) fn builtin_arguments(&mut self, call: &ast::FuncCall) -> Result<Vec<Expr>> {
-        let (function, args) = (call.funcname.name(), &call.args);
+        let function = call.funcname.name();
+        let args = &call.args;
         reject(&[(
             call.func_variadic,
             "VARIADIC in a call of a built-in function",

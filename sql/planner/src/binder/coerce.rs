@@ -11,7 +11,8 @@ use crate::{Context, Expr, ExprKind};
 impl Binder<'_> {
     /// Applies a cast that is known to be allowed.
     fn convert(&mut self, expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
-        let (source, (ty, typmod)) = (expr.source(), ty.base_with(typmod));
+        let source = expr.source();
+        let (ty, typmod) = ty.base_with(typmod);
         if !explicit {
             self.note_cast(source, expr.ty, ty);
         }
@@ -41,7 +42,8 @@ impl Binder<'_> {
         if ty == Type::Unknown || (expr.ty == ty && typmod == NO_TYPMOD) {
             return Ok(expr);
         }
-        let (from, literal_is_null) = (expr.ty, expr.as_literal().map(|value| value.is_null()));
+        let from = expr.ty;
+        let literal_is_null = expr.as_literal().map(|value| value.is_null());
         let is_fixed = from == Type::Unknown
             && expr
                 .as_literal()

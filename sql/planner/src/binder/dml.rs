@@ -27,7 +27,8 @@ fn affected_rows(
     condition: Option<Expr>,
     exprs: Vec<&mut Expr>,
 ) -> Target {
-    let (scan, table) = (destination.scan(), destination.table);
+    let scan = destination.scan();
+    let table = destination.table;
     let conditions: Vec<_> = policy
         .iter()
         .cloned()
@@ -150,11 +151,10 @@ impl Binder<'_> {
         value: Option<Expr>,
         overriding: Option<Overriding>,
     ) -> Result<()> {
-        let (position, name) = (destination.position(target)?, &target.name);
-        let (column, earlier) = (
-            &destination.table.columns[position],
-            list.iter().position(|earlier| earlier.column == position),
-        );
+        let position = destination.position(target)?;
+        let name = &target.name;
+        let column = &destination.table.columns[position];
+        let earlier = list.iter().position(|earlier| earlier.column == position);
         let value = match (
             value.or_else(|| destination.defaults.get(&position).cloned()),
             earlier,
@@ -226,10 +226,8 @@ impl Binder<'_> {
                 ..Default::default()
             })
             .collect();
-        let (names, mut row) = (
-            if names.is_empty() { &unnamed } else { names },
-            Vec::with_capacity(values.len()),
-        );
+        let names = if names.is_empty() { &unnamed } else { names };
+        let mut row = Vec::with_capacity(values.len());
         names
             .iter()
             .try_for_each(|name| destination.position(name).map(drop))?;
@@ -408,7 +406,8 @@ impl Binder<'_> {
         destination: &Destination,
         list: &[ast::ResTarget],
     ) -> Result<Vec<Assignment>> {
-        let (mut assignments, mut row) = (Vec::new(), Vec::new());
+        let mut assignments = Vec::new();
+        let mut row = Vec::new();
         for target in list {
             let value = match &target.val {
                 // `SET (a, b) = ...` arrives as one item for each column, all with the same source.

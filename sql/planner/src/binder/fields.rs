@@ -196,10 +196,8 @@ impl Binder<'_> {
                 "number of array dimensions exceeds the maximum allowed (6)",
             ));
         }
-        let (mut bounds, is_slice) = (
-            Vec::new(),
-            subscripts.iter().any(|subscript| subscript.is_slice),
-        );
+        let mut bounds = Vec::new();
+        let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
         for subscript in subscripts {
             let ends = [
                 (
@@ -240,11 +238,10 @@ impl Binder<'_> {
                         format!("cannot assign to field \"{name}\" of type {ty}"),
                     )
                 };
-                let (attributes, part) = (
-                    base.attributes().ok_or_else(not_composite)?,
-                    field(&old, name)?,
-                );
-                let (mut values, mut new) = (Vec::new(), Some((part, value)));
+                let attributes = base.attributes().ok_or_else(not_composite)?;
+                let part = field(&old, name)?;
+                let mut values = Vec::new();
+                let mut new = Some((part, value));
                 for (item, attribute) in fields_of(&old)?.into_iter().zip(attributes) {
                     values.push(match new.take_if(|_| attribute.name == *name) {
                         Some((part, value)) => self.nested(|binder| {

@@ -95,8 +95,9 @@ impl Binder<'_> {
         relation.accesses = first_access..self.accesses.len();
         if let Some(alias) = alias {
             rename(&mut scope.columns, &alias.aliasname, &alias.colnames)?;
-            (relation.schema, relation.name, relation.columns) =
-                (None, alias.aliasname.clone(), scope.columns.clone());
+            relation.schema = None;
+            relation.name = alias.aliasname.clone();
+            relation.columns = scope.columns.clone();
             // A stored definition lists the columns that it knew. Later ones are only part of the
             // whole row.
             if matches!(factor, Ast::RangeVar(name) if name.schema() == Some(OID_SCHEMA))
@@ -172,7 +173,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn lookup(&self, name: &ast::RangeVar) -> Result<Arc<Table>> {
-        let (schema, relation) = (name.schema(), name.relname.as_str());
+        let schema = name.schema();
+        let relation = name.relname.as_str();
         let found = match &self.view {
             _ if self.is_stored && schema == Some(OID_SCHEMA) => relation
                 .parse()
@@ -206,10 +208,8 @@ impl Binder<'_> {
         {
             return self.transition_table(rows, &name.relname);
         }
-        let (table, is_kept) = (
-            self.lookup(name)?,
-            std::mem::take(&mut self.keeps_relation) || self.notes.is_some(),
-        );
+        let table = self.lookup(name)?;
+        let is_kept = std::mem::take(&mut self.keeps_relation) || self.notes.is_some();
         let (plan, mut scope) = if matches!(table.kind, TableKind::View(_)) && !is_kept {
             self.expand_view(&table)?
         } else {
@@ -247,20 +247,16 @@ impl Binder<'_> {
         let view = table
             .view()
             .ok_or_else(|| Error::internal("the relation has no query"))?;
-        let (text, outer) = (
-            definition::to_bind(&view.query, table, self.catalog),
-            self.view.replace(table.clone()),
-        );
+        let text = definition::to_bind(&view.query, table, self.catalog);
+        let outer = self.view.replace(table.clone());
         let query = self.isolated(|binder| binder.query(&*sql_syntax::parse_query(&text)?));
         self.view = outer;
         query
     }
 
     fn expand_view(&mut self, table: &Arc<Table>) -> Result<(Plan, Scope)> {
-        let (access, query) = (
-            self.access(table, AccessKind::Select),
-            self.view_query(table)?,
-        );
+        let access = self.access(table, AccessKind::Select);
+        let query = self.view_query(table)?;
         let mut items = Vec::new();
         for ((position, column), output) in table.visible_columns().zip(&query.columns) {
             self.columns[output.id].origin = Some((table.oid, position as i16 + 1));
@@ -302,7 +298,8 @@ impl Binder<'_> {
             JoinType::Right => (JoinKind::Left, true),
             JoinType::Full => (JoinKind::Full, false),
         };
-        let (left, right) = (self.factor(&join.larg)?, self.factor(&join.rarg)?);
+        let left = self.factor(&join.larg)?;
+        let right = self.factor(&join.rarg)?;
         let nullable = [
             swapped || kind == JoinKind::Full,
             !swapped && kind != JoinKind::Inner,

@@ -125,7 +125,9 @@ impl Binder<'_> {
         select: &ast::SelectStmt,
         targets: &mut Targets,
     ) -> Result<Groups> {
-        let (mut groups, mut common, mut sets) = (Groups::default(), Set::new(), vec![Set::new()]);
+        let mut groups = Groups::default();
+        let mut common = Set::new();
+        let mut sets = vec![Set::new()];
         for item in &select.group_clause {
             match &self.sets(item, targets, &mut groups)?[..] {
                 [only] => common.extend(only),
@@ -289,10 +291,8 @@ impl Binder<'_> {
         mut groups: Groups,
         above: Vec<&mut Expr>,
     ) -> Result<Plan> {
-        let (input, mut calls): (Vec<_>, _) = (
-            plan.columns().into_keys().collect(),
-            take(&mut self.level.aggregates),
-        );
+        let input: Vec<_> = plan.columns().into_keys().collect();
+        let mut calls = take(&mut self.level.aggregates);
         for expr in above {
             self.read_groups(expr, &mut groups, &input)?;
         }
@@ -473,7 +473,8 @@ impl Binder<'_> {
         calls: &mut [(ColumnId, AggregateCall)],
         has_placeholders: bool,
     ) -> Result<(Plan, Vec<Expr>)> {
-        let (mut filters, mut values) = (Definitions::new(), Definitions::new());
+        let mut filters = Definitions::new();
+        let mut values = Definitions::new();
         let mut compute = |expr: &mut Expr, definitions: &mut Definitions| {
             let known = definitions
                 .iter()

@@ -55,8 +55,8 @@ impl Binder<'_> {
             for scan in self.locked_tables(names)? {
                 match locks.iter_mut().find(|lock| lock.scan.first == scan.first) {
                     Some(lock) => {
-                        (lock.strength, lock.wait) =
-                            (lock.strength.max(*strength), lock.wait.max(wait))
+                        lock.strength = lock.strength.max(*strength);
+                        lock.wait = lock.wait.max(wait);
                     }
                     None => locks.push(TableLock {
                         scan,
@@ -102,7 +102,8 @@ impl Binder<'_> {
             };
             self.note(|notes| _ = notes.locked.insert(name.location.0, qualifier));
         }
-        let (mut scans, mut accesses) = (Vec::new(), Vec::new());
+        let mut scans = Vec::new();
+        let mut accesses = Vec::new();
         for relation in self.level.relations().filter(|relation| {
             names.is_empty() || names.iter().any(|name| name.relname == relation.name)
         }) {

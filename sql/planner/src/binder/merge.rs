@@ -14,7 +14,8 @@ use crate::{AccessKind, Assignment, Expr, JoinKind, Node, OutputColumn, Plan, Qu
 impl Binder<'_> {
     /// Returns the source joined to the target, and what to do with its rows.
     pub(super) fn merge(&mut self, merge: &ast::MergeStmt) -> Result<(Query, Merge)> {
-        let (mut kinds, mut subjects) = (Vec::new(), Vec::new());
+        let mut kinds = Vec::new();
+        let mut subjects = Vec::new();
         for clause in &merge.merge_when_clauses {
             let (kind, checked) = match clause.command_type.as_str() {
                 "CMD_INSERT" => (AccessKind::Insert, &[Subject::Inserted][..]),

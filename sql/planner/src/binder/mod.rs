@@ -168,7 +168,8 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
         at_top_level: true,
         ..Binder::new(catalog)
     };
-    let (mut merge, mut call) = (None, None);
+    let mut merge = None;
+    let mut call = None;
     let (statement, columns) = match statement {
         Ast::MergeStmt(tree) => {
             let (query, bound) = binder.merge(tree)?;
@@ -422,18 +423,17 @@ impl<'a> Binder<'a> {
     /// Runs `bind` on stored text, in which no name of the statement is visible.
     fn isolated<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         use std::mem::{replace, take};
-        let saved = (
-            replace(&mut self.is_stored, true),
-            take(&mut self.level),
-            take(&mut self.outer_levels),
-            take(&mut self.ctes),
-        );
+        let is_stored = replace(&mut self.is_stored, true);
+        let level = take(&mut self.level);
+        let outer_levels = take(&mut self.outer_levels);
+        let ctes = take(&mut self.ctes);
         let at_top_level = take(&mut self.at_top_level);
         let result = self.nested(bind).map_err(without_position);
-        (
-            (self.is_stored, self.level, self.outer_levels, self.ctes),
-            self.at_top_level,
-        ) = (saved, at_top_level);
+        self.is_stored = is_stored;
+        self.level = level;
+        self.outer_levels = outer_levels;
+        self.ctes = ctes;
+        self.at_top_level = at_top_level;
         result
     }
 

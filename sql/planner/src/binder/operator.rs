@@ -83,18 +83,18 @@ impl Binder<'_> {
 
     fn named_operation(&mut self, operation: &ast::AExpr) -> Result<Expr> {
         use AExprKind::*;
-        let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, operation.name.name());
+        let left = &operation.lexpr;
+        let right = &operation.rexpr;
+        let symbol = operation.name.name();
         match operation.kind {
             Op if left.given().is_none() => self
                 .expr(right)
                 .and_then(|operand| self.operator(symbol, vec![operand])),
             Op | Like | ILike | Similar => self.infix(symbol, left, right),
             Any | All => {
-                let ((symbol, negated), left, right) = (
-                    quantified(symbol, operation.kind == All),
-                    self.expr(left)?,
-                    self.expr(right)?,
-                );
+                let (symbol, negated) = quantified(symbol, operation.kind == All);
+                let left = self.expr(left)?;
+                let right = self.expr(right)?;
                 Ok(negate_if(
                     operation.kind == All,
                     self.any_element(left, symbol, right, negated)?,
@@ -168,7 +168,8 @@ impl Binder<'_> {
 
     /// Applies an operator to copies of the operands.
     pub(super) fn test(&mut self, symbol: &str, left: &Expr, right: &Expr) -> Result<Expr> {
-        let (left, right) = (self.copy(left)?, self.copy(right)?);
+        let left = self.copy(left)?;
+        let right = self.copy(right)?;
         self.binary(symbol, left, right)
     }
 
@@ -258,11 +259,9 @@ impl Binder<'_> {
     }
 
     fn between(&mut self, value: &Ast, bounds: &[Ast], is_symmetric: bool) -> Result<Expr> {
-        let (value, low, high) = (
-            self.expr(value)?,
-            self.expr(&bounds[0])?,
-            self.expr(&bounds[1])?,
-        );
+        let value = self.expr(value)?;
+        let low = self.expr(&bounds[0])?;
+        let high = self.expr(&bounds[1])?;
         let mut ranges = Vec::new();
         for (low, high) in [(&low, &high), (&high, &low)]
             .into_iter()
@@ -279,10 +278,8 @@ impl Binder<'_> {
     /// As in PostgreSQL, the items that read no column become one array if they have a common type
     /// with the value.
     fn in_list(&mut self, operation: &ast::AExpr) -> Result<Expr> {
-        let (value, items) = (
-            self.expr(&operation.lexpr)?,
-            self.exprs(operation.rexpr.items())?,
-        );
+        let value = self.expr(&operation.lexpr)?;
+        let items = self.exprs(operation.rexpr.items())?;
         let (constants, mut others): (Vec<_>, Vec<_>) = items
             .into_iter()
             .partition(|item| item.columns().is_empty());
@@ -372,7 +369,8 @@ impl Binder<'_> {
         query: &ast::SelectStmt,
         negated: bool,
     ) -> Result<Expr> {
-        let (left, mut selection) = (fields(self.expr(left)?), self.subquery_selection(query)?);
+        let left = fields(self.expr(left)?);
+        let mut selection = self.subquery_selection(query)?;
         let width = left.len();
         if width != selection.items.len() {
             return Err(Error::syntax(format!(
@@ -384,7 +382,8 @@ impl Binder<'_> {
                 }
             )));
         }
-        let (mut operands, mut pairs) = (Vec::new(), Vec::new());
+        let mut operands = Vec::new();
+        let mut pairs = Vec::new();
         for (position, (operand, item)) in left.into_iter().zip(&mut selection.items).enumerate() {
             let value = self.resolve_unknown(item.expr.clone())?;
             let types = self.resolve_operator(symbol, &[operand.ty, value.ty])?.args;
@@ -433,7 +432,8 @@ impl Binder<'_> {
             .iter()
             .find(|known| may_repeat && known.0 == *link)
         {
-            let (earlier, known) = (earlier.location.0, known.clone());
+            let earlier = earlier.location.0;
+            let known = known.clone();
             self.note(|notes| {
                 notes
                     .repeats

@@ -38,11 +38,9 @@ impl Binder<'_> {
     }
 
     fn ordered_set_call(&mut self, call: &ast::FuncCall) -> Result<AggregateCall> {
-        let ((schema, name), direct, keys) = (
-            call.funcname.split()?,
-            call.args.len(),
-            call.agg_order.len(),
-        );
+        let (schema, name) = call.funcname.split()?;
+        let direct = call.args.len();
+        let keys = call.agg_order.len();
         let mut args = self.exprs(
             call.args
                 .iter()

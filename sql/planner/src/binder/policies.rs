@@ -25,7 +25,8 @@ impl Binder<'_> {
         let Some(policies) = self.catalog.policies(table, through_view.as_deref())? else {
             return Ok(None);
         };
-        let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
+        let mut permissive = Vec::new();
+        let mut restrictive = Vec::new();
         for policy in policies
             .iter()
             .filter_map(|object| object.policy())

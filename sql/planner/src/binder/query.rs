@@ -61,7 +61,9 @@ impl Binder<'_> {
 
     /// Adds the select list to the plan.
     pub(super) fn project(&mut self, Selection { plan, items }: Selection) -> Result<Query> {
-        let (available, mut computed, mut columns) = (plan.columns(), Vec::new(), Vec::new());
+        let available = plan.columns();
+        let mut computed = Vec::new();
+        let mut columns = Vec::new();
         for Item { name, expr, .. } in items {
             let expr = self.resolve_unknown(expr)?;
             let mut column = self.describe(name, &expr);
@@ -117,7 +119,8 @@ impl Binder<'_> {
                     ast::SetOperation::Except => SetKind::Except,
                     _ => SetKind::Union,
                 };
-                let (left, right) = (self.selection(left)?, self.selection(right)?);
+                let left = self.selection(left)?;
+                let right = self.selection(right)?;
                 self.set_operation(kind, query.all, left, right)?
             }
             _ if query.values_lists.is_empty() => return self.select(query),
@@ -147,7 +150,8 @@ impl Binder<'_> {
             .iter()
             .map(|row| self.expanded(row.items()))
             .collect::<Result<Vec<_>>>()?;
-        let (mut ids, mut items) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut items = Vec::new();
         for position in 0..row_width(&rows)? {
             let ty = common_type(
                 "VALUES",
@@ -187,20 +191,16 @@ impl Binder<'_> {
             )));
         }
         reject(&[(left.items.is_empty(), "a set operation without columns")])?;
-        let (mut operation, mut items) = (
-            SetOperation {
-                kind,
-                all,
-                columns: Vec::new(),
-                sides: Default::default(),
-            },
-            Vec::new(),
-        );
+        let mut operation = SetOperation {
+            kind,
+            all,
+            columns: Vec::new(),
+            sides: Default::default(),
+        };
+        let mut items = Vec::new();
         for (first, second) in left.items.into_iter().zip(right.items) {
-            let (id, ty) = (
-                self.new_column(),
-                common_type(name, &[first.expr.ty, second.expr.ty])?,
-            );
+            let id = self.new_column();
+            let ty = common_type(name, &[first.expr.ty, second.expr.ty])?;
             if matches!(kind, SetKind::Recursive(_)) && ty != first.expr.ty {
                 let message = format!(
                     "recursive query column \"{}\" has type {} in non-recursive term but type {ty} \

@@ -98,7 +98,8 @@ impl<'a> Binder<'a> {
     /// The routines that a call could mean. Of those that take the same types, only the first on
     /// the search path counts.
     fn candidates(&self, call: &ast::FuncCall, schemas: &[String]) -> Result<Vec<Candidate<'a>>> {
-        let ((qualifier, name), objects) = (call.funcname.split()?, self.catalog.objects());
+        let (qualifier, name) = call.funcname.split()?;
+        let objects = self.catalog.objects();
         if qualifier == Some(OID_SCHEMA) {
             return Ok(Vec::from_iter(
                 name.parse()
@@ -153,7 +154,8 @@ impl<'a> Binder<'a> {
                 false,
             );
         }
-        let ((qualifier, name), objects) = (call.funcname.split()?, self.catalog.objects());
+        let (qualifier, name) = call.funcname.split()?;
+        let objects = self.catalog.objects();
         let sees_builtins = matches!(qualifier, None | Some("pg_catalog" | "information_schema"));
         let mut schemas = if self.is_stored || objects.all().next().is_none() && sees_builtins {
             Vec::new()
@@ -258,10 +260,13 @@ impl<'a> Binder<'a> {
         given: Vec<Expr>,
         element: Option<Type>,
     ) -> Result<Call> {
-        let (routine, mut args, mut outputs) = (candidate.routine, Vec::new(), Vec::new());
+        let routine = candidate.routine;
+        let mut args = Vec::new();
+        let mut outputs = Vec::new();
         let mut given: Vec<_> = candidate.arguments.iter().zip(given).enumerate().collect();
         for (position, parameter) in routine.parameters.iter().enumerate() {
-            let (ty, mut values) = (parameter.ty.instantiate(element)?, Vec::new());
+            let ty = parameter.ty.instantiate(element)?;
+            let mut values = Vec::new();
             for (number, ((_, target), value)) in
                 given.extract_if(.., |(_, ((own, _), _))| *own == position)
             {

@@ -145,7 +145,8 @@ impl Binder<'_> {
                 .expr(&access.arg)
                 .and_then(|value| self.follow(value, &access.indirection)),
             Ast::Store(store) => {
-                let (old, value) = (self.expr(&store.target)?, self.expr(&store.value)?);
+                let old = self.expr(&store.target)?;
+                let value = self.expr(&store.value)?;
                 self.assign_part(
                     old.clone(),
                     (old.ty, sql_types::NO_TYPMOD),
@@ -267,7 +268,8 @@ impl Binder<'_> {
 
     fn case(&mut self, case: &ast::CaseExpr) -> Result<Expr> {
         let build = |binder: &mut Self, operand: &[Expr]| {
-            let (mut tests, mut results) = (Vec::new(), Vec::new());
+            let mut tests = Vec::new();
+            let mut results = Vec::new();
             for ast::CaseWhen {
                 expr: condition,
                 result,
@@ -323,7 +325,8 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         let mut definitions = Vec::new();
         for operand in operands.iter_mut().filter(|operand| operand.is_volatile()) {
-            let (id, ty) = (self.new_column(), operand.ty);
+            let id = self.new_column();
+            let ty = operand.ty;
             definitions.push((id, std::mem::replace(operand, Expr::column(id, ty))));
         }
         let mut body = build(self, &operands)?;
@@ -332,13 +335,11 @@ impl Binder<'_> {
         }
         let columns: std::collections::BTreeMap<_, _> = body.typed_columns().collect();
         body.reposition(&columns.keys().copied().collect::<Vec<_>>());
-        let (args, ty) = (
-            columns
-                .into_iter()
-                .map(|(id, ty)| Expr::column(id, ty))
-                .collect(),
-            body.ty,
-        );
+        let args = columns
+            .into_iter()
+            .map(|(id, ty)| Expr::column(id, ty))
+            .collect();
+        let ty = body.ty;
         let mut expr = Expr::new(ExprKind::Let(Box::new(body)), args, ty);
         expr.inline(&definitions);
         Ok(expr)

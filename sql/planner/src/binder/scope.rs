@@ -83,7 +83,9 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn new(name: String, columns: Vec<Item>, kind: RelationKind) -> Self {
-        let (table, accesses, qualifier) = (None, 0..0, Qualifier::None);
+        let table = None;
+        let accesses = 0..0;
+        let qualifier = Qualifier::None;
         let relation = Relation {
             schema: None,
             name,
@@ -227,7 +229,8 @@ impl Binder<'_> {
 
     /// Allocates columns for a table's row and key. Returns the first one and the table's names.
     pub(super) fn table_scope(&mut self, table: &Table, name: String) -> (ColumnId, Scope) {
-        let (first, access) = (self.columns.len(), self.access(table, AccessKind::Select));
+        let first = self.columns.len();
+        let access = self.access(table, AccessKind::Select);
         let numbered = table.columns.iter().zip(1..);
         self.columns
             .extend(numbered.map(|(column, number)| ColumnInfo {
@@ -392,10 +395,8 @@ impl Binder<'_> {
 
     /// `tableoid` or `ctid`.
     fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Item>> {
-        let (table, key) = (
-            relation.table.as_ref()?,
-            relation.key.map(|id| Expr::column(id, Type::Bytea)),
-        );
+        let table = relation.table.as_ref()?;
+        let key = relation.key.map(|id| Expr::column(id, Type::Bytea));
         let mut source = None;
         let value = match (name, key) {
             ("ctid", Some(key)) => {
@@ -509,7 +510,8 @@ impl Binder<'_> {
                 Type::Record,
             ),
         };
-        let (columns, qualifier) = (relation.columns.clone(), relation.qualifier.clone());
+        let columns = relation.columns.clone();
+        let qualifier = relation.qualifier.clone();
         self.note(|notes| _ = notes.rows.insert(column_key(reference), qualifier));
         let row = Expr::new(
             ExprKind::Row(names),

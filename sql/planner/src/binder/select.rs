@@ -353,10 +353,8 @@ impl Binder<'_> {
             })
             .transpose()
         };
-        let (limit, offset) = (
-            count(&query.limit_count, "LIMIT")?,
-            count(&query.limit_offset, "OFFSET")?,
-        );
+        let limit = count(&query.limit_count, "LIMIT")?;
+        let offset = count(&query.limit_offset, "OFFSET")?;
         if offset.is_some() {
             // The rows that are skipped have their side effects too.
             let mut computed = Vec::new();

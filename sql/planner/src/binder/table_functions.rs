@@ -109,8 +109,9 @@ impl Binder<'_> {
         name: String,
         is_numbered: bool,
     ) -> Result<(Plan, Scope)> {
-        let (mut calls, mut items, mut fields) =
-            (Vec::new(), Vec::new(), Vec::<(ColumnId, Expr)>::new());
+        let mut calls = Vec::new();
+        let mut items = Vec::new();
+        let mut fields = Vec::<(ColumnId, Expr)>::new();
         for (name, call) in named {
             let id = self.new_column();
             if call.ty.is_row() {

@@ -48,7 +48,8 @@ pub(super) struct SimpleView {
 impl Destination {
     /// The position in the table of a column that a statement assigns to.
     pub(super) fn position(&self, target: &ast::ResTarget) -> Result<usize> {
-        let (name, relation) = (&target.name, &self.named.name);
+        let name = &target.name;
+        let relation = &self.named.name;
         let missing = || {
             Error::new(
                 sqlstate::UNDEFINED_COLUMN,
@@ -78,8 +79,8 @@ impl Destination {
         });
         let mut scope = Scope::new(name.to_owned(), items.collect(), RelationKind::Other);
         let relation = &mut scope.relations[0];
-        (relation.schema, relation.table) =
-            (Some(self.named.schema.clone()), Some(self.named.clone()));
+        relation.schema = Some(self.named.schema.clone());
+        relation.table = Some(self.named.clone());
         relation.key = matches!(self.named.kind, TableKind::Table)
             .then_some(first + self.table.key_position());
         scope
@@ -294,11 +295,9 @@ impl Binder<'_> {
         self.keeps_relation = true;
         let query = self.view_query(view)?;
         self.keeps_relation = false;
-        let (mut columns, mut filters, mut plan) = (
-            Vec::from_iter(query.columns.iter().map(|column| column.expr())),
-            Vec::new(),
-            &query.plan,
-        );
+        let mut columns = Vec::from_iter(query.columns.iter().map(|column| column.expr()));
+        let mut filters = Vec::new();
+        let mut plan = &query.plan;
         loop {
             match &plan.node {
                 Node::Map(computed) => columns
@@ -333,11 +332,9 @@ impl Binder<'_> {
         kind: AccessKind,
         is_new: bool,
     ) -> Result<Option<Expr>> {
-        let (scan, view, reads) = (
-            destination.scan(),
-            &destination.through_view,
-            !self.accesses[0].columns.is_empty(),
-        );
+        let scan = destination.scan();
+        let view = &destination.through_view;
+        let reads = !self.accesses[0].columns.is_empty();
         let Some(own) = self.policy(&scan, view.clone(), kind, is_new)? else {
             return Ok(None);
         };

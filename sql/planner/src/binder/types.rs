@@ -94,12 +94,10 @@ fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i3
 }
 
 fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Result<Option<Type>> {
-    let (objects, relation) = (
-        catalog.objects(),
-        catalog
-            .relation(qualifier, name)
-            .filter(|table| table.sequence().is_none()),
-    );
+    let objects = catalog.objects();
+    let relation = catalog
+        .relation(qualifier, name)
+        .filter(|table| table.sequence().is_none());
     for schema in catalog.schemas(qualifier)? {
         if let Some(object) = objects
             .named(name)

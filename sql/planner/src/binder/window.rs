@@ -109,16 +109,14 @@ impl Binder<'_> {
             function: call.function.excluding(exclusion(window.frame_options)),
             ..call
         };
-        let (ty, window) = (
-            call.function.ret,
-            WindowCall {
-                call,
-                partition,
-                order,
-                units,
-                bounds,
-            },
-        );
+        let ty = call.function.ret;
+        let window = WindowCall {
+            call,
+            partition,
+            order,
+            units,
+            bounds,
+        };
         if let Some((id, _)) = self
             .level
             .windows

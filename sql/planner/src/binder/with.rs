@@ -154,10 +154,8 @@ impl Binder<'_> {
     ) -> Result<()> {
         let mut items = Item::from_columns(&query.columns);
         rename(&mut items, &cte.ctename, &cte.aliascolnames)?;
-        let (volatile, correlated) = (
-            query.plan.is_volatile(),
-            !query.plan.outer_columns().is_empty(),
-        );
+        let volatile = query.plan.is_volatile();
+        let correlated = !query.plan.outer_columns().is_empty();
         if is_detached {
             items.iter_mut().for_each(detach);
         }
@@ -194,7 +192,8 @@ impl Binder<'_> {
     /// Binds the statement with column identifiers of its own, because those of its target must
     /// start at zero.
     fn modifying_cte(&mut self, cte: &ast::CommonTableExpr, is_used: bool) -> Result<()> {
-        let (name, visible) = (cte.ctename.clone(), self.ctes.len());
+        let name = cte.ctename.clone();
+        let visible = self.ctes.len();
         let saved = (
             take(&mut self.columns),
             take(&mut self.level),
@@ -238,7 +237,8 @@ impl Binder<'_> {
         cte: &ast::CommonTableExpr,
         query: &ast::SelectStmt,
     ) -> Result<Query> {
-        let (name, position) = (&cte.ctename, self.ctes.len());
+        let name = &cte.ctename;
+        let position = self.ctes.len();
         self.ctes.push(Cte {
             name: name.clone(),
             items: Vec::new(),
@@ -253,7 +253,8 @@ impl Binder<'_> {
             )])?;
             self.define_ctes(query.with_clause.as_ref(), query)?;
             let seed = self.query(left)?;
-            let (id, mut items) = (self.new_column(), Item::from_columns(&seed.columns));
+            let id = self.new_column();
+            let mut items = Item::from_columns(&seed.columns);
             rename(&mut items, name, &cte.aliascolnames)?;
             self.ctes[position] = Cte {
                 name: name.clone(),

@@ -401,14 +401,12 @@ impl Printer<'_> {
         if let [(symbol, other)] = tests {
             return self.infix(operation, symbol, other, place);
         }
-        let (shape, separator) = (
-            Shape::Logical(join),
-            if join == BoolExprType::And {
-                " AND "
-            } else {
-                " OR "
-            },
-        );
+        let shape = Shape::Logical(join);
+        let separator = if join == BoolExprType::And {
+            " AND "
+        } else {
+            " OR "
+        };
         self.enclosed(shape, place, |printer| {
             printer.list(tests, separator, |printer, (symbol, other)| {
                 printer.infix(operation, symbol, other, Place::Left(shape))
@@ -418,7 +416,9 @@ impl Printer<'_> {
 
     fn operation(&mut self, operation: &ast::AExpr, place: Place) -> Result<()> {
         use AExprKind::*;
-        let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, operation.name.name());
+        let left = &operation.lexpr;
+        let right = &operation.rexpr;
+        let symbol = operation.name.name();
         let items = right.items();
         let quantified =
             |printer: &mut Self, is_all: bool, array: &dyn Fn(&mut Self) -> Result<()>| {

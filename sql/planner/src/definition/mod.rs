@@ -345,10 +345,8 @@ fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -
             id, oid, columns, ..
         } => {
             let mut text = object(*oid);
-            let (table, alias) = (
-                style.catalog.relation_by_oid(*oid).unwrap_or_default(),
-                &aliases[id],
-            );
+            let table = style.catalog.relation_by_oid(*oid).unwrap_or_default();
+            let alias = &aliases[id];
             let names = column_aliases(&table, columns, &fixed_names, is_for_binder);
             if is_for_binder || !names.is_empty() || *alias != table.name {
                 text += &format!(" {}", quote_ident(alias));
@@ -418,7 +416,8 @@ fn aliases(pieces: &[Piece], owner: &Table, catalog: &dyn Catalog) -> HashMap<i3
         Piece::Owner => Some(owner.name.clone()),
         _ => None,
     });
-    let (mut taken, mut names) = (HashSet::<String>::from_iter(declared), HashMap::new());
+    let mut taken = HashSet::<String>::from_iter(declared);
+    let mut names = HashMap::new();
     for piece in pieces {
         let Piece::Relation { id, oid, alias, .. } = piece else {
             continue;

@@ -233,10 +233,8 @@ impl Printer<'_> {
                 target.val,
                 Ast::Const(..) | Ast::ColumnRef(_) | Ast::TypeCast(_)
             );
-            let (pieces, is_generated) = (
-                self.capture(|printer| printer.value(&target.val))?,
-                target.location.0 < 0,
-            );
+            let pieces = self.capture(|printer| printer.value(&target.val))?;
+            let is_generated = target.location.0 < 0;
             let label = label
                 .cloned()
                 .or_else(|| (!is_generated).then(|| "?column?".to_owned()));
@@ -462,10 +460,8 @@ impl Printer<'_> {
         let alias = match item {
             Ast::RangeVar(name) => match self.notes.tables.get(&name.location.0) {
                 Some(table) => {
-                    let (id, alias) = (
-                        name.location.0,
-                        name.alias.as_ref().map(|alias| alias.aliasname.clone()),
-                    );
+                    let id = name.location.0;
+                    let alias = name.alias.as_ref().map(|alias| alias.aliasname.clone());
                     let columns = if self.has_fixed_names(id) {
                         table.columns.clone()
                     } else {

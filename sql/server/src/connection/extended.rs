@@ -42,11 +42,9 @@ enum State {
 
 impl Connection {
     pub(super) async fn parse(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, sql, oids) = (
-            body.text()?,
-            body.text()?,
-            body.list(|body| body.i32().map(|oid| oid as u32))?,
-        );
+        let name = body.text()?;
+        let sql = body.text()?;
+        let oids = body.list(|body| body.i32().map(|oid| oid as u32))?;
         body.finish()?;
         let mut types = Vec::with_capacity(oids.len());
         for oid in oids {
@@ -78,12 +76,11 @@ impl Connection {
     }
 
     pub(super) async fn bind(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, statement) = (body.text()?, self.statement(body.text()?)?);
+        let name = body.text()?;
+        let statement = self.statement(body.text()?)?;
         let types = statement.prepared.parameters();
-        let (input, values) = (
-            Formats::parse(&mut body, Some(types.len()))?,
-            body.list(Body::value)?,
-        );
+        let input = Formats::parse(&mut body, Some(types.len()))?;
+        let values = body.list(Body::value)?;
         let formats = Formats::parse(
             &mut body,
             statement.prepared.columns().map(|columns| columns.len()),
@@ -110,10 +107,8 @@ impl Connection {
         if !(0..values.len()).all(is_plain) {
             leave_io_thread().await;
         }
-        let (env, mut budget) = (
-            environment(&self.client.session, types.iter().copied()),
-            self.client.session.memory().budget(),
-        );
+        let env = environment(&self.client.session, types.iter().copied());
+        let mut budget = self.client.session.memory().budget();
         let parameters = values.into_iter().enumerate().map(|(index, value)| {
             let datum = decode_value(value, types[index], input.is_binary(index), &*env);
             let datum =
@@ -159,10 +154,8 @@ impl Connection {
     }
 
     pub(super) async fn execute(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, limit) = (
-            body.text()?,
-            usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0),
-        );
+        let name = body.text()?;
+        let limit = usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0);
         body.finish()?;
         let (name, mut portal) = self
             .portals
@@ -209,7 +202,8 @@ impl Connection {
         limit: Option<usize>,
     ) -> Result<()> {
         let _timer = self.client.time_statement();
-        let (session, prepared) = (&mut self.client.session, &portal.statement.prepared);
+        let session = &mut self.client.session;
+        let prepared = &portal.statement.prepared;
         let result = match limit {
             Some(_) => Box::pin(session.execute_suspendable(prepared, parameters)).await,
             None => session.execute(prepared, parameters).await,
@@ -273,7 +267,8 @@ impl Connection {
                     .await?
             {
                 batch.iter().try_for_each(|row| portal.budget.charge(row))?;
-                (*rows, *rest) = (batch.into(), Some(source));
+                *rows = batch.into();
+                *rest = Some(source);
             } else {
                 break;
             }

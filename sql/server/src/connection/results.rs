@@ -128,7 +128,8 @@ impl Connection {
         formats: &Formats,
     ) -> Result<usize> {
         let env = environment(&self.client.session, columns.iter().map(|column| column.ty));
-        let (mut count, mut body) = (0, Vec::with_capacity(256));
+        let mut count = 0;
+        let mut body = Vec::with_capacity(256);
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len();
             for row in batch {
@@ -154,7 +155,9 @@ impl Connection {
         self.wire.send(&layout.response(CopyInResponse::new))?;
         self.wire.flush().await?;
         let mut decoder = Decoder::new(target.table(), layout, self.client.session.environment());
-        let (mut batch, mut bytes, mut is_done) = (Vec::new(), 0, false);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut is_done = false;
         while !is_done {
             let (kind, message) = self.receive().await?;
             let (data, _budget) = message?;
@@ -197,7 +200,9 @@ impl Connection {
         options: &CopyOptions,
     ) -> Result<String> {
         let layout = Layout::new(columns, options, Direction::To)?;
-        let (env, mut count, mut data) = (self.client.session.environment(), 0, Vec::new());
+        let env = self.client.session.environment();
+        let mut count = 0;
+        let mut data = Vec::new();
         let mut encoder = Encoder::start(&layout, env.memory(), &mut data)?;
         self.wire.send(&layout.response(CopyOutResponse::new))?;
         // Clients expect a message per line, but the binary header in the same message as the first

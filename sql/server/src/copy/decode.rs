@@ -107,7 +107,8 @@ impl Decoder {
         let mut body = Body(&self.input[self.start..]);
         match self.binary_fields(&mut body) {
             Ok(Some(fields)) => {
-                (self.start, self.expects_header) = (self.input.len() - body.0.len(), false);
+                self.start = self.input.len() - body.0.len();
+                self.expects_header = false;
                 self.layout.convert(fields, Datum::from_binary).map(Some)
             }
             Err(truncated) if truncated.code == sqlstate::PROTOCOL_VIOLATION && is_done => {
@@ -128,7 +129,8 @@ impl Decoder {
         if body.0.is_empty() || body.0 == BINARY_TRAILER {
             return Ok(None);
         }
-        let (count, expected) = (body.u16()? as i16, self.layout.columns.len());
+        let count = body.u16()? as i16;
+        let expected = self.layout.columns.len();
         if count as usize != expected {
             return Err(bad_format(&format!(
                 "row field count is {count}, expected {expected}"
@@ -142,8 +144,9 @@ impl Decoder {
 
     fn line_row(&mut self, is_done: bool) -> Result<Option<Row>> {
         while let Some(line) = self.next_line(is_done)? {
-            let (line, layout, env): (_, _, &dyn Env) =
-                (utf8(&self.input[line])?, &self.layout, &*self.env);
+            let line = utf8(&self.input[line])?;
+            let layout = &self.layout;
+            let env: &dyn Env = &*self.env;
             if layout.format == Format::JsonLines {
                 let line = line.trim_start_matches('\u{feff}');
                 if !line.trim_ascii().is_empty() {
@@ -184,11 +187,9 @@ impl Decoder {
 
     /// The position of the next line in the input, without its terminator.
     fn next_line(&mut self, is_done: bool) -> Result<Option<Range<usize>>> {
-        let (quote, escape, input) = (
-            self.layout.quote,
-            self.layout.escape,
-            &self.input[self.start..],
-        );
+        let quote = self.layout.quote;
+        let escape = self.layout.escape;
+        let input = &self.input[self.start..];
         let is_csv = self.layout.format == Format::Csv;
         let newline: &[u8] = loop {
             let rest = &input[self.scanned..];
@@ -266,10 +267,8 @@ impl Layout {
 
     /// The delimiter, quote and escape are ASCII, so the line is only cut between characters.
     fn split<'a>(&self, mut line: &'a str) -> Result<Vec<Field<'a>>> {
-        let (mut fields, is_csv) = (
-            Vec::with_capacity(self.columns.len()),
-            self.format == Format::Csv,
-        );
+        let mut fields = Vec::with_capacity(self.columns.len());
+        let is_csv = self.format == Format::Csv;
         let special = if is_csv { self.quote } else { b'\\' };
         for column in &self.columns {
             if !fields.is_empty() {
@@ -303,7 +302,8 @@ impl Layout {
 
     /// Reads a field of the text format that has a backslash.
     fn escaped_field<'a>(&self, line: &mut &'a str) -> Result<Field<'a>> {
-        let (mut rest, mut value) = (line.as_bytes(), Vec::new());
+        let mut rest = line.as_bytes();
+        let mut value = Vec::new();
         loop {
             let (byte, len) = match *rest {
                 [b'\\'] => (None, 1),
@@ -340,7 +340,8 @@ impl Layout {
 
     /// Reads a CSV field that has a quote.
     fn quoted_field<'a>(&self, line: &mut &'a str, column: &Column) -> Result<Field<'a>> {
-        let (mut value, mut is_quoted) = (Cow::from(""), false);
+        let mut value = Cow::from("");
+        let mut is_quoted = false;
         loop {
             let stop = memchr2(
                 self.quote,

@@ -86,7 +86,8 @@ mod tests {
             let options = [("format", "parquet"), ("compression", compression)]
                 .map(|(name, value)| (name.into(), vec![value.into()]));
             let layout = Layout::new(&columns, &options.to_vec(), Direction::To).unwrap();
-            let (mut writer, mut file) = (Writer::new(&layout, &memory).unwrap(), Vec::new());
+            let mut writer = Writer::new(&layout, &memory).unwrap();
+            let mut file = Vec::new();
             rows.iter()
                 .for_each(|row| writer.write(row, &DefaultEnv, &mut file).unwrap());
             writer.finish(&mut file).unwrap();

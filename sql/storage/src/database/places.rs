@@ -42,10 +42,8 @@ impl Database {
             .await?
             .fields()?;
         let token = token.text()?;
-        let (address, is_local) = (
-            format!("{}-{token}", number.unsigned()?),
-            token == self.0.config.worker_token(),
-        );
+        let address = format!("{}-{token}", number.unsigned()?);
+        let is_local = token == self.0.config.worker_token();
         Ok((
             Worker {
                 group: group.text()?,

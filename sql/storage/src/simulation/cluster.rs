@@ -86,17 +86,16 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Cluster) -> T) -> T {
 }
 
 pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
-    let (groups, crashed, struck, requests) = Default::default();
     CLUSTER.set(Some(Cluster {
-        groups,
+        groups: Default::default(),
         started: Instant::now(),
         bug,
         is_periodic,
         rng: Rng::new(seed),
         has_faults: false,
-        crashed,
-        struck,
-        requests,
+        crashed: Default::default(),
+        struck: Default::default(),
+        requests: Default::default(),
     }));
     tokio::spawn(async {
         loop {
@@ -133,8 +132,9 @@ impl Group {
 
     fn change_leader(&mut self, kept: usize, now: u64) {
         self.sync(kept);
-        (self.leader, self.unsynced, self.term) =
-            (Stores::new(&[SERVICE]), VecDeque::new(), self.term + 1);
+        self.leader = Stores::new(&[SERVICE]);
+        self.unsynced = VecDeque::new();
+        self.term += 1;
         self.quorum
             .snapshot(|_| true)
             .for_each(|(id, chunk)| self.leader.load(&id, &chunk).unwrap());
@@ -199,11 +199,9 @@ impl Cluster {
         if !self.has_faults || self.rng.below(if step.is_some() { 25 } else { 600 }) > 0 {
             return false;
         }
-        let (fault, now, other) = (
-            self.rng.pick(&FAULTS),
-            self.now(),
-            self.rng.below(self.groups.len()),
-        );
+        let fault = self.rng.pick(&FAULTS);
+        let now = self.now();
+        let other = self.rng.below(self.groups.len());
         self.struck.extend(step.map(|step| (step, is_after, fault)));
         let name = if fault == Fault::OtherFailover {
             self.groups.keys().nth(other).unwrap().clone()
@@ -232,11 +230,9 @@ impl Cluster {
             .iter()
             .find(|command| args[0].eq_ignore_ascii_case(command.name.as_bytes()))
             .unwrap();
-        let (now, group, rest) = (
-            self.now(),
-            self.group(&args[1]),
-            Vec::from_iter(args[1..].iter().map(|arg| &arg[..])),
-        );
+        let now = self.now();
+        let group = self.group(&args[1]);
+        let rest = Vec::from_iter(args[1..].iter().map(|arg| &arg[..]));
         let outcome = group.leader.execute(
             &SERVICE,
             command,
@@ -262,7 +258,8 @@ impl Cluster {
             Ok(Outcome::Reply(value)) => convert(value),
             Err(error) => Reply::Error(error.to_string()),
         };
-        let (group, has_quorum) = (&self.groups[&args[1]], self.bug != Some(Bug::NoQuorum));
+        let group = &self.groups[&args[1]];
+        let has_quorum = self.bug != Some(Bug::NoQuorum);
         let waits = if self.is_periodic {
             has_quorum && group.leader.requires_wal_wait()
         } else {
@@ -383,7 +380,8 @@ async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
         &[0, 0, 1, 3]
     })
     .await;
-    let (arrived, term) = (Instant::now(), with(|cluster| cluster.group(&args[1]).term));
+    let arrived = Instant::now();
+    let term = with(|cluster| cluster.group(&args[1]).term);
     let is_leading = || with(|cluster| cluster.group(&args[1]).term == term).then_some(());
     let (reply, position) = loop {
         let can_wait = args.get(HEADER).is_some_and(|arg| arg == "BLOCK")

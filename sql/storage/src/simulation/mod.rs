@@ -78,7 +78,8 @@ fn simulate<T>(
         .unwrap()
         .block_on(async {
             cluster::start(seed, bug, is_periodic);
-            let (database, places) = (open(1), (1..STORES as u16).map(Place));
+            let database = open(1);
+            let places = (1..STORES as u16).map(Place);
             let setup = database.begin(Isolation::ReadCommitted);
             setup
                 .lock_keys(&[key_of(0)], LockMode::Update, LockWait::Block)
@@ -143,11 +144,9 @@ async fn transact(
         Isolation::Serializable,
     ][below(3)];
     // A periodic log may lose a commit in one phase.
-    let (transaction, first, writes) = (
-        database.begin(isolation),
-        below(KEYS),
-        [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)],
-    );
+    let transaction = database.begin(isolation);
+    let first = below(KEYS);
+    let writes = [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)];
     let reads = if writes == 0 || isolation == Isolation::Serializable {
         1 + below(4)
     } else {
@@ -226,22 +225,18 @@ async fn node(node: u64, catalog: u64, history: &History, is_periodic: bool) {
 fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
     let is_periodic = seed.is_multiple_of(3);
     simulate(seed, bug, is_periodic, async |database| {
-        let (catalog, history) = (
-            database
-                .begin(Isolation::ReadCommitted)
-                .catalog_version()
-                .await
-                .unwrap(),
-            History::default(),
-        );
+        let catalog = database
+            .begin(Isolation::ReadCommitted)
+            .catalog_version()
+            .await
+            .unwrap();
+        let history = History::default();
         with(|cluster| cluster.has_faults = true);
         join_all((1..=3).map(|number| node(number, catalog, &history, is_periodic))).await;
         with(|cluster| cluster.has_faults = false);
         // A process that reads no table must be enough to finish every commit.
-        let (observer, keys) = (
-            open(2).begin(Isolation::ReadCommitted),
-            Vec::from_iter((0..KEYS).map(key_of)),
-        );
+        let observer = open(2).begin(Isolation::ReadCommitted);
+        let keys = Vec::from_iter((0..KEYS).map(key_of));
         observer.catalog_version().await.unwrap();
         sleep(Duration::from_secs(25)).await;
         observer.start_statement();
@@ -272,7 +267,8 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
 #[test]
 fn histories_are_strictly_serializable_whichever_party_fails() {
     let seeds = std::env::var("COREWHEEL_SIM_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
-    let (mut commits, mut struck) = (0, BTreeSet::new());
+    let mut commits = 0;
+    let mut struck = BTreeSet::new();
     for seed in 0..seeds.max(40) {
         commits += run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
         with(|cluster| struck.append(&mut cluster.struck));
@@ -383,10 +379,8 @@ fn a_deadlock_across_stores_fails_only_the_younger_transaction() {
             }
             Ok(())
         };
-        let ([older, younger], started) = (
-            [(); 2].map(|()| database.begin(Isolation::ReadCommitted)),
-            Instant::now(),
-        );
+        let [older, younger] = [(); 2].map(|()| database.begin(Isolation::ReadCommitted));
+        let started = Instant::now();
         assert_eq!(
             join(cross(older, [1, 2]), cross(younger, [2, 1])).await,
             (Ok(()), Err(sqlstate::DEADLOCK_DETECTED))

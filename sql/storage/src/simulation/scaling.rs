@@ -99,10 +99,8 @@ async fn session(database: &Database, warehouse: usize, groups: usize) -> Result
         .catalog_version()
         .await?;
     for number in 0..TRANSACTIONS {
-        let (transaction, kind) = (
-            database.begin(Isolation::ReadCommitted),
-            (37 * number + warehouse) % 100,
-        );
+        let transaction = database.begin(Isolation::ReadCommitted);
+        let kind = (37 * number + warehouse) % 100;
         for (row, (statement, owner)) in statements(kind, warehouse, groups * SESSIONS)
             .into_iter()
             .enumerate()
@@ -162,10 +160,8 @@ fn requests(groups: usize) -> f64 {
 
 #[test]
 fn requests_per_transaction_do_not_grow_with_the_cluster() {
-    let (sizes, smallest) = (
-        std::env::var("COREWHEEL_SIM_GROUPS").unwrap_or("4".into()),
-        requests(2),
-    );
+    let sizes = std::env::var("COREWHEEL_SIM_GROUPS").unwrap_or("4".into());
+    let smallest = requests(2);
     for groups in sizes.split(',').map(|groups| groups.parse().unwrap()) {
         assert!(requests(groups) < smallest * 1.1, "{groups} groups");
     }

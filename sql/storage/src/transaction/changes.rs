@@ -97,12 +97,10 @@ impl Transaction {
         since: u64,
         bytes_max: usize,
     ) -> Result<(u64, bool, Option<BTreeSet<Bytes>>)> {
-        let (place, mut keys, mut bytes, mut examined) = (
-            self.0.database.place_of(&range.start),
-            BTreeSet::new(),
-            0,
-            0,
-        );
+        let place = self.0.database.place_of(&range.start);
+        let mut keys = BTreeSet::new();
+        let mut bytes = 0;
+        let mut examined = 0;
         loop {
             let args = Args::default()
                 .arg(&range.start)

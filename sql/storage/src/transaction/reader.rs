@@ -25,10 +25,12 @@ impl Transaction {
             isolation,
         );
         let mut state = reader.state();
-        (state.home.epoch, state.snapshot) = (own.home.epoch, own.snapshot);
-        (state.catalog_version, state.is_reader) = (own.catalog_version, true);
-        (state.writes, state.empty_ranges) =
-            (own.writes.copy_published(), own.empty_ranges.clone());
+        state.home.epoch = own.home.epoch;
+        state.snapshot = own.snapshot;
+        state.catalog_version = own.catalog_version;
+        state.is_reader = true;
+        state.writes = own.writes.copy_published();
+        state.empty_ranges = own.empty_ranges.clone();
         drop(state);
         Ok(reader)
     }
@@ -61,7 +63,8 @@ impl Transaction {
 
     /// Makes the reads of a [`Transaction::reader`] count as this transaction's.
     pub fn adopt_reads(&self, reader: &Transaction) {
-        let (mut own, mut other) = (self.state(), reader.state());
+        let mut own = self.state();
+        let mut other = reader.state();
         other
             .reads
             .take()
@@ -78,8 +81,9 @@ impl Database {
         self.note_distributed();
         let reader = self.begin(Isolation::RepeatableRead);
         let mut state = reader.state();
-        (state.snapshot, state.catalog_version, state.is_reader) =
-            (timestamp, Some(catalog_version), true);
+        state.snapshot = timestamp;
+        state.catalog_version = Some(catalog_version);
+        state.is_reader = true;
         drop(state);
         reader
     }

@@ -21,16 +21,14 @@ impl PackedPage {
         reverse: bool,
         limit: usize,
     ) -> Self {
-        let (rows, mut packed) = (
-            std::iter::from_fn(|| {
-                if reverse {
-                    rows.next_back()
-                } else {
-                    rows.next()
-                }
-            }),
-            Vec::new(),
-        );
+        let rows = std::iter::from_fn(|| {
+            if reverse {
+                rows.next_back()
+            } else {
+                rows.next()
+            }
+        });
+        let mut packed = Vec::new();
         rows.take(limit)
             .flat_map(<[_; 2]>::from)
             .for_each(|bytes| pack(&mut packed, bytes));
@@ -78,7 +76,8 @@ impl Transaction {
     /// Reads any number of keys.
     pub async fn get(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
         self.take_guards().await?;
-        let (mut values, mut missing) = (vec![None; keys.len()], Vec::new());
+        let mut values = vec![None; keys.len()];
+        let mut missing = Vec::new();
         for (index, key) in keys.iter().enumerate() {
             let state = self.open_state()?;
             if let Some(own) = state.writes.get(key, view) {

@@ -80,7 +80,8 @@ impl Interval {
     pub(crate) fn scale(self, op: impl Fn(f64) -> f64) -> Result<Self> {
         let round = |value: f64| (value * 1e6).round_ties_even() / 1e6;
         let int = |value: f64| float_to_int(value).ok_or_else(out_of_range);
-        let (months, days) = (op(self.months.into()), op(self.days.into()));
+        let months = op(self.months.into());
+        let days = op(self.days.into());
         let carried_days = round(months.fract() * 30.0);
         let seconds = round((days.fract() + carried_days - carried_days.trunc()) * 86_400.0);
         let days = days.trunc() + carried_days.trunc() + (seconds / 86_400.0).trunc();
@@ -236,7 +237,8 @@ impl Parts {
                         + i128::from(minutes * MINUTE + micros));
                 unit = Unit::Day;
             } else if let Some((years, months)) = unsigned.split_once('-') {
-                let (years, months) = (years.parse::<u64>().ok()?, months.parse::<u64>().ok()?);
+                let years = years.parse::<u64>().ok()?;
+                let months = months.parse::<u64>().ok()?;
                 self.overflowed |= months > 11;
                 self.months += sign * (i128::from(years) * 12 + i128::from(months));
                 unit = Unit::Month;
@@ -308,7 +310,8 @@ impl Parts {
 impl fmt::Display for Interval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A positive part shows its sign after a negative one.
-        let (mut separator, mut plus) = ("", "");
+        let mut separator = "";
+        let mut plus = "";
         for (count, unit) in [
             (self.months / 12, "year"),
             (self.months % 12, "mon"),
@@ -321,7 +324,8 @@ impl fmt::Display for Interval {
                     if count > 0 { plus } else { "" },
                     if count == 1 { "" } else { "s" }
                 )?;
-                (separator, plus) = (" ", if count < 0 { "+" } else { "" });
+                separator = " ";
+                plus = if count < 0 { "+" } else { "" };
             }
         }
         if self.micros != 0 || separator.is_empty() {

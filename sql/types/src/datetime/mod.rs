@@ -165,7 +165,8 @@ pub(crate) fn format_date(days: i32) -> String {
 }
 
 pub(crate) fn format_time(micros: u64) -> String {
-    let (seconds, fraction) = (micros / SECOND as u64, micros % SECOND as u64);
+    let seconds = micros / SECOND as u64;
+    let fraction = micros % SECOND as u64;
     let text = format!(
         "{:02}:{:02}:{:02}.{fraction:06}",
         seconds / 3600,

@@ -60,10 +60,13 @@ pub fn encode_scaled_key(digits: i64, scale: u8, out: &mut Vec<u8>) {
     if digits == 0 {
         return;
     }
-    let (start, mut rest, mut text) = (out.len(), digits.unsigned_abs(), [0; 20]);
+    let start = out.len();
+    let mut rest = digits.unsigned_abs();
+    let mut text = [0; 20];
     let text = &mut text[..=rest.ilog10() as usize];
     for digit in text.iter_mut().rev() {
-        (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
+        *digit = b'0' + (rest % 10) as u8;
+        rest /= 10;
     }
     int_key(text.len() as i64 - i64::from(scale), out);
     out.extend_from_slice(
@@ -102,8 +105,10 @@ mod tests {
         .into_iter()
         .zip([0, 2, 40].repeat(4))
         {
-            let (number, mut row) = (Numeric::from_scaled(digits.into(), scale), Vec::new());
-            let (mut expected, mut key) = (vec![tag::NUMERIC], Vec::new());
+            let number = Numeric::from_scaled(digits.into(), scale);
+            let mut row = Vec::new();
+            let mut expected = vec![tag::NUMERIC];
+            let mut key = Vec::new();
             numeric_key(&number, &mut expected);
             encode_scaled_key(digits, scale, &mut key);
             assert_eq!(key, expected, "{number}");

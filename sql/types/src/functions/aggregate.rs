@@ -499,7 +499,8 @@ fn exact_moments(c: &Call) -> Result<Datum> {
 }
 
 fn add_exact_moments(c: &Call) -> Result<Datum> {
-    let (a, b) = (unpack(c, 0)?, unpack(c, 1)?);
+    let a = unpack(c, 0)?;
+    let b = unpack(c, 1)?;
     Datum::collect((0..2).map(|index| {
         Ok(a.numeric(index)?
             .add_product(b.numeric(index)?, &1.into())?
@@ -511,8 +512,10 @@ fn exact_variance(c: &Call) -> Result<Datum> {
     let Some(degrees) = degrees_of_freedom(c)? else {
         return Ok(Datum::Null);
     };
-    let (moments, count) = (unpack(c, 0)?, exact(c, 1)?);
-    let (sum, squares) = (moments.numeric(0)?, moments.numeric(1)?);
+    let moments = unpack(c, 0)?;
+    let count = exact(c, 1)?;
+    let sum = moments.numeric(0)?;
+    let squares = moments.numeric(1)?;
     let spread = Numeric::from(0)
         .add_product(&count, squares)?
         .add_product(&sum.neg()?, sum)?;
@@ -539,8 +542,10 @@ fn float_moments(c: &Call) -> Result<Datum> {
 }
 
 fn add_float_moments(c: &Call) -> Result<Datum> {
-    let (a, b) = (unpack(c, 0)?, unpack(c, 1)?);
-    let (count, sum) = (a.float(0)? + b.float(0)?, a.float(1)? + b.float(1)?);
+    let a = unpack(c, 0)?;
+    let b = unpack(c, 1)?;
+    let count = a.float(0)? + b.float(0)?;
+    let sum = a.float(1)? + b.float(1)?;
     let shift = b.float(1)? * count - sum * b.float(0)?;
     let deviations =
         a.float(2)? + b.float(2)? + shift * shift / (count * a.float(0)? * b.float(0)?);

@@ -11,7 +11,8 @@ use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("array_subscript(anyarray, int4...) anyelement", |c| {
-        let (dimensions, items) = (shape(c, 0), items(c, 0));
+        let dimensions = shape(c, 0);
+        let items = items(c, 0);
         let step = |offset: usize, (each, subscript): (&Dimension, &Datum)| {
             Some(offset * each.length + each.position(subscript.as_int()?)?)
         };

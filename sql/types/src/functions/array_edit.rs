@@ -62,13 +62,11 @@ pub(super) fn register(r: &mut Registry) {
         fill,
     );
     r.scalar("trim_array(anyarray, int4) anyarray", |c| {
-        let (first, count) = (
-            shape(c, 0).first().copied().unwrap_or(Dimension {
-                lower: 1,
-                length: 0,
-            }),
-            c.int(1)?,
-        );
+        let first = shape(c, 0).first().copied().unwrap_or(Dimension {
+            lower: 1,
+            length: 0,
+        });
+        let count = c.int(1)?;
         ensure!(
             (0..=first.length as i64).contains(&count),
             ARRAY_SUBSCRIPT_ERROR,
@@ -117,7 +115,8 @@ fn like_vector(c: &Call, index: usize, items: Vec<Datum>) -> Result<Datum> {
 }
 
 fn concatenate(c: &Call) -> Result<Datum> {
-    let (left, right) = (shape(c, 0), shape(c, 1));
+    let left = shape(c, 0);
+    let right = shape(c, 1);
     let (mut dimensions, added) = match (&left[..], &right[..]) {
         (_, []) if !c.args[0].is_null() => return Ok(c.args[0].clone()),
         ([], _) | (_, []) => return Ok(c.args[1].clone()),
@@ -232,7 +231,8 @@ fn slice(c: &Call, bounds: &[(i64, i64)]) -> Result<Datum> {
 
 /// A one-dimensional array grows to hold the values.
 fn assign(c: &Call, values: &[Datum], bounds: &[(i64, i64)]) -> Result<Datum> {
-    let (old, is_slice) = (shape(c, 0), c.function.name.ends_with("slice"));
+    let old = shape(c, 0);
+    let is_slice = c.function.name.ends_with("slice");
     let fits =
         old.is_empty() || bounds.len() == old.len() || (is_slice && bounds.len() < old.len());
     ensure!(

@@ -22,7 +22,8 @@ pub(super) fn register(r: &mut Registry) {
             .into())
     });
     r.scalar("& | #(bit, bit) bit", |c| {
-        let (left, right) = (c.text(0)?, c.text(1)?);
+        let left = c.text(0)?;
+        let right = c.text(1)?;
         ensure!(
             left.len() == right.len(),
             STRING_DATA_LENGTH_MISMATCH,
@@ -42,14 +43,12 @@ pub(super) fn register(r: &mut Registry) {
             .into())
     });
     r.scalar("<< >>(bit, int4) bit", |c| {
-        let (digits, shift) = (
-            c.text(0)?.as_bytes(),
-            if c.function.name == "<<" {
-                c.int(1)?
-            } else {
-                -c.int(1)?
-            },
-        );
+        let digits = c.text(0)?.as_bytes();
+        let shift = if c.function.name == "<<" {
+            c.int(1)?
+        } else {
+            -c.int(1)?
+        };
         let digit = |position: i64| {
             usize::try_from(position + shift)
                 .ok()

@@ -39,7 +39,8 @@ pub(super) fn register(r: &mut Registry) {
         split_part,
     );
     r.scalar("translate(citext, citext, text) text in:citext", |c| {
-        let (from, to) = (text(c, 1), &c.args[2]);
+        let from = text(c, 1);
+        let to = &c.args[2];
         let partial = call(
             c,
             "translate",

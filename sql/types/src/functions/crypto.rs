@@ -72,10 +72,8 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar(
         "uuid_generate_v1 uuid_generate_v1mc() uuid volatile in:uuid-ossp",
         |_| {
-            let (ticks, mut node) = (
-                GREGORIAN_TICKS.saturating_add_signed(crate::now() * 10),
-                rand::random::<[u8; 6]>(),
-            );
+            let ticks = GREGORIAN_TICKS.saturating_add_signed(crate::now() * 10);
+            let mut node = rand::random::<[u8; 6]>();
             node[0] |= 0x03;
             Ok(value(
                 Builder::from_gregorian_timestamp(ticks, rand::random(), &node).into_uuid(),

@@ -80,7 +80,8 @@ pub(super) fn register(r: &mut Registry) {
         Ok(Interval::new(days / 30, days % 30, interval.micros)?.into())
     });
     r.scalar("justify_interval(interval) interval", |c| {
-        let (span, day) = (c.interval(0)?.span(), i128::from(DAY));
+        let span = c.interval(0)?.span();
+        let day = i128::from(DAY);
         Ok(Interval::new(span / day / 30, span / day % 30, span % day)?.into())
     });
     r.scalar(
@@ -125,7 +126,8 @@ fn register_operators(r: &mut Registry) {
         Ok(Interval::from_micros(c.micros(0)? - c.micros(1)?).into())
     });
     r.scalar("-(T, T) interval for timestamp timestamptz", |c| {
-        let (end, start) = (c.micros(0)?, c.micros(1)?);
+        let end = c.micros(0)?;
+        let start = c.micros(1)?;
         ensure!(
             is_finite(end) && is_finite(start),
             DATETIME_FIELD_OVERFLOW,
@@ -271,11 +273,10 @@ fn age(end: i64, start: i64, zone: TimeZone) -> Result<Datum> {
         DATETIME_FIELD_OVERFLOW,
         "timestamp out of range"
     );
-    let ((later, later_time), (earlier, earlier_time)) = (
-        split(zone.to_local(end.max(start))),
-        split(zone.to_local(end.min(start))),
-    );
-    let (later, earlier) = (Civil::from_days(later), Civil::from_days(earlier));
+    let (later, later_time) = split(zone.to_local(end.max(start)));
+    let (earlier, earlier_time) = split(zone.to_local(end.min(start)));
+    let later = Civil::from_days(later);
+    let earlier = Civil::from_days(earlier);
     let (borrowed_days, time) = split(later_time - earlier_time);
     let mut days = later.day - earlier.day + borrowed_days;
     let mut months = (later.year - earlier.year) * 12 + later.month - earlier.month;
@@ -288,7 +289,9 @@ fn age(end: i64, start: i64, zone: TimeZone) -> Result<Datum> {
 }
 
 fn date_bin(c: &Call) -> Result<Datum> {
-    let (stride, value, origin) = (c.interval(0)?, c.micros(1)?, c.micros(2)?);
+    let stride = c.interval(0)?;
+    let value = c.micros(1)?;
+    let origin = c.micros(2)?;
     if !is_finite(value) {
         return Ok(Datum::Timestamp(value));
     }
@@ -313,7 +316,8 @@ fn date_bin(c: &Call) -> Result<Datum> {
 }
 
 fn timestamp_series(c: &Call) -> Result<Rows> {
-    let (step, zone) = (c.interval(2)?, zone(c, 0));
+    let step = c.interval(2)?;
+    let zone = zone(c, 0);
     let values = successors(Some(c.micros(0)), move |previous| {
         Some(step.add_to(*previous.as_ref().ok()?, zone))
     });
@@ -330,7 +334,9 @@ fn seconds_to_micros(seconds: f64) -> Result<i64> {
 }
 
 fn make_date(c: &Call) -> Result<i64> {
-    let (year, month, day) = (c.int(0)?, c.int(1)?, c.int(2)?);
+    let year = c.int(0)?;
+    let month = c.int(1)?;
+    let day = c.int(2)?;
     let days = days_from_civil(year + i64::from(year < 0), month, day).filter(|_| year != 0);
     days.ok_or_else(|| {
         error!(
@@ -341,7 +347,9 @@ fn make_date(c: &Call) -> Result<i64> {
 }
 
 fn make_time(c: &Call, first: usize) -> Result<i64> {
-    let (hour, minute, seconds) = (c.int(first)?, c.int(first + 1)?, c.float(first + 2)?);
+    let hour = c.int(first)?;
+    let minute = c.int(first + 1)?;
+    let seconds = c.float(first + 2)?;
     time_of_day(hour, minute, seconds_to_micros(seconds)?).ok_or_else(|| {
         error!(
             DATETIME_FIELD_OVERFLOW,

@@ -32,7 +32,8 @@ pub(super) fn register(r: &mut Registry) {
         truncate(c, TimeZone::lookup(c.text(2)?)?)
     });
     r.scalar("date_trunc(text, interval) interval", |c| {
-        let (unit, interval) = (unit(c)?, c.interval(1)?);
+        let unit = unit(c)?;
+        let interval = c.interval(1)?;
         Ok(Datum::Interval(match (unit.micros(), unit.months()) {
             (Some(length), _) => Interval {
                 micros: interval.micros / length * length,
@@ -227,7 +228,8 @@ fn truncate(c: &Call, zone: TimeZone) -> Result<Datum> {
     if !is_finite(instant) {
         return Ok(Datum::Timestamp(instant));
     }
-    let (unit, (days, time)) = (unit(c)?, split(zone.to_local(instant)));
+    let unit = unit(c)?;
+    let (days, time) = split(zone.to_local(instant));
     if let Some(length) = unit.micros() {
         return check_timestamp((instant - time % length).into()).map(Datum::Timestamp);
     }

@@ -306,7 +306,8 @@ fn apply(json: &mut Json, path: &[Datum], edit: Edit) -> Result<()> {
 fn assign(c: &Call) -> Result<Datum> {
     check_depth(c.args.len())?;
     let mut document = c.jsonb(0).ok().cloned().unwrap_or(Json::Null);
-    let (mut target, mut is_new) = (&mut document, c.args[0].is_null());
+    let mut target = &mut document;
+    let mut is_new = c.args[0].is_null();
     for index in 2..c.args.len() {
         let step = c.output(index).ok_or_else(|| {
             error!(
@@ -365,7 +366,8 @@ fn assign(c: &Call) -> Result<Datum> {
 
 /// From alternating keys and values, or from an array of each.
 fn object_of_texts(c: &Call) -> Result<Datum> {
-    let (first, shape) = (c.array(0)?, array::dimensions(&c.args[0], c.ty(0)));
+    let first = c.array(0)?;
+    let shape = array::dimensions(&c.args[0], c.ty(0));
     let pairs: Vec<_> = match (c.array(1), &shape[..]) {
         (Ok(values), [] | [_]) if values.len() == first.len() => first.iter().zip(values).collect(),
         (Err(_), [] | [_] | [_, array::Dimension { length: 2, .. }]) if first.len() % 2 == 0 => {

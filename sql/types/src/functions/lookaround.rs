@@ -170,7 +170,8 @@ impl Search<'_> {
         anchor: Option<usize>,
         accept: &mut dyn FnMut(usize) -> bool,
     ) -> Result<bool> {
-        let (nfa, text) = (&expression.nfa, self.text);
+        let nfa = &expression.nfa;
+        let text = self.text;
         let mut visited_at = vec![None; nfa.states().len()];
         let mut current: Vec<StateID> = Vec::new();
         let mut following = Vec::new();

@@ -85,7 +85,8 @@ fn register_integers(r: &mut Registry) {
         fit_integer(gcd(c.int(0)?, c.int(1)?).checked_abs(), c.ret())
     });
     r.scalar("lcm(T, T) T for int4 int8", |c| {
-        let (a, b) = (c.int(0)?, c.int(1)?);
+        let a = c.int(0)?;
+        let b = c.int(1)?;
         let multiple = (i128::from(a) * i128::from(b))
             .checked_div(gcd(a, b).into())
             .unwrap_or(0);
@@ -191,11 +192,10 @@ fn register_floats(r: &mut Registry) {
     r.scalar("ln(float8) float8", |c| logarithm(c, f64::ln));
     r.scalar("log log10(float8) float8", |c| logarithm(c, f64::log10));
     r.scalar("^ pow power(float8, float8) float8", |c| {
-        let (base, power) = (c.float(0)?, c.float(1)?);
-        let (is_undefined, is_complex) = (
-            base == 0.0 && power < 0.0,
-            base < 0.0 && power.floor() < power,
-        );
+        let base = c.float(0)?;
+        let power = c.float(1)?;
+        let is_undefined = base == 0.0 && power < 0.0;
+        let is_complex = base < 0.0 && power.floor() < power;
         ensure!(
             !is_undefined,
             INVALID_ARGUMENT_FOR_POWER_FUNCTION,
@@ -363,7 +363,10 @@ fn round(c: &Call, mode: RoundingMode) -> Result<Datum> {
 }
 
 fn width_bucket(c: &Call) -> Result<Datum> {
-    let (value, start, end, count) = (&c.args[0], &c.args[1], &c.args[2], c.int(3)?);
+    let value = &c.args[0];
+    let start = &c.args[1];
+    let end = &c.args[2];
+    let count = c.int(3)?;
     let is_valid = count > 0
         && start != end
         && !class(value).is_nan()

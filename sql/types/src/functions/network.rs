@@ -8,7 +8,9 @@ use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("<< <<= >> >>= &&(inet, inet) bool", |c| {
-        let (a, b, name) = (arg(c, 0)?, arg(c, 1)?, c.function.name);
+        let a = arg(c, 0)?;
+        let b = arg(c, 1)?;
+        let name = c.function.name;
         let holds =
             (!name.starts_with('<') && a.contains(b)) || (!name.starts_with('>') && b.contains(a));
         Ok((holds && (a.prefix != b.prefix || !matches!(name, "<<" | ">>"))).into())
@@ -49,7 +51,8 @@ pub(super) fn register(r: &mut Registry) {
         .into())
     });
     r.scalar("set_masklen(T, int4) T for inet cidr", |c| {
-        let (own, prefix) = (arg(c, 0)?, c.int(1)?);
+        let own = arg(c, 0)?;
+        let prefix = c.int(1)?;
         ensure!(
             (-1..=own.width.into()).contains(&prefix),
             INVALID_PARAMETER_VALUE,
@@ -103,7 +106,8 @@ pub(super) fn register(r: &mut Registry) {
         .into())
     });
     r.scalar("+ -(inet, int8) inet", |c| {
-        let (own, step) = (arg(c, 0)?, i128::from(c.int(1)?));
+        let own = arg(c, 0)?;
+        let step = i128::from(c.int(1)?);
         let address =
             own.address
                 .checked_add_signed(if c.function.name == "+" { step } else { -step });
@@ -129,7 +133,8 @@ fn arg(c: &Call, index: usize) -> Result<Network> {
 }
 
 fn pair(c: &Call) -> Result<(Network, Network)> {
-    let (a, b) = (arg(c, 0)?, arg(c, 1)?);
+    let a = arg(c, 0)?;
+    let b = arg(c, 1)?;
     ensure!(
         a.width == b.width,
         INVALID_PARAMETER_VALUE,

@@ -68,10 +68,8 @@ pub(super) fn register(r: &mut Registry) {
             })
     });
     r.set("regexp_matches(text, text, text?) _text", |c| {
-        let (text, regex) = (
-            c.text(0)?,
-            Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""))?,
-        );
+        let text = c.text(0)?;
+        let regex = Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""))?;
         Ok(super::array::unnest(Datum::collect(
             regex
                 .matches(text, c.env)
@@ -109,8 +107,10 @@ fn outcome(c: &Call, matched: bool) -> Result<Datum> {
 
 /// On a mismatch only the latest `%` needs to consume more text.
 fn like(c: &Call, text: &str, pattern: &str) -> Result<bool> {
-    let (mut text, mut pattern) = (text.chars(), pattern.chars());
-    let (mut retry, mut progress) = (None, Progress::new(c.env));
+    let mut text = text.chars();
+    let mut pattern = pattern.chars();
+    let mut retry = None;
+    let mut progress = Progress::new(c.env);
     loop {
         progress.step()?;
         let matched = match pattern.next() {
@@ -136,7 +136,8 @@ fn like(c: &Call, text: &str, pattern: &str) -> Result<bool> {
                 return Ok(false);
             };
             start.next();
-            (text, pattern) = (start.clone(), rest.clone());
+            text = start.clone();
+            pattern = rest.clone();
         }
     }
 }
@@ -153,7 +154,9 @@ fn escape_character(c: &Call) -> Result<Option<char>> {
 
 /// Rewrites a pattern to use the backslash as its escape character.
 fn like_escape(c: &Call) -> Result<Datum> {
-    let (escape, mut chars, mut out) = (escape_character(c)?, c.text(0)?.chars(), String::new());
+    let escape = escape_character(c)?;
+    let mut chars = c.text(0)?.chars();
+    let mut out = String::new();
     while let Some(next) = chars.next() {
         match next {
             _ if Some(next) == escape => out.extend(['\\'].into_iter().chain(chars.next())),
@@ -165,7 +168,9 @@ fn like_escape(c: &Call) -> Result<Datum> {
 }
 
 fn similar_to_regex(c: &Call) -> Result<Datum> {
-    let (escape, mut chars, mut out) = (escape_character(c)?, c.text(0)?.chars(), String::new());
+    let escape = escape_character(c)?;
+    let mut chars = c.text(0)?.chars();
+    let mut out = String::new();
     let mut open_brackets = 0;
     while let Some(next) = chars.next() {
         match next {
@@ -219,7 +224,9 @@ fn groups(text: &str, found: &Captures) -> impl Iterator<Item = Datum> {
 }
 
 fn replace(c: &Call) -> Result<Datum> {
-    let (text, mut out, mut copied) = (c.text(0)?, String::new(), 0);
+    let text = c.text(0)?;
+    let mut out = String::new();
+    let mut copied = 0;
     for found in Regex::cached(c.text(1)?, c.optional_text(3).unwrap_or(""))?.matches(text, c.env) {
         let found = found?;
         let Some(whole) = &found[0] else { continue };
@@ -246,7 +253,9 @@ fn replace(c: &Call) -> Result<Datum> {
 
 /// Empty matches do not split at either end, or directly after another match.
 fn split(c: &Call) -> Result<Datum> {
-    let (text, mut parts, mut start) = (c.text(0)?, Vec::<Datum>::new(), 0);
+    let text = c.text(0)?;
+    let mut parts = Vec::<Datum>::new();
+    let mut start = 0;
     for found in global(c)?.matches(text, c.env) {
         if let Some(span) = found?[0]
             .take()

@@ -241,7 +241,8 @@ fn accepts(overload: &Overload, args: &[Type]) -> bool {
 
 /// The type that the polymorphic parameters stand for, if the arguments determine it.
 fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
-    let (mut identical, mut compatible) = (Vec::new(), Vec::new());
+    let mut identical = Vec::new();
+    let mut compatible = Vec::new();
     for (index, &ty) in args.iter().enumerate() {
         match overload.parameter(index) {
             Parameter::Element | Parameter::NonArray | Parameter::Enum if ty != Type::Unknown => {

@@ -21,7 +21,8 @@ pub(super) fn register(r: &mut Registry) {
         "to_tsquery plainto_tsquery phraseto_tsquery websearch_to_tsquery(regconfig, text) tsquery;
         to_tsquery plainto_tsquery phraseto_tsquery websearch_to_tsquery(text) tsquery stable",
         |c| {
-            let (text, configuration) = (c.text(c.args.len() - 1)?, configuration(c)?);
+            let text = c.text(c.args.len() - 1)?;
+            let configuration = configuration(c)?;
             stored(match c.function.name {
                 "to_tsquery" => Query::parse(text, Some(configuration)),
                 "websearch_to_tsquery" => Query::of_web_search(text, configuration),
@@ -152,7 +153,8 @@ fn configuration(c: &Call) -> Result<Configuration> {
 
 /// A `tsvector`, or the words of a text or of the strings in a JSON document.
 fn document(c: &Call, index: usize) -> Result<Vector> {
-    let (mut vector, mut offset) = (Vector::default(), 0);
+    let mut vector = Vector::default();
+    let mut offset = 0;
     let mut pending = match c.ty(index) {
         Type::TsVector => return Vector::parse(c.text(index)?),
         Type::Jsonb => vec![c.jsonb(index)?],
@@ -196,7 +198,8 @@ fn edited(c: &Call, edit: impl FnOnce(&mut Vector)) -> Result<Datum> {
 }
 
 fn ranked(c: &Call) -> Result<Datum> {
-    let (mut weights, first) = (DEFAULT_WEIGHTS, usize::from(c.ty(0) != Type::TsVector));
+    let mut weights = DEFAULT_WEIGHTS;
+    let first = usize::from(c.ty(0) != Type::TsVector);
     if let Ok(given) = c.array(0) {
         ensure!(
             given.len() >= 4,

@@ -97,7 +97,8 @@ fn register_inspection(r: &mut Registry) {
         Ok(slice(c.text(0)?, range(c.int(1)?, c.optional_int(2))?).into())
     });
     r.scalar("left(text, int4) text", |c| {
-        let (text, count) = (c.text(0)?, c.int(1)?);
+        let text = c.text(0)?;
+        let count = c.int(1)?;
         Ok(slice(
             text,
             0..if count < 0 {
@@ -109,7 +110,8 @@ fn register_inspection(r: &mut Registry) {
         .into())
     });
     r.scalar("right(text, int4) text", |c| {
-        let (text, count) = (c.text(0)?, c.int(1)?);
+        let text = c.text(0)?;
+        let count = c.int(1)?;
         Ok(slice(
             text,
             if count < 0 {
@@ -121,7 +123,8 @@ fn register_inspection(r: &mut Registry) {
         .into())
     });
     r.scalar("split_part(text, text, int4) text", |c| {
-        let (mut parts, position) = (split(c.text(0)?, c.text(1)?), c.int(2)?);
+        let mut parts = split(c.text(0)?, c.text(1)?);
+        let position = c.int(2)?;
         ensure!(
             position != 0,
             INVALID_PARAMETER_VALUE,
@@ -188,7 +191,8 @@ fn register_editing(r: &mut Registry) {
         Ok(join(split(c.text(0)?, c.text(1)?), c.text(2)?)?.into())
     });
     r.scalar("translate(text, text, text) text", |c| {
-        let (mut map, mut replacements) = (HashMap::new(), c.text(2)?.chars());
+        let mut map = HashMap::new();
+        let mut replacements = c.text(2)?.chars();
         for character in c.text(1)?.chars() {
             map.entry(character).or_insert(replacements.next());
         }
@@ -199,11 +203,11 @@ fn register_editing(r: &mut Registry) {
             .into())
     });
     r.scalar("overlay(text, text, int4, int4?) text", |c| {
-        let (text, insert, start) = (c.text(0)?, c.text(1)?, c.int(2)?);
-        let (head, end) = (
-            range(1, Some(start - 1))?,
-            start + c.optional_int(3).unwrap_or(length(insert)),
-        );
+        let text = c.text(0)?;
+        let insert = c.text(1)?;
+        let start = c.int(2)?;
+        let head = range(1, Some(start - 1))?;
+        let end = start + c.optional_int(3).unwrap_or(length(insert));
         fit_integer(Some(end), Type::Int4)?;
         Ok([slice(text, head), insert, slice(text, range(end, None)?)]
             .concat()
@@ -216,7 +220,8 @@ fn register_bytes(r: &mut Registry) {
         Ok([c.bytes(0)?, c.bytes(1)?].concat()[..].into())
     });
     r.scalar("substr substring(bytea, int4, int4?) bytea", |c| {
-        let (bytes, range) = (c.bytes(0)?, range(c.int(1)?, c.optional_int(2))?);
+        let bytes = c.bytes(0)?;
+        let range = range(c.int(1)?, c.optional_int(2))?;
         let clamp = |index: i64| index.clamp(0, bytes.len() as i64) as usize;
         Ok(bytes[clamp(range.start)..clamp(range.end)].into())
     });
@@ -334,10 +339,8 @@ fn trimmed(c: &Call) -> impl Fn(char) -> bool {
 }
 
 fn padding(c: &Call) -> Result<String> {
-    let (fill, count) = (
-        c.optional_text(2).unwrap_or(" "),
-        c.int(1)? - length(c.text(0)?),
-    );
+    let fill = c.optional_text(2).unwrap_or(" ");
+    let count = c.int(1)? - length(c.text(0)?);
     let period = length(fill).max(1);
     Ok(repeat(fill, count / period)? + slice(fill, 0..count % period))
 }
@@ -352,7 +355,8 @@ fn format(c: &Call) -> Result<Datum> {
         return Ok(Datum::Null);
     };
     let invalid = || error!(INVALID_PARAMETER_VALUE, "invalid format() type specifier");
-    let (mut out, mut index) = (String::new(), 0);
+    let mut out = String::new();
+    let mut index = 0;
     while let Some((literal, tail)) = rest.split_once('%') {
         out.push_str(literal);
         let (options, tail) = tail.split_at(

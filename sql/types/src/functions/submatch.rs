@@ -183,10 +183,8 @@ impl Compiler<'_> {
         }: Node,
         rest: &str,
     ) -> Result<Part> {
-        let (automaton, rest) = (
-            self.automaton(&pattern, Direction::Forward)?,
-            self.automaton(rest, Direction::Reverse)?,
-        );
+        let automaton = self.automaton(&pattern, Direction::Forward)?;
+        let rest = self.automaton(rest, Direction::Reverse)?;
         Ok(Part {
             automaton,
             rest,
@@ -237,7 +235,8 @@ impl Compiler<'_> {
 
     /// Adjacent atoms without groups count as one part, unless their preferences conflict.
     fn branch(&mut self) -> Result<Node> {
-        let (mut nodes, mut run) = (Vec::new(), Node::default());
+        let mut nodes = Vec::new();
+        let mut run = Node::default();
         while let Some(token) = self
             .tokens
             .next_if(|token| !matches!(token.as_str(), "|" | ")"))
@@ -262,7 +261,8 @@ impl Compiler<'_> {
             .pop_if(|node| !last.has_groups() && !node.has_groups())
             .is_some()
         {}
-        let (mut parts, mut rest) = (Vec::new(), &*pattern);
+        let mut parts = Vec::new();
+        let mut rest = &*pattern;
         for node in nodes {
             rest = &rest[node.pattern.len()..];
             parts.push(self.part(node, rest)?);
@@ -287,7 +287,8 @@ impl Compiler<'_> {
             });
         }
         self.groups += usize::from(token == "(");
-        let (group, inner) = (self.groups, self.alternation()?);
+        let group = self.groups;
+        let inner = self.alternation()?;
         self.tokens.next();
         let division = if token == "(" {
             Division::Group(group, inner.division.into())
@@ -319,15 +320,11 @@ impl Compiler<'_> {
             text.parse::<usize>()
                 .map_err(|_| invalid("invalid repetition count(s)"))
         };
-        let (min, max) = (
-            count(min)?,
-            (!max.is_empty()).then(|| count(max)).transpose()?,
-        );
+        let min = count(min)?;
+        let max = (!max.is_empty()).then(|| count(max)).transpose()?;
         let lazy = bounds.contains(',').then(|| token[1..].ends_with('?'));
-        let (pattern, preference) = (
-            format!("{}{token}", atom.pattern),
-            Preference { lazy, mixed: false }.then(atom.preference),
-        );
+        let pattern = format!("{}{token}", atom.pattern);
+        let preference = Preference { lazy, mixed: false }.then(atom.preference);
         let division = match (min, max) {
             (_, Some(0)) => return Ok(Node::default()),
             _ if !atom.has_groups() => Division::None,
@@ -379,7 +376,8 @@ impl Search<'_> {
         span: Span,
         mut found: impl FnMut(usize) -> bool,
     ) -> Result<()> {
-        let (cache, is_reverse) = (&mut *cache.borrow_mut(), dfa.get_nfa().is_reverse());
+        let cache = &mut *cache.borrow_mut();
+        let is_reverse = dfa.get_nfa().is_reverse();
         let input = Input::new(self.text)
             .range(span.clone())
             .anchored(Anchored::Yes);

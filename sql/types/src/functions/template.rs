@@ -70,7 +70,9 @@ enum Token<'a> {
 }
 
 fn tokenize(mut rest: &str) -> Result<Vec<Token<'_>>> {
-    let (mut tokens, mut quoted, mut padded) = (Vec::new(), false, true);
+    let mut tokens = Vec::new();
+    let mut quoted = false;
+    let mut padded = true;
     while let Some(next) = rest.chars().next() {
         let starts_here = |pattern: &&str| {
             rest.starts_with(pattern) || rest.starts_with(&pattern.to_ascii_lowercase())
@@ -87,7 +89,8 @@ fn tokenize(mut rest: &str) -> Result<Vec<Token<'_>>> {
             (None, '"') => quoted = !quoted,
             (None, _) => tokens.push(Token::Literal(next)),
         }
-        (rest, padded) = (tail, pattern != Some("FM"));
+        rest = tail;
+        padded = pattern != Some("FM");
     }
     Ok(tokens)
 }
@@ -116,10 +119,8 @@ fn format_field(c: &Call, spelling: &str, padded: bool) -> Result<String> {
             if padded { width } else { 0 }
         )
     };
-    let (month, weekday) = (
-        MONTHS[field(Unit::Month) as usize - 1],
-        WEEKDAYS[field(Unit::DayOfWeek) as usize],
-    );
+    let month = MONTHS[field(Unit::Month) as usize - 1];
+    let weekday = WEEKDAYS[field(Unit::DayOfWeek) as usize];
     Ok(match spelling.to_ascii_uppercase().as_str() {
         "YYYY" => number(field(Unit::Year).abs(), 4),
         "YYY" | "YY" | "Y" => number(
@@ -169,8 +170,10 @@ fn match_case(word: &str, spelling: &str) -> String {
 
 /// Returns the date and the time. Fields after the end of the input get their lowest value.
 fn parse(c: &Call) -> Result<(i64, i64)> {
-    let (text, tokens) = (c.text(0)?, tokenize(template(c)?)?);
-    let (mut rest, mut fields) = (text, HashMap::new());
+    let text = c.text(0)?;
+    let tokens = tokenize(template(c)?)?;
+    let mut rest = text;
+    let mut fields = HashMap::new();
     for (index, token) in tokens.iter().enumerate() {
         match *token {
             _ if rest.is_empty() => break,

@@ -55,10 +55,8 @@ fn score(c: &Call) -> Result<(&'static str, f32)> {
         "%>>" | "<->>>" => ("strict_word_similarity", 1),
         _ => ("similarity", 0),
     };
-    let (wanted, text) = (
-        HashSet::<Trigram>::from_iter(words(c.text(first)?)?.concat()),
-        words(c.text(1 - first)?)?,
-    );
+    let wanted = HashSet::<Trigram>::from_iter(words(c.text(first)?)?.concat());
+    let text = words(c.text(1 - first)?)?;
     // The best stretch of these units counts.
     let units = match measure {
         "similarity" => vec![text.concat()],
@@ -69,11 +67,13 @@ fn score(c: &Call) -> Result<(&'static str, f32)> {
             .collect(),
         _ => text,
     };
-    let (mut best, mut progress) = (0f32, Progress::new(c.env));
+    let mut best = 0f32;
+    let mut progress = Progress::new(c.env);
     for start in (0..units.len())
         .filter(|start| units[*start].iter().any(|trigram| wanted.contains(trigram)))
     {
-        let (mut seen, mut shared) = (HashSet::new(), 0);
+        let mut seen = HashSet::new();
+        let mut shared = 0;
         for unit in &units[start..] {
             progress.step()?;
             shared += unit

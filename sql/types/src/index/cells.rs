@@ -93,10 +93,8 @@ pub(super) fn interval_search(
     operand: &Datum,
     [ty, operand_type]: [Type; 2],
 ) -> Result<Search> {
-    let (width, empty) = (
-        width(ty),
-        matches!(operator, "<@" | "=").then(|| [vec![EMPTY], vec![EMPTY]]),
-    );
+    let width = width(ty);
+    let empty = matches!(operator, "<@" | "=").then(|| [vec![EMPTY], vec![EMPTY]]);
     let Some([first, last]) = interval(operand, operand_type)? else {
         return Ok(if operator == "@>" {
             Search::Everything
@@ -126,18 +124,17 @@ pub(super) fn interval_search(
 /// overlap therefore conflict. With `is_exact`, others do so only if they are numerics that share a
 /// position; otherwise there are fewer nodes, and near neighbors conflict too.
 pub fn lock_cells(value: &Datum, ty: Type, is_exact: bool) -> Result<BTreeMap<Term, bool>> {
-    let (mut cells, width) = (BTreeMap::new(), width(ty));
+    let mut cells = BTreeMap::new();
+    let width = width(ty);
     let Some([first, last]) = interval(value, ty)? else {
         return Ok(cells);
     };
-    let (finest, mut pending) = (
-        if is_exact {
-            0
-        } else {
-            level(last - first).saturating_sub(1)
-        },
-        vec![(width / 2, 0)],
-    );
+    let finest = if is_exact {
+        0
+    } else {
+        level(last - first).saturating_sub(1)
+    };
+    let mut pending = vec![(width / 2, 0)];
     while let Some((level, start)) = pending.pop() {
         let end = start + reach(level);
         if start <= last && first <= end {
@@ -174,7 +171,8 @@ fn z_order(point: [u64; 2]) -> u128 {
 pub(super) fn plane_term(value: &Datum) -> Term {
     let Rectangle { low, high } = Rectangle::of(value);
     let Rectangle { low, high } = Rectangle::new(low, high);
-    let (low, high) = (low.map(coordinate), high.map(coordinate));
+    let low = low.map(coordinate);
+    let high = high.map(coordinate);
     term(
         level(
             high[0]
@@ -191,14 +189,18 @@ pub(super) fn plane_search(operator: &str, operand: &Datum, ty: Type) -> Search 
     let Rectangle { low, high } = Rectangle::of(operand);
     // The intersection of boxes that almost touch has its corners swapped.
     let Rectangle { low, high } = Rectangle::new(low, high);
-    let (mut low, mut high) = (
-        low.map(|at| coordinate(at - 2.0 * EPSILON)),
-        high.map(|at| coordinate(at + 2.0 * EPSILON)),
-    );
+    let mut low = low.map(|at| coordinate(at - 2.0 * EPSILON));
+    let mut high = high.map(|at| coordinate(at + 2.0 * EPSILON));
     let axis = usize::from(operator.contains('|'));
     match operator.trim_matches('|') {
-        "<<" | "&<" => (low, high[1 - axis]) = ([0; 2], u64::MAX),
-        ">>" | "&>" => (high, low[1 - axis]) = ([u64::MAX; 2], 0),
+        "<<" | "&<" => {
+            low = [0; 2];
+            high[1 - axis] = u64::MAX;
+        }
+        ">>" | "&>" => {
+            high = [u64::MAX; 2];
+            low[1 - axis] = 0;
+        }
         _ => {}
     }
     let levels = 0..=if ty == Type::Point { 0 } else { 32 };

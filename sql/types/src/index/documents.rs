@@ -32,9 +32,10 @@ pub(super) fn array_search(operator: &str, operand: &Datum) -> Search {
 /// For `?`, the strings of a top-level array count as keys, and so does a document that is a
 /// string.
 pub(super) fn json_terms(document: &Datum, with_keys: bool) -> BTreeSet<Term> {
-    let (mut terms, Datum::Jsonb(json)) = (BTreeSet::new(), document) else {
+    let Datum::Jsonb(json) = document else {
         return BTreeSet::new();
     };
+    let mut terms = BTreeSet::new();
     add_paths(json, 0, &mut terms);
     if let (Json::Object(members), true) = (&**json, with_keys) {
         terms.extend(members.iter().map(|(key, _)| string_term(key)));

@@ -98,7 +98,8 @@ impl OperatorClass {
         declared: Option<&str>,
         ty: Type,
     ) -> Result<(Self, Option<&'static str>)> {
-        let (ty, is_spatial) = (ty.base(), matches!(method, "gist" | "spgist"));
+        let ty = ty.base();
+        let is_spatial = matches!(method, "gist" | "spgist");
         let default = match (method, ty) {
             ("hash", _) if ty.is_ordered() => Some((Self::Hash, None)),
             ("gin", Type::Array(_)) if ty.is_ordered() => Some((Self::Array, None)),

@@ -74,7 +74,9 @@ pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> 
 /// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the
 /// pattern shows that it starts or ends.
 fn pattern_terms(pattern: &str) -> BTreeSet<Term> {
-    let (mut terms, mut word, mut bytes) = (BTreeSet::new(), b"  ".to_vec(), pattern.bytes());
+    let mut terms = BTreeSet::new();
+    let mut word = b"  ".to_vec();
+    let mut bytes = pattern.bytes();
     loop {
         let next = bytes.next();
         let is_wildcard = matches!(next, Some(b'%' | b'_'));

@@ -171,7 +171,8 @@ impl Numeric {
         unsigned
             .first()
             .filter(|first| first.is_ascii_digit() && unsigned.len() <= 18)?;
-        let (mut digits, mut scale) = (0_i64, None);
+        let mut digits = 0_i64;
+        let mut scale = None;
         for (position, byte) in unsigned.iter().enumerate() {
             match byte {
                 b'0'..=b'9' => digits = digits * 10 + i64::from(byte - b'0'),
@@ -323,7 +324,8 @@ impl Numeric {
         let (Finite(a), Finite(b)) = (self, other) else {
             return Self::from_float(self.class() / other.class(), 1);
         };
-        let ((weight_a, first_a), (weight_b, first_b)) = (leading_group(a), leading_group(b));
+        let (weight_a, first_a) = leading_group(a);
+        let (weight_b, first_b) = leading_group(b);
         let weight = weight_a - weight_b - i64::from(first_a <= first_b);
         let scale = inexact_scale(4 * weight, self.scale().max(other.scale()));
         rounded(&quotient(a, b, scale + 1)?, scale)

@@ -35,7 +35,8 @@ fn ln(x: &BigDecimal, scale: i64) -> Result<BigDecimal> {
         let root = (0..REDUCTIONS).fold(mantissa, |root, _| (root * &one).sqrt());
         let mut power = (&root - &one) * &one / (&root + &one);
         let square = &power * &power / &one;
-        let (mut sum, mut divisor) = (BigInt::ZERO, 1u32);
+        let mut sum = BigInt::ZERO;
+        let mut divisor = 1u32;
         while !power.is_zero() {
             sum += &power / divisor;
             power = power * &square / &one;
@@ -57,15 +58,19 @@ fn ln(x: &BigDecimal, scale: i64) -> Result<BigDecimal> {
 fn exp(x: &BigDecimal, estimate: f64, scale: i64) -> Result<Numeric> {
     let round =
         |value: BigDecimal, scale: i64| value.with_scale_round(scale.max(0), RoundingMode::HalfUp);
-    let (mut reduced, mut halvings) = (x.clone(), 0);
+    let mut reduced = x.clone();
+    let mut halvings = 0;
     while estimate.abs() > 0.01 * 2f64.powi(halvings) {
-        (reduced, halvings) = (reduced.half(), halvings + 1);
+        reduced = reduced.half();
+        halvings += 1;
     }
     let digits = (1 + (estimate * LOG10_E) as i64 + scale + (f64::from(halvings) * LOG10_2) as i64)
         .max(0)
         + 8;
     let reduced = round(reduced, digits + GUARD_DIGITS);
-    let (mut sum, mut term, mut index) = (BigDecimal::from(1), reduced.clone(), 1u32);
+    let mut sum = BigDecimal::from(1);
+    let mut term = reduced.clone();
+    let mut index = 1u32;
     while !term.is_zero() {
         sum += &term;
         index += 1;

@@ -103,9 +103,11 @@ pub(crate) fn headline(
     options: &str,
     env: &dyn Env,
 ) -> Result<String> {
-    let (options, terms, mut progress) =
-        (Options::parse(options)?, query.terms(), Progress::new(env));
-    let (words, mut matches) = (Vec::from_iter(word_ranges(text)), Vec::new());
+    let options = Options::parse(options)?;
+    let terms = query.terms();
+    let mut progress = Progress::new(env);
+    let words = Vec::from_iter(word_ranges(text));
+    let mut matches = Vec::new();
     for word in &words {
         progress.step()?;
         let lexeme = configuration

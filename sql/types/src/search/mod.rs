@@ -16,7 +16,8 @@ pub(crate) use self::words::Configuration;
 /// after it.
 fn split_word<'a>(text: &'a str, stops: &str) -> Option<(String, &'a str)> {
     let quoted = text.starts_with('\'');
-    let (mut chars, mut word) = (text[usize::from(quoted)..].chars(), String::new());
+    let mut chars = text[usize::from(quoted)..].chars();
+    let mut word = String::new();
     let rest = loop {
         let rest = chars.as_str();
         match chars.next() {

@@ -120,7 +120,9 @@ impl Query {
 
     /// The syntax of search engines: quoted phrases, `or` and `-`. No text is invalid.
     pub(crate) fn of_web_search(text: &str, configuration: Configuration) -> Result<Self> {
-        let (mut any, mut all, mut rest) = (Self::Empty, Self::Empty, text);
+        let mut any = Self::Empty;
+        let mut all = Self::Empty;
+        let mut rest = text;
         loop {
             rest =
                 rest.trim_start_matches(|c: char| c.is_ascii_whitespace() || "!&|()<".contains(c));
@@ -313,10 +315,8 @@ impl Query {
                         .map(|at| at + shift)
                         .collect::<BTreeSet<_>>()
                 };
-                let (lefts, rights) = (
-                    shifted(&left, width - left.width),
-                    shifted(&right, right_shift),
-                );
+                let lefts = shifted(&left, width - left.width);
+                let rights = shifted(&right, right_shift);
                 let combine = |a: bool, b: bool| {
                     if *operator == Operator::Or {
                         a || b

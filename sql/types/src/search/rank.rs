@@ -18,7 +18,8 @@ pub(crate) fn rank(
     options: i64,
     env: &dyn Env,
 ) -> Result<f32> {
-    let (mut terms, unpositioned) = (query.terms(), Occurrences::from([(POSITION_MAX, 0)]));
+    let mut terms = query.terms();
+    let unpositioned = Occurrences::from([(POSITION_MAX, 0)]);
     terms.sort();
     terms.dedup_by_key(|term| &term.word);
     if terms.is_empty() || document.0.is_empty() {
@@ -119,7 +120,9 @@ pub(crate) fn rank_by_cover(
                 (found[first].0..=found[last].0).contains(&at)
             })
     };
-    let (mut score, mut start, mut middles) = (0.0, 0, Vec::new());
+    let mut score = 0.0;
+    let mut start = 0;
+    let mut middles = Vec::new();
     while let Some(last) = (start..found.len()).find(|last| covers(start, *last)) {
         env.check_interrupt()?;
         let first = (start..=last)
@@ -150,14 +153,12 @@ pub(crate) fn rank_by_cover(
 }
 
 fn normalize(score: f64, document: &Vector, options: i64, log: fn(f64) -> f64) -> f64 {
-    let (words, distinct) = (
-        document
-            .0
-            .values()
-            .map(|found| found.len().max(1))
-            .sum::<usize>() as f64,
-        document.0.len() as f64,
-    );
+    let words = document
+        .0
+        .values()
+        .map(|found| found.len().max(1))
+        .sum::<usize>() as f64;
+    let distinct = document.0.len() as f64;
     let divisors = [
         (1, log(words + 1.0)),
         (2, words),

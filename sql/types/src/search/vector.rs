@@ -30,7 +30,8 @@ pub(crate) fn parse_weight(letter: char) -> Option<u8> {
 impl Vector {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let invalid = || error!(SYNTAX_ERROR, "syntax error in tsvector: \"{text}\"");
-        let (mut vector, mut rest) = (Self::default(), text.trim_ascii_start());
+        let mut vector = Self::default();
+        let mut rest = text.trim_ascii_start();
         while !rest.is_empty() {
             let (word, tail) = split_word(rest, ":").ok_or_else(invalid)?;
             let (list, tail) = tail.split_at(if tail.starts_with(':') {

@@ -99,7 +99,8 @@ fn bind_checks(catalog: &Catalog, table: &Table) -> Result<Vec<(String, Expr)>> 
 
 impl Rules {
     pub(crate) fn compile(catalog: &Catalog, table: Arc<Table>) -> Result<Self> {
-        let (mut generated, options) = (Vec::new(), catalog.objects().options(table.oid));
+        let mut generated = Vec::new();
+        let options = catalog.objects().options(table.oid);
         for (position, column) in table.visible_columns() {
             if let Some(text) = &column.generated {
                 generated.push((

@@ -65,10 +65,8 @@ impl Definition {
             return Err(Error::internal("a view has no query"));
         };
         query.plan.nodes().try_for_each(check_node)?;
-        let (mut plan, mut outputs) = (
-            &query.plan,
-            Vec::from_iter(query.columns.iter().map(OutputColumn::expr)),
-        );
+        let mut plan = &query.plan;
+        let mut outputs = Vec::from_iter(query.columns.iter().map(OutputColumn::expr));
         if let Node::Map(columns) = &plan.node {
             outputs.iter_mut().for_each(|output| output.inline(columns));
             plan = &plan.inputs[0];
@@ -84,7 +82,8 @@ impl Definition {
             ],
         ) = (&plan.node, &plan.inputs[..])
         {
-            (having, plan) = (Some(condition.clone()), input);
+            having = Some(condition.clone());
+            plan = input;
         }
         let grouping = if let Node::Aggregate(keys, calls) = &plan.node {
             Some((keys, calls))
@@ -99,7 +98,8 @@ impl Definition {
             return refuse("GROUPING or a subquery");
         };
         check_source(catalog, &scan.table, &bound.accesses)?;
-        let (mut keys, mut calls): (Vec<Expr>, Vec<AggregateCall>) = Default::default();
+        let mut keys: Vec<Expr> = Vec::new();
+        let mut calls: Vec<AggregateCall> = Vec::new();
         if let Some((grouped, aggregates)) = grouping {
             let layout: Vec<ColumnId> = grouped
                 .iter()
@@ -126,7 +126,8 @@ impl Definition {
             .chain(&mut keys)
             .chain(calls.iter_mut().flat_map(call_operands))
             .for_each(|expr| to_positions(expr, scan));
-        let (source, is_grouped) = (scan.table.clone(), grouping.is_some());
+        let source = scan.table.clone();
+        let is_grouped = grouping.is_some();
         Ok(Self {
             view,
             source,

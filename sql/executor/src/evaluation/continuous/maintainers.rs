@@ -66,7 +66,8 @@ impl Maintainers {
         if version.is_some() && version <= own.version {
             return;
         }
-        (own.version, own.is_requested) = (version, true);
+        own.version = version;
+        own.is_requested = true;
         if !std::mem::replace(&mut own.is_running, true) {
             (instance.callbacks.spawn_maintainer)(instance, store, database);
         }
@@ -75,15 +76,11 @@ impl Maintainers {
     /// Starts a maintainer when the transaction that has populated a view ends, even if its session
     /// then leaves.
     pub(crate) fn start_after(context: &Context, view: Oid, pin: HistoryPin) {
-        let (instance, store) = (
-            context.session().instance.clone(),
-            context.session().database.store.clone(),
-        );
+        let instance = context.session().instance.clone();
+        let store = context.session().database.store.clone();
         let database = context.catalog().database().clone();
-        let (key, transaction) = (
-            (instance.start_time, database.oid),
-            (context.session().process_id, context.scope.transaction_time),
-        );
+        let key = (instance.start_time, database.oid);
+        let transaction = (context.session().process_id, context.scope.transaction_time);
         // The transaction's first lock is the last to be released, and its first pin is the oldest.
         if !lock(&REGISTRATIONS)
             .entry(key)

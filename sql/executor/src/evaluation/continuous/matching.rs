@@ -30,11 +30,15 @@ pub(crate) async fn read_views(context: &Context, query: &Query) -> Result<Optio
     {
         return Ok(None);
     }
-    let (mut query, mut first) = (query.clone(), FIRST_COLUMN);
+    let mut query = query.clone();
+    let mut first = FIRST_COLUMN;
     let mut pending = vec![&mut query.plan];
     while let Some(plan) = pending.pop() {
         match replacement(context, plan, first).await? {
-            Some((scan, view)) => (*plan, first) = (scan, first + view.key_position() + 1),
+            Some((scan, view)) => {
+                *plan = scan;
+                first = first + view.key_position() + 1;
+            }
             None => pending.extend(&mut plan.inputs),
         }
     }
@@ -69,7 +73,9 @@ async fn replacement<'a>(
     {
         return Ok(None);
     }
-    let (mut keys, mut calls, mut conditions) = (keys.clone(), calls.clone(), conditions);
+    let mut keys = keys.clone();
+    let mut calls = calls.clone();
+    let mut conditions = conditions;
     let operands = calls.iter_mut().flat_map(|(_, call)| call_operands(call));
     for expr in keys
         .iter_mut()

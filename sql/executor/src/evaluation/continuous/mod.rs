@@ -73,16 +73,14 @@ pub(crate) fn is_continuous(catalog: &Catalog, view: Oid) -> bool {
 
 /// The positions of all populated views.
 pub(crate) async fn positions(transaction: &Transaction, view: View) -> Result<Vec<Position>> {
-    let (mut scan, mut all) = (
-        transaction.scan(
-            KeyRange::prefix(&prefix(POSITIONS)),
-            ScanOptions {
-                view,
-                ..Default::default()
-            },
-        ),
-        Vec::new(),
+    let mut scan = transaction.scan(
+        KeyRange::prefix(&prefix(POSITIONS)),
+        ScanOptions {
+            view,
+            ..Default::default()
+        },
     );
+    let mut all = Vec::new();
     while let Some(page) = scan.next_page().await? {
         page.iter().try_for_each(|(_, value)| {
             layout::decode_record(value).map(|position| all.push(position))

@@ -31,13 +31,14 @@ impl Context {
     /// The status of each populated continuous view.
     #[doc(hidden)]
     pub async fn continuous_views(&self) -> Result<Vec<ViewStatus>> {
-        let (catalog, mut all) = (self.catalog(), Vec::new());
+        let catalog = self.catalog();
+        let mut all = Vec::new();
         for position in positions(self.transaction(), View::Statement).await? {
             let (_, keys) = position
                 .changes(catalog, self.transaction(), self.memory().limit() / 8)
                 .await?;
-            let (view, pending_rows) =
-                (catalog.require(position.view)?, keys.map(|keys| keys.len()));
+            let view = catalog.require(position.view)?;
+            let pending_rows = keys.map(|keys| keys.len());
             let current_at =
                 Maintainers::current_at(&self.session().instance, catalog.database().oid, view.oid)
                     .unwrap_or(0)

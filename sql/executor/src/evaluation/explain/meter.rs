@@ -48,14 +48,16 @@ impl Meter {
 
     #[cold]
     fn count(&self, key: (usize, Stage), rows: usize) {
-        let (now, mut measurements) = (self.started.elapsed(), lock(&self.measurements));
+        let now = self.started.elapsed();
+        let mut measurements = lock(&self.measurements);
         let measured = measurements.entry(key).or_insert(Measurement {
             loops: 1,
             rows: 0,
             startup: now,
             total: now,
         });
-        (measured.rows, measured.total) = (measured.rows + rows as u64, now);
+        measured.rows += rows as u64;
+        measured.total = now;
     }
 }
 

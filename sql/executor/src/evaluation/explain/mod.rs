@@ -107,10 +107,8 @@ impl PlanNode {
         let times = [("Planning Time", planning), ("Execution Time", execution)]
             .into_iter()
             .filter(|_| options.summary);
-        let (mut lines, times) = (
-            Vec::new(),
-            times.filter_map(|(name, time)| Some((name, milliseconds(time?)))),
-        );
+        let mut lines = Vec::new();
+        let times = times.filter_map(|(name, time)| Some((name, milliseconds(time?))));
         if options.json {
             self.write_json(6, options, &mut lines);
             let time: String = times
@@ -202,7 +200,8 @@ impl PlanNode {
             ]);
         }
         members.extend(self.details.iter().cloned());
-        let (margin, count) = (" ".repeat(indent), members.len() + self.inputs.len());
+        let margin = " ".repeat(indent);
+        let count = members.len() + self.inputs.len();
         let comma = |position: usize, count: usize| if position + 1 < count { "," } else { "" };
         for (position, (name, value)) in members.iter().enumerate() {
             lines.push(format!(

@@ -53,17 +53,16 @@ type Source<'a> = (&'a TableScan, Option<&'a Expr>);
 impl Lookup {
     /// `None` if the query has another form.
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Option<Self> {
-        let (mut plan, mut limit, mut output) = (
-            &query.plan,
-            None,
-            Vec::from_iter(query.columns.iter().map(OutputColumn::expr)),
-        );
+        let mut plan = &query.plan;
+        let mut limit = None;
+        let mut output = Vec::from_iter(query.columns.iter().map(OutputColumn::expr));
         if let Node::Map(columns) = &plan.node {
             output.iter_mut().for_each(|expr| expr.inline(columns));
             plan = &plan.inputs[0];
         }
         if let Node::Limit(count, None) = &plan.node {
-            (limit, plan) = (count.clone(), &plan.inputs[0]);
+            limit = count.clone();
+            plan = &plan.inputs[0];
         }
         if matches!(
             &plan.node,
@@ -126,7 +125,8 @@ impl Lookup {
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Vec<Row>> {
-        let (eval, mut row) = (context.eval(), vec![Datum::Null; self.width]);
+        let eval = context.eval();
+        let mut row = vec![Datum::Null; self.width];
         if self
             .limit
             .as_ref()
@@ -141,7 +141,8 @@ impl Lookup {
                 .try_fold(true, |all, test| Ok(all && test.is_true(row, &eval)?))
         };
         for step in &self.steps {
-            let (table, mut is_match) = (step.path.table(), false);
+            let table = step.path.table();
+            let mut is_match = false;
             // No stored key has a NULL part.
             let mut key = layout::key(table.storage, []);
             step.key.iter().try_for_each(|(_, value)| {
@@ -274,10 +275,12 @@ impl Lookup {
 
 /// The tables of a chain of joins, and the conditions of its inner joins and of `WHERE`.
 fn flatten(mut plan: &Plan) -> Option<(Vec<Source<'_>>, Vec<&Expr>)> {
-    let (mut sources, mut conditions) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut conditions = Vec::new();
     // A filter further down is a policy or belongs to a view, and may have to run first.
     if let Node::Filter(condition) = &plan.node {
-        (conditions, plan) = (vec![condition], &plan.inputs[0]);
+        conditions = vec![condition];
+        plan = &plan.inputs[0];
     }
     while let (
         Node::Join(kind @ (JoinKind::Inner | JoinKind::Left), on),
@@ -319,16 +322,12 @@ fn order_steps(
         condition.reposition(ids);
         Vec::from_iter(condition.conjuncts().into_iter().cloned())
     };
-    let (mut steps, mut untested) = (
-        Vec::new(),
-        Vec::from_iter(conditions.iter().flat_map(|condition| conjuncts(condition))),
-    );
+    let mut steps = Vec::new();
+    let mut untested = Vec::from_iter(conditions.iter().flat_map(|condition| conjuncts(condition)));
     while !sources.is_empty() {
         let position = sources.iter().position(|(scan, on)| {
-            let (start, mut on) = (
-                ids.iter().position(|id| *id == scan.first).unwrap_or(0),
-                on.map(conjuncts),
-            );
+            let start = ids.iter().position(|id| *id == scan.first).unwrap_or(0);
+            let mut on = on.map(conjuncts);
             let is_first_and_optional = steps.is_empty() && on.is_some();
             let step = (!is_first_and_optional).then(|| {
                 Step::new(
@@ -377,7 +376,9 @@ impl Step {
         conditions: &mut Vec<Expr>,
         earlier: &[Step],
     ) -> Option<Self> {
-        let (mut key, mut used, mut searches) = (Vec::new(), Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut used = Vec::new();
+        let mut searches = Vec::new();
         for position in scan.table.primary_key()?.columns()? {
             let is_part = |column: &Expr, value: &Expr| {
                 column.uncast().as_column() == Some(start + position) && is_known(value, earlier)

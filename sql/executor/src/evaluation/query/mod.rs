@@ -56,10 +56,8 @@ impl QueryPlan {
         // verified first.
         context.transaction().finish_statement().await?;
         let matched = Box::pin(read_views(context, query)).await?;
-        let (engine, query) = (
-            &context.session().instance.engine,
-            matched.as_ref().unwrap_or(query),
-        );
+        let engine = &context.session().instance.engine;
+        let query = matched.as_ref().unwrap_or(query);
         let Some(meter) = context.meter.get() else {
             return engine
                 .query(query, &context.shared())

@@ -59,7 +59,6 @@ impl Cursor {
     /// `expected_rows` sizes the first request.
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
-        let (points, ranges, open, entries, seen, partitions, report) = Default::default();
         Self {
             path,
             view,
@@ -68,14 +67,14 @@ impl Cursor {
             rows_read: 0,
             bytes_read: 0,
             exact: true,
-            points,
-            ranges,
-            open,
-            entries,
-            seen,
+            points: Default::default(),
+            ranges: Default::default(),
+            open: Default::default(),
+            entries: Default::default(),
+            seen: Default::default(),
             untested: VecDeque::new(),
-            partitions,
-            report,
+            partitions: Default::default(),
+            report: Default::default(),
         }
     }
 
@@ -218,7 +217,8 @@ impl Cursor {
                 _ => match self.path.keys_in(context, self.view).await? {
                     Keys::Points(keys) => self.points = keys.into(),
                     Keys::Ranges { ranges, exact } => {
-                        (self.ranges, self.exact) = (ranges.into(), exact)
+                        self.ranges = ranges.into();
+                        self.exact = exact;
                     }
                 },
             }
@@ -259,11 +259,9 @@ impl Cursor {
             .entries
             .drain(..self.entries.len().min(BATCH_ROWS))
             .collect();
-        let (table, mut rows, mut keys) = (
-            self.path.table(),
-            Page::new(),
-            Vec::with_capacity(entries.len()),
-        );
+        let table = self.path.table();
+        let mut rows = Page::new();
+        let mut keys = Vec::with_capacity(entries.len());
         // The rows that are fetched come last, so either all are or none.
         let is_covered = self.exact
             && match self.path.needs {
@@ -342,7 +340,8 @@ impl Cursor {
                 .await?
                 .into();
         }
-        let (mut page, mut bytes) = (Page::new(), 0);
+        let mut page = Page::new();
+        let mut bytes = 0;
         while page.len()
             < if self.first_page > 0 {
                 self.first_page

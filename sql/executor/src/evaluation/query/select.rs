@@ -242,13 +242,11 @@ impl Select {
     }
 
     pub(crate) async fn describe(&self, context: &Context) -> Result<Attempt<'_, PlanNode>> {
-        let (query, one_row) = (
-            &self.query,
-            Estimate {
-                rows: 1.0,
-                ..Estimate::default()
-            },
-        );
+        let query = &self.query;
+        let one_row = Estimate {
+            rows: 1.0,
+            ..Estimate::default()
+        };
         let mut node = match &self.path {
             Some(path) => path.explain(context).await?,
             None => context.measured(
@@ -329,10 +327,8 @@ impl Select {
                 startup,
                 total,
             } = node.estimate;
-            let (limit, offset) = (
-                count(&query.limit).unwrap_or(rows),
-                count(&query.offset).unwrap_or(0.0),
-            );
+            let limit = count(&query.limit).unwrap_or(rows);
+            let offset = count(&query.offset).unwrap_or(0.0);
             let total = startup + (total - startup) * ((limit + offset) / rows).clamp(0.0, 1.0);
             node = PlanNode::new(
                 "Limit",
@@ -414,7 +410,8 @@ impl Select {
             .iter()
             .map(|call| call.function.accumulator())
             .collect();
-        let (mut budget, mut count) = (context.budget(), 0);
+        let mut budget = context.budget();
+        let mut count = 0;
         loop {
             count += rows.len();
             if self.is_too_large(count) {
@@ -469,7 +466,8 @@ impl Select {
             rows.truncate(keep);
             Result::<()>::Ok(())
         };
-        let (mut rows, mut count) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut count = 0;
         while let Some(batch) = next_rows(&mut cursor, context).await? {
             count += batch.len();
             if self.is_too_large(count) {
@@ -514,7 +512,8 @@ struct Execution {
 impl Execution {
     /// Returns false if there are too many rows.
     async fn start(&mut self, context: &Context) -> Result<bool> {
-        let (select, query) = (&self.select, &self.select.query);
+        let select = &self.select;
+        let query = &self.select.query;
         let needed = self.skip.saturating_add(self.remaining);
         if let Some(path) = &select.path {
             if let Some(request) = select.lock
@@ -563,8 +562,10 @@ impl Execution {
     }
 
     async fn next_batch(&mut self, context: &Context) -> Result<Vec<Row>> {
-        let (select, query) = (&*self.select, &self.select.query);
-        let (mut output, mut budget) = (Vec::new(), context.budget());
+        let select = &*self.select;
+        let query = &self.select.query;
+        let mut output = Vec::new();
+        let mut budget = context.budget();
         let batch_rows = if self.is_row_wise { 1 } else { BATCH_ROWS };
         while self.remaining > 0 && output.len() < batch_rows {
             if self.pending.is_empty() {

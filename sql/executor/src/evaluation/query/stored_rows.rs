@@ -29,10 +29,8 @@ pub struct StoredRows {
 impl Context {
     /// Where the statement finds the rows of a table.
     pub fn stored_rows(&self, table: &Table) -> StoredRows {
-        let (store, range) = (
-            self.session().database.store.clone(),
-            layout::range(table.storage),
-        );
+        let store = self.session().database.store.clone();
+        let range = layout::range(table.storage);
         let is_committed = std::sync::Arc::ptr_eq(self.catalog().committed(), self.catalog())
             && !self.transaction().has_written(&range);
         StoredRows {

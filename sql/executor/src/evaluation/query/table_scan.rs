@@ -196,7 +196,8 @@ impl Scan {
 
     /// The same search in a partition that has the columns in the same places.
     fn first_leaf(&self, context: &Context) -> Option<Arc<AccessPath>> {
-        let (catalog, mut rules) = (context.planning_catalog(), self.path.rules.clone());
+        let catalog = context.planning_catalog();
+        let mut rules = self.path.rules.clone();
         rules.partitions.as_ref()?;
         while rules.partitions.is_some() {
             let first = catalog.objects().partitions(rules.table.oid).next()?;
@@ -217,7 +218,8 @@ impl Scan {
         if self.path.rules.partitions.is_none() {
             return Ok(None);
         }
-        let (mut pending, mut leaves) = (vec![self.path.clone()], Vec::new());
+        let mut pending = vec![self.path.clone()];
+        let mut leaves = Vec::new();
         while let Some(path) = pending.pop() {
             if path.rules.partitions.is_none() {
                 let filter = self
@@ -356,7 +358,8 @@ impl Scan {
         print: &dyn Fn(&Expr) -> Option<String>,
         context: &Context,
     ) -> PlanNode {
-        let (table, title) = (self.path.table(), self.path.describe());
+        let table = self.path.table();
+        let title = self.path.describe();
         let method = title
             .strip_suffix(&format!(" on {}", table.name))
             .unwrap_or(&title);

@@ -50,17 +50,10 @@ pub enum HeldLock {
 impl Activity {
     pub(crate) fn start(&mut self, sql: &str, statement_time: i64, transaction_time: i64) {
         sql[..sql.floor_char_boundary(QUERY_BYTES_MAX)].clone_into(&mut self.query);
-        (
-            self.query_start,
-            self.transaction_start,
-            self.state_change,
-            self.idle,
-        ) = (
-            Some(statement_time),
-            Some(transaction_time),
-            statement_time,
-            None,
-        );
+        self.query_start = Some(statement_time);
+        self.transaction_start = Some(transaction_time);
+        self.state_change = statement_time;
+        self.idle = None;
     }
 }
 
@@ -150,7 +143,8 @@ impl Context {
                 .iter()
                 .any(|held| matches!(held, HeldLock::Advisory(.., false)));
             if !self.may_signal(&session) && !self.inherits(self.user(), MONITOR) {
-                (activity.query, activity.client) = ("<insufficient privilege>".to_owned(), None);
+                activity.query = "<insufficient privilege>".to_owned();
+                activity.client = None;
             }
             activity
         };

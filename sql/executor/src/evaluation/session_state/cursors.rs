@@ -67,14 +67,12 @@ impl Scope {
         returns_rows: bool,
     ) -> Result<Fetched> {
         let (number, columns, mut window) = self.session.variables().cursors.take_window(name)?;
-        let (mut fetched, mut budget) = (
-            Fetched {
-                columns,
-                count: 0,
-                rows: Vec::new(),
-            },
-            self.memory.budget(),
-        );
+        let mut fetched = Fetched {
+            columns,
+            count: 0,
+            rows: Vec::new(),
+        };
+        let mut budget = self.memory.budget();
         let visit = |row: &Row| {
             fetched.count += 1;
             if returns_rows {
@@ -111,7 +109,7 @@ impl Scope {
 impl Window {
     /// Takes the first batch, which may have been computed already.
     pub(crate) async fn new(mut rows: Rows, scroll: Option<bool>, memory: &Memory) -> Result<Self> {
-        let (first, memory, budget) = (rows.next_batch().await?, memory.clone(), memory.budget());
+        let first = rows.next_batch().await?;
         let rest = first.is_some().then_some(rows);
         let mut window = Self {
             rest,
@@ -119,8 +117,8 @@ impl Window {
             discarded: 0,
             position: 0,
             scroll,
-            memory,
-            budget,
+            memory: memory.clone(),
+            budget: memory.budget(),
         };
         window.append(first.unwrap_or_default()).map(|()| window)
     }
@@ -200,7 +198,8 @@ impl Window {
             self.scroll = Some(false);
         }
         if self.scroll == Some(false) {
-            (self.discarded, self.rows) = (self.computed(), VecDeque::new());
+            self.discarded = self.computed();
+            self.rows = VecDeque::new();
             self.budget.clear();
         }
         self.budget

@@ -68,7 +68,8 @@ impl DeferredChecks {
 
     pub(crate) fn restore(&mut self, mark: DeferredMark) {
         self.checks.truncate(mark.pending.end);
-        (self.first_pending, self.timing) = (mark.pending.start, mark.timing);
+        self.first_pending = mark.pending.start;
+        self.timing = mark.timing;
     }
 
     /// Sets the timing of some constraints, or of all.

@@ -123,33 +123,21 @@ pub enum Status {
 
 impl Variables {
     pub(crate) fn new(settings: Settings) -> Self {
-        let (
-            notices,
-            deferred,
-            sequence_values,
-            last_sequence,
-            cursors,
-            signals,
-            locks,
-            changed_catalog,
-            nested_changes,
-            writing,
-        ) = Default::default();
         Self {
             settings,
             mode_limits: ModeLimits::default(),
-            notices,
-            deferred,
-            sequence_values,
-            last_sequence,
-            cursors,
-            signals,
-            locks,
+            notices: Default::default(),
+            deferred: Default::default(),
+            sequence_values: Default::default(),
+            last_sequence: Default::default(),
+            cursors: Default::default(),
+            signals: Default::default(),
+            locks: Default::default(),
             signalled_sessions: 0,
-            changed_catalog,
-            nested_changes,
+            changed_catalog: Default::default(),
+            nested_changes: Default::default(),
             transaction_id: None,
-            writing,
+            writing: Default::default(),
             lasting_changes: BTreeSet::new(),
             predecessors: BTreeSet::new(),
         }

@@ -38,10 +38,8 @@ impl ColumnSummary {
         values.sort_unstable();
         let mut runs: Vec<_> = values.chunk_by(|a, b| a == b).collect();
         let large = present - values.len() as f64;
-        let (seen, seen_once) = (
-            runs.len() as f64 + large,
-            runs.iter().filter(|run| run.len() == 1).count() as f64 + large,
-        );
+        let seen = runs.len() as f64 + large;
+        let seen_once = runs.iter().filter(|run| run.len() == 1).count() as f64 + large;
         // The Duj1 estimator of Haas and Stokes.
         let estimated = present * seen
             / (present - seen_once + seen_once * sampled / table_rows.max(sampled))
@@ -61,10 +59,8 @@ impl ColumnSummary {
             .take(COMMON_VALUES_MAX)
             .map(|run| (run[0].clone(), run.len() as f64 / sampled))
             .collect();
-        let (bounds, last) = (
-            values.len().min(HISTOGRAM_BUCKETS + 1),
-            values.len().saturating_sub(1),
-        );
+        let bounds = values.len().min(HISTOGRAM_BUCKETS + 1);
+        let last = values.len().saturating_sub(1);
         let histogram = (0..bounds)
             .map(|bound| values[bound * last / (bounds - 1).max(1)].clone())
             .collect();

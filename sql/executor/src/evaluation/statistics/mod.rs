@@ -176,10 +176,8 @@ impl Context {
         let members = parts.iter().fold(table.oid, |hash, own| {
             hash.wrapping_mul(0x9e37_79b1) ^ own.table.oid
         });
-        let (key, table_rows) = (
-            (self.catalog().database().oid, members),
-            parts.iter().map(|own| own.table_rows).sum::<u64>(),
-        );
+        let key = (self.catalog().database().oid, members);
+        let table_rows = parts.iter().map(|own| own.table_rows).sum::<u64>();
         let samples = &self.session().instance.samples;
         let known = lock(&samples.0)
             .get(&key)
@@ -209,14 +207,10 @@ impl Context {
     /// fits.
     #[doc(hidden)]
     pub async fn table_statistics(&self, table: &Arc<Table>) -> Result<TableStatistics> {
-        let (store, samples) = (
-            &self.session().database.store,
-            &self.session().instance.samples,
-        );
-        let (key, range) = (
-            (self.catalog().database().oid, table.oid),
-            layout::range(table.storage),
-        );
+        let store = &self.session().database.store;
+        let samples = &self.session().instance.samples;
+        let key = (self.catalog().database().oid, table.oid);
+        let range = layout::range(table.storage);
         let table_rows = store.count(&range).await?;
         let uncommitted = if self.transaction().has_written(&range) {
             UNCOMMITTED_ROWS

@@ -25,7 +25,8 @@ type Summaries<'a> = &'a dyn Fn(ColumnId) -> Option<&'a ColumnSummary>;
 /// The fraction of rows that meet all the conditions, which are assumed to be independent unless
 /// they bound the same column.
 pub fn selectivity<'a>(conditions: &[&Expr], summaries: Summaries<'a>) -> f64 {
-    let (mut fraction, mut ranges) = (1.0, BTreeMap::new());
+    let mut fraction = 1.0;
+    let mut ranges = BTreeMap::new();
     for condition in conditions {
         match compared(condition, summaries) {
             Some((id, summary, comparison, value))
@@ -81,7 +82,8 @@ fn compared<'a>(
             (Type::Date, Type::Timestamp) | (Type::Int4 | Type::Int8, Type::Numeric)
         )
     {
-        (value, operand) = (cast(value, operand.ty, inner.ty, &DefaultEnv).ok()?, inner);
+        value = cast(value, operand.ty, inner.ty, &DefaultEnv).ok()?;
+        operand = inner;
     }
     column(operand, summaries).map(|(id, summary)| (id, summary, comparison, value))
 }

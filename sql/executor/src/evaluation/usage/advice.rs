@@ -89,7 +89,9 @@ impl Key {
 impl Proposal {
     /// `place` gives the key in the table that would get the index.
     fn of(filter: &Expr, place: impl Fn(Key) -> Option<Key>) -> Option<Self> {
-        let (mut equalities, mut bound, mut searched) = (BTreeSet::new(), None, None);
+        let mut equalities = BTreeSet::new();
+        let mut bound = None;
+        let mut searched = None;
         let key = |expr: &Expr| {
             Key::of(expr)
                 .filter(|_| expr.ty.is_ordered())
@@ -225,10 +227,8 @@ impl Context {
         {
             return;
         }
-        let (key, proposals) = (
-            (catalog.database().oid, root.oid, proposal),
-            &mut lock(&self.session().instance.advisor).0,
-        );
+        let key = (catalog.database().oid, root.oid, proposal);
+        let proposals = &mut lock(&self.session().instance.advisor).0;
         if proposals.len() >= PROPOSALS_MAX && !proposals.contains_key(&key) {
             evict(
                 proposals,
@@ -250,10 +250,8 @@ impl Context {
     /// counts reveal what policies hide, so only a table's owner and those who may monitor the
     /// server see them.
     pub fn index_advice(&self) -> Vec<IndexAdvice> {
-        let (catalog, proposals) = (
-            self.catalog(),
-            lock(&self.session().instance.advisor).0.clone(),
-        );
+        let catalog = self.catalog();
+        let proposals = lock(&self.session().instance.advisor).0.clone();
         let advice = proposals
             .into_iter()
             .filter_map(|((database, table, proposal), evidence)| {
@@ -266,16 +264,14 @@ impl Context {
                         .indexes
                         .iter()
                         .any(|index| proposal.is_served_by(self, &table, index));
-                let (
-                    definition,
-                    Evidence {
-                        scans,
-                        rows_read,
-                        rows_returned,
-                        last_scan,
-                        ..
-                    },
-                ) = (proposal.sql(&table)?, evidence);
+                let definition = proposal.sql(&table)?;
+                let Evidence {
+                    scans,
+                    rows_read,
+                    rows_returned,
+                    last_scan,
+                    ..
+                } = evidence;
                 is_shown.then_some(IndexAdvice {
                     table,
                     definition,

@@ -14,21 +14,18 @@ pub(super) fn normalize(sql: &str) -> (i64, String) {
     let parameters = sql_syntax::tokens(sql)
         .filter_map(|token| sql[token].strip_prefix('$')?.parse::<u32>().ok());
     let mut number = u64::from(parameters.max().unwrap_or(0));
-    let (mut tokens, mut hasher, mut text) = (
-        sql_syntax::tokens(sql).peekable(),
-        DefaultHasher::new(),
-        String::new(),
-    );
-    let (mut place, mut end) = (Place::default(), 0);
+    let mut tokens = sql_syntax::tokens(sql).peekable();
+    let mut hasher = DefaultHasher::new();
+    let mut text = String::new();
+    let mut place = Place::default();
+    let mut end = 0;
     while let Some(token) = tokens.next() {
         let word = &sql[token.clone()];
         if word == ";" {
             continue;
         }
-        let (gap, is_constant) = (
-            &sql[end..token.start],
-            place.is_constant(word, &sql[token.end..]),
-        );
+        let gap = &sql[end..token.start];
+        let is_constant = place.is_constant(word, &sql[token.end..]);
         end = if is_constant {
             skip_constant(sql, token.clone(), &mut tokens)
         } else {
@@ -124,7 +121,8 @@ fn skip_constant(
     let is_number = sql[last.clone()]
         .starts_with(|first: char| first.is_ascii_digit() || matches!(first, '.' | '-'));
     let continues = |last: &Range<usize>, next: &Range<usize>| {
-        let (before, first) = (sql.as_bytes()[last.end - 1], sql.as_bytes()[next.start]);
+        let before = sql.as_bytes()[last.end - 1];
+        let first = sql.as_bytes()[next.start];
         let is_in_number = match first {
             b'+' | b'-' => matches!(before, b'e' | b'E'),
             b'e' | b'E' => before == b'.',

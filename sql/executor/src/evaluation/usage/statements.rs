@@ -157,11 +157,9 @@ impl Execution {
     }
 
     pub(crate) fn finish(self, rows: u64) {
-        let (now, keys, totals) = (
-            sql_types::now(),
-            self.transaction.key_counts(),
-            &mut *lock(&self.entry.totals),
-        );
+        let now = sql_types::now();
+        let keys = self.transaction.key_counts();
+        let totals = &mut *lock(&self.entry.totals);
         let time = (now - self.start).max(0) as f64 / 1000.0;
         totals.calls += 1;
         totals.total_time += time;

@@ -118,10 +118,8 @@ impl Group {
             .iter()
             .flat_map(|(spelling, rows)| [spelling[..].into(), (*rows).into()])
             .collect();
-        let (head, mut encoded) = (
-            [self.row_key.as_deref().into(), Datum::Array(spellings)],
-            Vec::new(),
-        );
+        let head = [self.row_key.as_deref().into(), Datum::Array(spellings)];
+        let mut encoded = Vec::new();
         head.into_iter()
             .chain(self.tallies.iter().map(Tally::to_datum))
             .for_each(|value| encode_value(&value, &mut encoded));
@@ -225,7 +223,8 @@ impl<'a> Groups<'a> {
     }
 
     fn fold(&mut self, key: &[u8], value: &[u8], is_removal: bool) -> Result<()> {
-        let (definition, eval) = (self.definition, &self.context.eval());
+        let definition = self.definition;
+        let eval = &self.context.eval();
         let row = layout::decode_row(&definition.source, key, value, |position| {
             self.wanted[position]
         })?;
@@ -234,7 +233,8 @@ impl<'a> Groups<'a> {
                 return Ok(());
             }
         }
-        let (mut group_key, mut spelling) = (self.prefix.clone(), Vec::new());
+        let mut group_key = self.prefix.clone();
+        let mut spelling = Vec::new();
         for (position, key) in definition.keys.iter().enumerate() {
             let value = key.eval(&row, eval)?;
             encode_value(&key.ty.to_stored(&value), &mut spelling);
@@ -242,7 +242,8 @@ impl<'a> Groups<'a> {
                 layout::push_key(&mut group_key, &value);
             }
         }
-        let (key_bytes, spelling_bytes) = (group_key.len(), spelling.len());
+        let key_bytes = group_key.len();
+        let spelling_bytes = spelling.len();
         let group = self
             .changes
             .entry(group_key.into())
@@ -286,8 +287,9 @@ impl<'a> Groups<'a> {
     /// Old rows are all deleted before new ones are inserted, so that a unique index of the view
     /// sees no state in between.
     pub(super) async fn store(mut self, replaces: bool) -> Result<u64> {
-        let (context, definition, transaction) =
-            (self.context, self.definition, self.context.transaction());
+        let context = self.context;
+        let definition = self.definition;
+        let transaction = self.context.transaction();
         let rules = context.catalog().rules(definition.view.oid)?;
         let mut stored = transaction.scan(KeyRange::prefix(&self.prefix), ScanOptions::default());
         while replaces && let Some(page) = stored.next_page().await? {
@@ -298,7 +300,8 @@ impl<'a> Groups<'a> {
                     .or_insert_with(|| Group::new(definition));
             }
         }
-        let (mut changed, mut inserted) = (Vec::new(), 0);
+        let mut changed = Vec::new();
+        let mut inserted = 0;
         while !self.changes.is_empty() {
             context.check_interrupt()?;
             let (keys, changes): (Vec<_>, Vec<_>) = std::iter::from_fn(|| self.changes.pop_first())

@@ -36,15 +36,16 @@ impl Context {
         if !is_continuous(self.catalog(), view) {
             return Ok(None);
         }
-        let (definition, transaction) =
-            (Definition::new(self.catalog(), view)?, self.transaction());
+        let definition = Definition::new(self.catalog(), view)?;
+        let transaction = self.transaction();
         let others = positions(transaction, View::Latest).await?.len();
         ensure!(
             others < VIEWS_MAX,
             PROGRAM_LIMIT_EXCEEDED,
             "a database can have at most {VIEWS_MAX} continuous materialized views"
         );
-        let (source, time) = (&definition.source, sql_types::now());
+        let source = &definition.source;
+        let time = sql_types::now();
         let (revision, _) = transaction
             .changes_since(&layout::range(source.storage), 0, 0)
             .await?;
@@ -91,14 +92,13 @@ impl Context {
 
 /// Does nothing if the snapshot is at no revision of the table, which the next one may be.
 pub(crate) async fn advance(context: &Context, old: Position) -> Result<Option<HistoryPin>> {
-    let (definition, transaction, time) = (
-        Definition::new(context.catalog(), old.view)?,
-        context.transaction(),
-        sql_types::now(),
-    );
+    let definition = Definition::new(context.catalog(), old.view)?;
+    let transaction = context.transaction();
+    let time = sql_types::now();
     context.authorize(&definition.accesses).await?;
     // Beyond this, computing the view again takes less memory.
-    let (bytes_max, mut budget) = (context.memory().limit() / 8, context.budget());
+    let bytes_max = context.memory().limit() / 8;
+    let mut budget = context.budget();
     let (revision, keys) = old
         .changes(context.catalog(), transaction, bytes_max)
         .await?;

@@ -108,7 +108,8 @@ impl Editor {
     /// Applies an action to a table, and to its partitions if they share what it changes.
     async fn alter_family(&mut self, oid: Oid, action: &Alteration, recurses: bool) -> Result<()> {
         use ColumnChange::{Default, DropExpression, NotNull, Rename, Type};
-        let (old, partitions) = (self.table(oid)?, self.catalog().family(oid).split_off(1));
+        let old = self.table(oid)?;
+        let partitions = self.catalog().family(oid).split_off(1);
         let is_structural = matches!(
             action,
             Alteration::AddColumn { .. }
@@ -171,7 +172,8 @@ impl Editor {
     }
 
     async fn alter_relation(&mut self, table: Table, action: &Alteration) -> Result<()> {
-        let (oid, kind) = (table.oid, ObjectKind::of(&table));
+        let oid = table.oid;
+        let kind = ObjectKind::of(&table);
         let with_sequences = [vec![oid], self.owned_sequences(oid, None)].concat();
         match action {
             Alteration::Rename(new) => self.move_relation(oid, &table.schema, Some(new)).await?,

@@ -65,8 +65,9 @@ impl Editor {
     }
 
     async fn measure(&self, table: &Table) -> Result<Statistics> {
-        let (mut rows, mut bytes, mut sketches) =
-            (0, 0, vec![Sketch::default(); table.columns.len()]);
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut sketches = vec![Sketch::default(); table.columns.len()];
         let mut scan = self
             .transaction()
             .scan(layout::range(table.storage), ScanOptions::default());

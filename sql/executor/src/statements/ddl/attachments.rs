@@ -280,10 +280,9 @@ impl Editor {
 
     pub(super) fn require_own_index(&self, table: Oid, index: Oid) -> Result<()> {
         let catalog = self.catalog();
-        let (Some(parent), table) = (
-            self.parent(table).and_then(|oid| catalog.table(oid)),
-            catalog.require(table)?,
-        ) else {
+        let parent = self.parent(table).and_then(|oid| catalog.table(oid));
+        let table = catalog.require(table)?;
+        let Some(parent) = parent else {
             return Ok(());
         };
         match parent.indexes.iter().find(|own| {
@@ -301,7 +300,8 @@ impl Editor {
     }
 
     pub(super) fn require_own_constraint(&self, table: &Table, name: &str) -> Result<()> {
-        let (catalog, oid) = (self.catalog(), find_constraint(table, name)?.oid);
+        let catalog = self.catalog();
+        let oid = find_constraint(table, name)?.oid;
         let is_inherited = |parent: &Table| {
             parent.constraints.iter().any(|own| {
                 inherited_constraint(&catalog, parent, own, table)

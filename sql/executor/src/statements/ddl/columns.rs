@@ -111,11 +111,9 @@ impl Editor {
         mut table: Table,
         definition: &ColumnDefinition,
     ) -> Result<()> {
-        let (oid, position, family) = (
-            table.oid,
-            table.columns.len(),
-            self.catalog().family(table.oid),
-        );
+        let oid = table.oid;
+        let position = table.columns.len();
+        let family = self.catalog().family(table.oid);
         push_column(&mut table, self.column(definition)?)?;
         self.define_sources(&mut table, &[(position, definition)])
             .await?;
@@ -193,7 +191,8 @@ impl Editor {
         name: &str,
         change: &ColumnChange,
     ) -> Result<()> {
-        let (oid, position) = (table.oid, column_position(&table, name)?);
+        let oid = table.oid;
+        let position = column_position(&table, name)?;
         let column = &table.columns[position];
         let subject = format!("column \"{name}\" of relation \"{}\"", table.name);
         match change {
@@ -291,10 +290,8 @@ impl Editor {
                 self.alter_identity(oid, position, options).await?;
             }
             ColumnChange::DropIdentity { .. } => {
-                (
-                    table.columns[position].identity,
-                    table.columns[position].default,
-                ) = (None, None);
+                table.columns[position].identity = None;
+                table.columns[position].default = None;
                 self.save(table).await?;
                 return self
                     .drop_all(self.owned_sequences(oid, Some(position)), false)
@@ -325,7 +322,8 @@ impl Editor {
         (ty, typmod): (Type, i32),
         using: Option<&Node>,
     ) -> Result<()> {
-        let (oid, old) = (table.oid, table.columns[position].clone());
+        let oid = table.oid;
+        let old = table.columns[position].clone();
         let is_unused = self.dependent_views(oid, Some(position)).is_empty()
             && generated_from(&self.catalog(), &table, position)?.is_empty();
         self.require_outside_partition_key(&table, position, "alter")?;
@@ -353,7 +351,8 @@ impl Editor {
                 .await?;
         }
         let keeps_rows = proofs::keeps_rows(&self.context, &table, position, &conversion, ty);
-        (table.columns[position].ty, table.columns[position].typmod) = (ty, typmod);
+        table.columns[position].ty = ty;
+        table.columns[position].typmod = typmod;
         if keeps_rows {
             self.save(table).await?;
         } else {

@@ -229,7 +229,8 @@ impl Editor {
             self.require_unused_name(&table.schema, name)?;
         }
         require_unused_constraint_name(table, name)?;
-        let (oid, kind) = (self.new_oid().await?, ConstraintKind::Unique(index.oid));
+        let oid = self.new_oid().await?;
+        let kind = ConstraintKind::Unique(index.oid);
         self.update(table.oid, |table| {
             table
                 .indexes
@@ -293,10 +294,8 @@ impl Editor {
         options: IndexOptions,
         primary: bool,
     ) -> Result<()> {
-        let (oid, columns) = (
-            table.oid,
-            Vec::from_iter(index.keys.iter().filter_map(IndexKey::column)),
-        );
+        let oid = table.oid;
+        let columns = Vec::from_iter(index.keys.iter().filter_map(IndexKey::column));
         let is_immediate = options.deferral.is_none() && options.exclusion.is_empty();
         if primary {
             let is_first = !table
@@ -350,7 +349,8 @@ impl Editor {
         name: &str,
         deferral: Deferral,
     ) -> Result<()> {
-        let (catalog, constraint) = (self.catalog(), find_constraint(table, name)?);
+        let catalog = self.catalog();
+        let constraint = find_constraint(table, name)?;
         ensure!(
             matches!(constraint.kind, ConstraintKind::ForeignKey(_)),
             WRONG_OBJECT_TYPE,
@@ -366,8 +366,8 @@ impl Editor {
                     .filter(|own| Some(own.oid) == copy)
                 {
                     if let ConstraintKind::ForeignKey(key) = &mut own.kind {
-                        (key.deferrable, key.initially_deferred) =
-                            (deferral.deferrable, deferral.initially_deferred);
+                        key.deferrable = deferral.deferrable;
+                        key.initially_deferred = deferral.initially_deferred;
                     }
                 }
             })

@@ -135,10 +135,8 @@ impl Editor {
         if self.context.temporary_schema().is_none() {
             return Ok(false);
         }
-        let (catalog, (query, _)) = (
-            self.catalog(),
-            define_view(&definition.query, &*self.context, &*self.context)?,
-        );
+        let catalog = self.catalog();
+        let (query, _) = define_view(&definition.query, &*self.context, &*self.context)?;
         Ok(definition::references(&query)
             .into_keys()
             .filter_map(|oid| catalog.table(oid))
@@ -175,17 +173,15 @@ impl Editor {
     }
 
     async fn create_table(&mut self, mut table: Table, definition: &TableDefinition) -> Result<()> {
-        let (
-            oid,
-            TableDefinition {
-                elements,
-                constraints,
-                on_commit,
-                partitioning,
-                partition_of,
-                splits,
-            },
-        ) = (table.oid, definition);
+        let oid = table.oid;
+        let TableDefinition {
+            elements,
+            constraints,
+            on_commit,
+            partitioning,
+            partition_of,
+            splits,
+        } = definition;
         let parent = partition_of
             .as_ref()
             .map(|(name, _)| self.partitioned_table(name))
@@ -205,7 +201,8 @@ impl Editor {
                 .map(|column| inherited_column(parent, column, &table))
                 .collect();
         }
-        let (mut columns, mut templates) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut templates = Vec::new();
         for element in elements {
             match element {
                 TableElement::Column(definition) if parent.is_some() => {
@@ -274,7 +271,8 @@ impl Editor {
         mut table: Table,
         definition: &QueryDefinition,
     ) -> Result<Option<u64>> {
-        let (oid, context) = (table.oid, self.context.clone());
+        let oid = table.oid;
+        let context = self.context.clone();
         if definition.kind == ObjectKind::Table {
             let bound = bind_query(&definition.query, &*context)?;
             if !bound.parameters.is_empty() {
@@ -384,14 +382,10 @@ impl Editor {
             )
         };
         view.populated = with_data;
-        let (oid, bound) = (
-            table.oid,
-            bind_view(self.catalog().require(table.oid)?, &*self.context)?,
-        );
-        let (caller, owner) = (
-            self.context.settings.identity.clone(),
-            self.context.borrowed_identity(&table.owner),
-        );
+        let oid = table.oid;
+        let bound = bind_view(self.catalog().require(table.oid)?, &*self.context)?;
+        let caller = self.context.settings.identity.clone();
+        let owner = self.context.borrowed_identity(&table.owner);
         self.replace_storage(table).await?;
         if with_data {
             self.act_as(owner)?;
@@ -432,12 +426,10 @@ impl Editor {
             .side_effects()
             .forbid_batches()
             .then(|| self.context.begin_on_demand());
-        let (mut rows, mut count) = (
-            QueryPlan::new(&self.catalog(), query)?
-                .run(&self.context)
-                .await?,
-            0,
-        );
+        let mut rows = QueryPlan::new(&self.catalog(), query)?
+            .run(&self.context)
+            .await?;
+        let mut count = 0;
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len() as u64;
             Writer::load(&self.context, &self.catalog().rules(oid)?, batch).await?;

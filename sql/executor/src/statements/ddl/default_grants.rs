@@ -75,7 +75,8 @@ impl Editor {
         &mut self,
         statement: &ast::AlterDefaultPrivilegesStmt,
     ) -> Result<()> {
-        let (mut owners, mut schemas) = (Vec::new(), Vec::new());
+        let mut owners = Vec::new();
+        let mut schemas = Vec::new();
         for item in statement
             .options
             .iter()

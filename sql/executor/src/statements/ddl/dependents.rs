@@ -67,7 +67,8 @@ impl Editor {
         going: &mut Vec<Oid>,
         cascade: bool,
     ) -> Result<()> {
-        let (catalog, described) = (self.catalog(), self.describe(oid));
+        let catalog = self.catalog();
+        let described = self.describe(oid);
         for (table, index) in self
             .indexes_of_extension(oid)?
             .into_iter()
@@ -102,13 +103,10 @@ impl Editor {
             }
         }
         for table in catalog.tables_with(&Property::Uses(oid)) {
-            let (found, is_read) = (
-                uses(table, oid),
-                table.view().is_some_and(|view| {
-                    view.sources.iter().any(|source| source.oid == oid)
-                        || mentions(&view.query, oid)
-                }),
-            );
+            let found = uses(table, oid);
+            let is_read = table.view().is_some_and(|view| {
+                view.sources.iter().any(|source| source.oid == oid) || mentions(&view.query, oid)
+            });
             if (found.is_empty() && !is_read)
                 || going.contains(&table.oid)
                 || self.catalog().table(table.oid).is_none()

@@ -36,10 +36,8 @@ fn require_unused(table: &Table, domain: &str, name: &str) -> Result<()> {
 
 impl Editor {
     pub(super) async fn create_domain(&mut self, create: &ast::CreateDomainStmt) -> Result<()> {
-        let (name, (ty, typmod)) = (
-            Name::from_parts(&create.domainname)?,
-            bind_type(&create.type_name, &*self.context)?,
-        );
+        let name = Name::from_parts(&create.domainname)?;
+        let (ty, typmod) = bind_type(&create.type_name, &*self.context)?;
         create
             .coll_clause
             .iter()

@@ -222,7 +222,8 @@ impl Editor {
         object: &str,
         cascade: bool,
     ) -> Result<()> {
-        let (catalog, mut dependents) = (self.catalog(), self.dependent_views(oid, Some(position)));
+        let catalog = self.catalog();
+        let mut dependents = self.dependent_views(oid, Some(position));
         dependents.extend(self.objects_reading(oid, position));
         dependents.iter().try_for_each(|dependent| {
             self.cascade_to(&self.describe(*dependent), object, cascade)

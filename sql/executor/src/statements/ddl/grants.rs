@@ -81,7 +81,8 @@ impl Editor {
                     is_revoke: grant.revoke,
                 };
                 change.apply(&mut table.grants);
-                let (oid, owner) = (table.oid, table.owner.clone());
+                let oid = table.oid;
+                let owner = table.owner.clone();
                 self.save(table).await?;
                 self.change_owner_privileges(oid, &owner, &change).await?;
             }
@@ -132,10 +133,8 @@ impl Editor {
 
     /// Privileges on routines, types and the database.
     pub(super) async fn grant_on_objects(&mut self, grant: &ast::GrantStmt) -> Result<()> {
-        let (kind, privileges) = (
-            grant.objtype.trim_start_matches("OBJECT_"),
-            object_privileges(grant)?,
-        );
+        let kind = grant.objtype.trim_start_matches("OBJECT_");
+        let privileges = object_privileges(grant)?;
         let users = self
             .grantees(
                 &grant.grantees.iter().map(Role::from).collect::<Vec<_>>(),

@@ -55,7 +55,9 @@ impl Editor {
             is_invalid,
             ..options
         };
-        let (catalog, oid, added) = (self.catalog(), table.oid, index.oid);
+        let catalog = self.catalog();
+        let oid = table.oid;
+        let added = index.oid;
         self.add_index(
             table,
             Index {
@@ -209,7 +211,9 @@ impl Editor {
         if store != sql_storage::Place::HOME && !index.primary {
             index.storage = self.new_storage_in(store).await?;
         }
-        let (oid, added, is_exclusion) = (table.oid, index.oid, !options.exclusion.is_empty());
+        let oid = table.oid;
+        let added = index.oid;
+        let is_exclusion = !options.exclusion.is_empty();
         if options != IndexOptions::default() {
             self.set_index_options(oid, added, options.clone()).await?;
         }
@@ -279,7 +283,8 @@ impl Editor {
     /// If the object is an extension, the indexes that use its operator classes, each after its
     /// table.
     pub(super) fn indexes_of_extension(&self, oid: Oid) -> Result<Vec<(Arc<Table>, Oid)>> {
-        let (catalog, mut found) = (self.catalog(), Vec::new());
+        let catalog = self.catalog();
+        let mut found = Vec::new();
         let Some(extension) = catalog
             .objects()
             .get(oid)

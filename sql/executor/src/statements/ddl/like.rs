@@ -164,7 +164,8 @@ impl Editor {
         moved: &(dyn Fn(usize) -> usize + Sync),
         with_comment: bool,
     ) -> Result<Oid> {
-        let (table, keys) = (self.table(oid)?, moved_keys(&original.keys, moved));
+        let table = self.table(oid)?;
+        let keys = moved_keys(&original.keys, moved);
         let constraint = source
             .constraints
             .iter()

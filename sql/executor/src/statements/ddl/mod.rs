@@ -525,7 +525,8 @@ impl Editor {
         let mut suffix = label.to_owned();
         let mut number = 0;
         loop {
-            let (mut first, mut second) = (table.name.clone(), columns.join("_"));
+            let mut first = table.name.clone();
+            let mut second = columns.join("_");
             let separator = if second.is_empty() { "" } else { "_" };
             while first.len() + separator.len() + second.len() + 1 + suffix.len() > NAME_BYTES_MAX {
                 _ = if first.len() > second.len() {

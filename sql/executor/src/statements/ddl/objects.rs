@@ -239,8 +239,9 @@ impl Editor {
             );
         }
         if let Definition::Composite(table) = &mut object.definition {
-            (table.oid, table.schema, table.name) =
-                (object.oid, object.schema.clone(), object.name.clone());
+            table.oid = object.oid;
+            table.schema = object.schema.clone();
+            table.name = object.name.clone();
         }
         self.save_object(object).await
     }

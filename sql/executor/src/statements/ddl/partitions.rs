@@ -149,11 +149,9 @@ impl Editor {
         is_split: bool,
     ) -> Result<()> {
         let catalog = self.catalog();
-        let (objects, parent, table) = (
-            catalog.objects(),
-            catalog.require(parent)?,
-            catalog.require(oid)?,
-        );
+        let objects = catalog.objects();
+        let parent = catalog.require(parent)?;
+        let table = catalog.require(oid)?;
         ensure!(
             self.parent(oid).is_none(),
             WRONG_OBJECT_TYPE,
@@ -185,7 +183,8 @@ impl Editor {
         );
         self.require_no_pending_checks(parent)?;
         require_same_columns(parent, table)?;
-        let (bound, mut affected) = (self.bound(parent, spec)?, catalog.family(oid));
+        let bound = self.bound(parent, spec)?;
+        let mut affected = catalog.family(oid);
         for sibling in objects.partitions(parent.oid) {
             let Some((_, other)) = &objects.options(sibling).partition_of else {
                 continue;
@@ -342,18 +341,18 @@ impl Editor {
         Ok(match (strategy, spec.strategy.as_str()) {
             (Strategy::List | Strategy::Range, _) if spec.is_default => PartitionBound::Default,
             (Strategy::List, "l") => {
-                let (mut values, mut seen) = (
-                    spec.listdatums
-                        .iter()
-                        .map(|value| constant(value, 0))
-                        .collect::<Result<Vec<_>>>()?,
-                    BTreeSet::new(),
-                );
+                let mut values = spec
+                    .listdatums
+                    .iter()
+                    .map(|value| constant(value, 0))
+                    .collect::<Result<Vec<_>>>()?;
+                let mut seen = BTreeSet::new();
                 values.retain(|value| seen.insert(value.clone()));
                 PartitionBound::List(values)
             }
             (Strategy::Range, "r") => {
-                let (lower, upper) = (limits(&spec.lowerdatums)?, limits(&spec.upperdatums)?);
+                let lower = limits(&spec.lowerdatums)?;
+                let upper = limits(&spec.upperdatums)?;
                 ensure!(
                     lower < upper,
                     INVALID_OBJECT_DEFINITION,

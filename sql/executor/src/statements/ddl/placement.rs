@@ -57,7 +57,8 @@ impl Editor {
         table: &Table,
         current: Place,
     ) -> Result<Option<Place>> {
-        let (context, is_partition) = (self.context.clone(), self.parent(table.oid).is_some());
+        let context = self.context.clone();
+        let is_partition = self.parent(table.oid).is_some();
         let is_wanted = is_partition || context.settings.get(SPREAD_TABLES)? == "on";
         if !is_wanted
             || self.options(table.oid).partitioning.is_some()
@@ -147,7 +148,8 @@ impl Editor {
     /// transaction commits.
     pub(super) async fn pin(&self, oid: Oid, group: Option<&str>) -> Result<()> {
         self.context.require_writable("ALTER TABLE")?;
-        let (catalog, session) = (self.catalog(), self.context.session());
+        let catalog = self.catalog();
+        let session = self.context.session();
         let origin = lock(&session.activity)
             .client
             .unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());

@@ -50,10 +50,8 @@ impl Editor {
 
     pub(super) async fn alter_policy(&mut self, change: &ast::AlterPolicyStmt) -> Result<()> {
         let name = Name::from(&change.table);
-        let (table, mut object) = (
-            self.context.require_relation(&name)?,
-            self.owned_member("policy", &name, &change.policy_name)?,
-        );
+        let table = self.context.require_relation(&name)?;
+        let mut object = self.owned_member("policy", &name, &change.policy_name)?;
         if let Definition::Policy(policy) = &mut object.definition {
             self.configure_policy(
                 policy,

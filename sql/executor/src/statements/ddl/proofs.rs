@@ -59,10 +59,8 @@ fn relabels(expr: &Expr, position: usize, column: Declared, is_utc: bool) -> Opt
     match (&expr.kind, &expr.args[..]) {
         (ExprKind::Column(own), _) if *own == position => Some(column),
         (ExprKind::Cast { typmod, .. }, [inner]) => {
-            let (from, to) = (
-                relabels(inner, position, column, is_utc)?,
-                (expr.ty, *typmod),
-            );
+            let from = relabels(inner, position, column, is_utc)?;
+            let to = (expr.ty, *typmod);
             let is_same_instant = is_utc && is_timestamp(from.0) && is_timestamp(to.0);
             ((cast_is_noop(from.0, to.0) || is_same_instant) && fits(from, to)).then_some(to)
         }

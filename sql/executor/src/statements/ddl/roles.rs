@@ -100,7 +100,8 @@ impl Editor {
         options: &[ast::DefElem],
         adds_members: bool,
     ) -> Result<()> {
-        let (own, mut memberships) = (|| Role::Named(object.name.clone()), Vec::new());
+        let own = || Role::Named(object.name.clone());
+        let mut memberships = Vec::new();
         let mut password = None;
         let Definition::Role(role) = &mut object.definition else {
             return Err(Error::internal("the object is not a role"));
@@ -162,10 +163,8 @@ impl Editor {
 
     /// This changes a user of the server at once, whether or not the transaction commits.
     async fn set_password(&self, name: &str, password: &str) -> Result<()> {
-        let (session, is_md5) = (
-            self.context.session(),
-            password.len() == 35 && password.starts_with("md5"),
-        );
+        let session = self.context.session();
+        let is_md5 = password.len() == 35 && password.starts_with("md5");
         if is_md5 {
             return Err(Error::unsupported("an MD5 password"));
         }

@@ -20,20 +20,19 @@ use crate::syntax::{Name, reject, setting, text};
 const PARAMETERS_MAX: usize = 100;
 
 fn new_routine(kind: RoutineKind, parameters: Vec<Parameter>, result: Type) -> Routine {
-    let (body, export, settings) = Default::default();
     Routine {
         kind,
         parameters,
         result,
         returns_set: false,
         language: Language::Sql,
-        body,
-        export,
+        body: Default::default(),
+        export: Default::default(),
         volatility: 'v',
         parallel: 'u',
         is_strict: false,
         is_security_definer: false,
-        settings,
+        settings: Default::default(),
     }
 }
 
@@ -65,11 +64,9 @@ impl Editor {
                 None
             }
         });
-        let (types, mut found, word) = (
-            types.collect::<Result<Vec<_>>>()?,
-            self.routines_named(&name.objname)?,
-            kind.to_lowercase(),
-        );
+        let types = types.collect::<Result<Vec<_>>>()?;
+        let mut found = self.routines_named(&name.objname)?;
+        let word = kind.to_lowercase();
         found.retain(|(_, routine)| {
             name.args_unspecified
                 || routine.signature() == types
@@ -323,7 +320,8 @@ impl Editor {
                 "mixing anyelement and anycompatible parameters",
             ));
         }
-        let (name, catalog) = (Name::from_parts(names)?, self.catalog());
+        let name = Name::from_parts(names)?;
+        let catalog = self.catalog();
         let schema = self.creation_schema(&name).await?;
         let mut namesakes = catalog
             .objects()
@@ -335,7 +333,8 @@ impl Editor {
             let object = self
                 .new_object(&schema, &name.name, None, Definition::Routine(routine))
                 .await?;
-            let (oid, grants) = (object.oid, self.default_grants(&object.owner, 'f', &schema));
+            let oid = object.oid;
+            let grants = self.default_grants(&object.owner, 'f', &schema);
             let revoked_from_owner = self.default_revocations(&object.owner, 'f');
             return self
                 .save_under_new_name(Object {
@@ -417,10 +416,8 @@ impl Editor {
                         .map(text)
                         .collect::<Result<Vec<_>>>()?
                         .into_iter();
-                    (routine.body, routine.export) = (
-                        items.next().unwrap_or_default(),
-                        items.next().unwrap_or_default(),
-                    );
+                    routine.body = items.next().unwrap_or_default();
+                    routine.export = items.next().unwrap_or_default();
                 }
                 ("security", Node::Boolean(flag)) => routine.is_security_definer = *flag,
                 ("set", Node::VariableSetStmt(set)) => {
@@ -543,12 +540,10 @@ impl Editor {
             DATATYPE_MISMATCH,
             "return type of transition function is not {state}"
         );
-        let (finish, initial) = (
-            option("finalfunc")
-                .map(|name| self.callee(name, &[state]))
-                .transpose()?,
-            option("initcond").map(text).transpose()?,
-        );
+        let finish = option("finalfunc")
+            .map(|name| self.callee(name, &[state]))
+            .transpose()?;
+        let initial = option("initcond").map(text).transpose()?;
         initial
             .iter()
             .filter(|_| !state.is_polymorphic())

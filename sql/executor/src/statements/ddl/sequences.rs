@@ -146,7 +146,8 @@ impl Editor {
         } else {
             sequence.max
         });
-        let (mut start, mut restart) = ((!is_new).then_some(sequence.start), None);
+        let mut start = (!is_new).then_some(sequence.start);
+        let mut restart = None;
         for option in options {
             match option {
                 SequenceOption::Type(_) | SequenceOption::Name(_) => {}
@@ -177,12 +178,11 @@ impl Editor {
             }
         }
         let ascends = sequence.increment > 0;
-        let (min, max) = (
-            min.unwrap_or(if ascends { 1 } else { lowest }),
-            max.unwrap_or(if ascends { highest } else { -1 }),
-        );
-        (sequence.min, sequence.max, sequence.start) =
-            (min, max, start.unwrap_or(if ascends { min } else { max }));
+        let min = min.unwrap_or(if ascends { 1 } else { lowest });
+        let max = max.unwrap_or(if ascends { highest } else { -1 });
+        sequence.min = min;
+        sequence.max = max;
+        sequence.start = start.unwrap_or(if ascends { min } else { max });
         ensure!(
             sequence.increment != 0,
             INVALID_PARAMETER_VALUE,

@@ -24,7 +24,8 @@ impl Editor {
         parent: &Table,
         spec: &ast::PartitionBoundSpec,
     ) -> Result<(Table, Cursor)> {
-        let (catalog, taken) = (self.catalog(), self.bound(parent, spec)?);
+        let catalog = self.catalog();
+        let taken = self.bound(parent, spec)?;
         let siblings = catalog
             .objects()
             .partitions(parent.oid)

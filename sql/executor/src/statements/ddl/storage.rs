@@ -99,7 +99,8 @@ impl Editor {
         table: Table,
         transform: Transform,
     ) -> Result<()> {
-        let (oid, width) = (table.oid, table.columns.len());
+        let oid = table.oid;
+        let width = table.columns.len();
         let mut cursor = self.scan(oid).await?;
         let mut next = cursor.next(&self.context).await?;
         // An older snapshot may still have rows in the previous format.
@@ -156,7 +157,8 @@ impl Editor {
 
     /// Checks the existing rows against `NOT NULL` and the named constraint.
     pub(super) async fn validate(&mut self, oid: Oid, constraint: Option<&str>) -> Result<()> {
-        let (rules, mut cursor) = (self.catalog().rules(oid)?, self.scan(oid).await?);
+        let rules = self.catalog().rules(oid)?;
+        let mut cursor = self.scan(oid).await?;
         let mut link = None;
         let foreign_key = rules
             .table

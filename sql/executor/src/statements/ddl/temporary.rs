@@ -18,10 +18,8 @@ impl Editor {
         let own = match session.temporary_schema.get() {
             Some(own) => own,
             None => {
-                let (oid, holder) = (
-                    self.new_oid().await?,
-                    session.database.store.begin(Isolation::ReadCommitted),
-                );
+                let oid = self.new_oid().await?;
+                let holder = session.database.store.begin(Isolation::ReadCommitted);
                 holder
                     .lock_keys(
                         &[layout::catalog_key(record::TEMPORARY, oid)],

@@ -76,7 +76,8 @@ impl Editor {
             &trigger,
             create.transition_rels.iter().all(|own| own.is_table),
         )?;
-        let (definition, name) = (Definition::Trigger(trigger), &create.trigname);
+        let definition = Definition::Trigger(trigger);
+        let name = &create.trigname;
         let known = self
             .catalog()
             .objects()
@@ -186,11 +187,9 @@ impl Editor {
 }
 
 fn check(table: &Table, trigger: &Trigger, names_tables: bool) -> Result<()> {
-    let (kind, is_instead, has) = (
-        ObjectKind::of(table),
-        trigger.timing == Timing::InsteadOf,
-        |event| trigger.events.contains(&event),
-    );
+    let kind = ObjectKind::of(table);
+    let is_instead = trigger.timing == Timing::InsteadOf;
+    let has = |event| trigger.events.contains(&event);
     let fits = match kind {
         ObjectKind::Table => !is_instead,
         ObjectKind::View => {

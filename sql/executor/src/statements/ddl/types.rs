@@ -170,10 +170,8 @@ impl Editor {
                     )
                 })
         };
-        let (renamed, neighbor) = (
-            change.old_val.as_ref().map(find).transpose()?,
-            change.new_val_neighbor.as_ref().map(find).transpose()?,
-        );
+        let renamed = change.old_val.as_ref().map(find).transpose()?;
+        let neighbor = change.new_val_neighbor.as_ref().map(find).transpose()?;
         if self
             .skip_if(
                 change.skip_if_new_val_exists && find(&change.new_val).is_ok(),
@@ -246,10 +244,9 @@ impl Editor {
     /// Stored expressions name attributes, so those of a type that one of them may read stay as
     /// they are.
     fn require_attribute_unread(&self, oid: Oid, name: &str) -> Result<()> {
-        let (catalog, selection) = (
-            self.context.catalog(),
-            serde_json::json!(format!(").{}", sql_types::quote_ident(name))).to_string(),
-        );
+        let catalog = self.context.catalog();
+        let selection =
+            serde_json::json!(format!(").{}", sql_types::quote_ident(name))).to_string();
         let is_read = |text: &String| text.contains(&selection[1..selection.len() - 1]);
         let in_tables = catalog.tables().any(|table| {
             stored::definitions(&mut Table::clone(table))

@@ -18,10 +18,8 @@ use crate::statements::routines;
 /// Does the pending work that is no longer deferred, and then what its triggers cause.
 pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
     loop {
-        let (due, mut keys) = (
-            context.session().variables().deferred.take_due(),
-            BTreeMap::new(),
-        );
+        let due = context.session().variables().deferred.take_due();
+        let mut keys = BTreeMap::new();
         if due.is_empty() {
             return Ok(());
         }
@@ -75,7 +73,8 @@ pub(super) async fn verify_written(
     index: Oid,
     keys: &[Bytes],
 ) -> Result<()> {
-    let (mut rows, mut budget) = (Vec::new(), context.budget());
+    let mut rows = Vec::new();
+    let mut budget = context.budget();
     let Some(bound) = rules.indexes.iter().find(|own| own.definition.oid == index) else {
         return Ok(());
     };
@@ -109,14 +108,12 @@ pub(crate) async fn verify_rows(
     if !rules.indexes[position].is_exclusion() {
         return verify_unique(context, rules, &rules.indexes[position], rows).await;
     }
-    let (exclusion, mut probes) = (
-        Exclusion {
-            context,
-            rules,
-            position,
-        },
-        Vec::new(),
-    );
+    let exclusion = Exclusion {
+        context,
+        rules,
+        position,
+    };
+    let mut probes = Vec::new();
     for row in rows {
         probes.extend(exclusion.probe(row, Some(layout::row_key(&rules.table, row)?))?);
     }
@@ -151,17 +148,15 @@ async fn verify_unique(
         )
         .await?;
     for (prefix, row) in prefixes {
-        let (mut scan, mut count) = (
-            context.transaction().scan(
-                KeyRange::prefix(&prefix),
-                ScanOptions {
-                    view: View::Latest,
-                    reverse: false,
-                    first_page: 2,
-                },
-            ),
-            0,
+        let mut scan = context.transaction().scan(
+            KeyRange::prefix(&prefix),
+            ScanOptions {
+                view: View::Latest,
+                reverse: false,
+                first_page: 2,
+            },
         );
+        let mut count = 0;
         while count < 2
             && let Some(page) = scan.next_page().await?
         {

@@ -33,7 +33,8 @@ impl Writer {
         rules: &Arc<Rules>,
         keys: &[Bytes],
     ) -> Result<()> {
-        let (mut writer, mut changes) = (Self::new(context, rules.clone()), Vec::new());
+        let mut writer = Self::new(context, rules.clone());
+        let mut changes = Vec::new();
         // A concurrent index build relies on these locks.
         for (key, locked) in keys.iter().zip(
             context

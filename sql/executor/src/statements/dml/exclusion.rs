@@ -61,7 +61,8 @@ impl<'a> Exclusion<'a> {
 
     /// Keeps its locks only if there is no conflict.
     pub(super) async fn find_conflict(self, probes: &[Probe]) -> Result<Option<Conflict>> {
-        let (transaction, table) = (self.context.transaction(), &self.rules.table);
+        let transaction = self.context.transaction();
+        let table = &self.rules.table;
         // The table's lock must not be among those that are released.
         transaction.finish_statement().await?;
         loop {
@@ -97,7 +98,9 @@ impl<'a> Exclusion<'a> {
     }
 
     fn locks(self, probes: &[Probe]) -> Result<BTreeMap<Bytes, LockMode>> {
-        let (index, mut locks, mut budget) = (self.index(), BTreeMap::new(), self.context.budget());
+        let index = self.index();
+        let mut locks = BTreeMap::new();
+        let mut budget = self.context.budget();
         let parts = |operator: &'static str| {
             (0..index.keys.len()).filter(move |part| index.options.exclusion[*part] == operator)
         };
@@ -201,7 +204,9 @@ impl<'a> Exclusion<'a> {
     }
 
     fn error(self, probe: &Probe, other: &Row) -> Result<Error> {
-        let (context, table, index) = (self.context, &self.rules.table, self.index());
+        let context = self.context;
+        let table = &self.rules.table;
+        let index = self.index();
         let [own, other] = [&probe.values, &index.values(context, other)?]
             .map(|values| index.describe_key(context, table, values));
         let name = &index.definition.name;

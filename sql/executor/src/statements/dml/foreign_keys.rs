@@ -165,7 +165,8 @@ fn sparse_row(table: &Table, positions: &[usize], value: &[Datum]) -> Row {
 
 /// Stricter than equality, so that a change from 1.0 to 1.00 cascades.
 fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
-    let (mut left, mut right) = (Vec::new(), Vec::new());
+    let mut left = Vec::new();
+    let mut right = Vec::new();
     encode_row(a, &mut left);
     encode_row(b, &mut right);
     left == right
@@ -173,7 +174,8 @@ fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
 
 /// Runs referential actions until no more keys change, then verifies or defers the checks.
 pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Result<()> {
-    let (mut queue, mut checks) = (VecDeque::from(changes), Vec::new());
+    let mut queue = VecDeque::from(changes);
+    let mut checks = Vec::new();
     while let Some(KeyChanges {
         rules,
         referenced,
@@ -184,7 +186,8 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
     {
         context.check_interrupt()?;
         for (position, keys) in unchecked {
-            let (index, source) = (&rules.indexes[position], rules.table.oid);
+            let index = &rules.indexes[position];
+            let source = rules.table.oid;
             let constraint = rules
                 .table
                 .constraints
@@ -327,7 +330,8 @@ impl Link {
         context: &Context,
         values: &mut BTreeMap<Row, Option<Row>>,
     ) -> Result<()> {
-        let (catalog, mut is_bounded) = (context.catalog(), None);
+        let catalog = context.catalog();
+        let mut is_bounded = None;
         for ancestor in catalog
             .objects()
             .ancestors(self.child.oid)
@@ -406,8 +410,8 @@ impl Link {
         event: KeyEvent,
         mut values: BTreeSet<Row>,
     ) -> Result<()> {
-        let (transaction, (keys, tables)) =
-            (context.transaction(), self.parent_keys(context, &values)?);
+        let transaction = context.transaction();
+        let (keys, tables) = self.parent_keys(context, &values)?;
         if event == KeyEvent::Referenced && tables.iter().any(Option::is_some) {
             // FOR UPDATE locks only the parent's row, not its index entries.
             let entries = transaction.get(&keys, View::Latest).await?;
@@ -465,10 +469,9 @@ impl Link {
         replacements: &BTreeMap<Row, Option<Row>>,
     ) -> Result<Vec<KeyChanges>> {
         leave_io_thread().await;
-        let (rules, deletes) = (
-            context.catalog().rules(self.child.oid)?,
-            action == ReferentialAction::Cascade && replacements.values().all(Option::is_none),
-        );
+        let rules = context.catalog().rules(self.child.oid)?;
+        let deletes =
+            action == ReferentialAction::Cascade && replacements.values().all(Option::is_none);
         context.require_owner_privilege(
             self.child.oid,
             if deletes {
@@ -495,16 +498,12 @@ impl Link {
             LockMode::NoKeyUpdate
         };
         // The cursor sees this statement's writes, so nothing is written until it ends.
-        let (mut cursor, mut changes, mut budget) = (
-            self.children(context, values)?,
-            Vec::new(),
-            context.budget(),
-        );
+        let mut cursor = self.children(context, values)?;
+        let mut changes = Vec::new();
+        let mut budget = context.budget();
         while let Some(rows) = cursor.next_unfiltered(context).await? {
-            let (rows_read, children) = (
-                rows.len(),
-                self.lock_children(context, rows, values, mode).await?,
-            );
+            let rows_read = rows.len();
+            let children = self.lock_children(context, rows, values, mode).await?;
             cursor.count(context, rows_read, children.len());
             for (old, changed) in children {
                 if changed && context.transaction().isolation() != Isolation::ReadCommitted {
@@ -538,10 +537,8 @@ impl Link {
         replacement: Option<&Row>,
     ) -> Result<Row> {
         for (part, &position) in self.columns.iter().enumerate() {
-            let (from, to) = (
-                &self.parent.columns[self.key.columns[part]],
-                &self.child.columns[position],
-            );
+            let from = &self.parent.columns[self.key.columns[part]];
+            let to = &self.child.columns[position];
             row[position] = match (action, replacement) {
                 (ReferentialAction::Cascade, Some(value)) => {
                     sql_types::cast(value[part].clone(), from.ty, to.ty, context)?
@@ -615,7 +612,9 @@ impl Link {
     }
 
     fn violation(&self, context: &Context, event: KeyEvent, value: &[Datum]) -> Error {
-        let (name, child, parent) = (&self.name, &self.child.name, &self.parent.name);
+        let name = &self.name;
+        let child = &self.child.name;
+        let parent = &self.parent.name;
         let (table, columns, message, problem) = if event == KeyEvent::Referenced {
             let message = format!(
                 "insert or update on table \"{child}\" violates foreign key constraint \"{name}\""

@@ -55,13 +55,11 @@ impl BoundIndex {
         table: &Table,
         row: &[Datum],
     ) -> Error {
-        let (name, key) = (
-            &self.definition.name,
-            self.describe_key(
-                context,
-                table,
-                &self.values(context, row).unwrap_or_default(),
-            ),
+        let name = &self.definition.name;
+        let key = self.describe_key(
+            context,
+            table,
+            &self.values(context, row).unwrap_or_default(),
         );
         let error = error!(
             UNIQUE_VIOLATION,
@@ -139,11 +137,9 @@ impl BoundIndex {
     ) -> Result<usize> {
         let [before, after] = [old, new]
             .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
-        let (before, after, has_moved) = (
-            before?,
-            after?,
-            old.map(|old| &old.key) != new.map(|new| &new.key),
-        );
+        let before = before?;
+        let after = after?;
+        let has_moved = old.map(|old| &old.key) != new.map(|new| &new.key);
         let [old, new] = [old, new].map(|entry| {
             entry
                 .map(|entry| entry.key.slice(layout::PREFIX_BYTES..))

@@ -191,7 +191,8 @@ impl Insert {
     }
 
     async fn evaluate(&self, context: &Context, list: &[Vec<Option<Expr>>]) -> Result<Vec<Row>> {
-        let (mut rows, mut budget) = (Vec::with_capacity(list.len()), context.budget());
+        let mut rows = Vec::with_capacity(list.len());
+        let mut budget = context.budget();
         for exprs in list {
             let mut row = Vec::with_capacity(exprs.len());
             for (expr, position) in exprs.iter().zip(&self.columns) {

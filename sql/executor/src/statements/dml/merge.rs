@@ -62,11 +62,9 @@ impl Merge {
             &Vec::from_iter(events),
             assigned.collect(),
         )?;
-        let (mut joined, mut returning, mut changed) = (
-            self.source.run(context).await?,
-            Returning::new(context, &[]),
-            HashSet::new(),
-        );
+        let mut joined = self.source.run(context).await?;
+        let mut returning = Returning::new(context, &[]);
+        let mut changed = HashSet::new();
         while let Some(rows) = joined.next_batch().await? {
             for mut row in rows {
                 if !self
@@ -103,7 +101,8 @@ impl Merge {
         changed: &mut HashSet<Datum>,
         returning: &mut Returning<'_>,
     ) -> Result<bool> {
-        let (context, table) = (&*target.context.clone(), &self.rules.table);
+        let context = &*target.context.clone();
+        let table = &self.rules.table;
         let key = row[table.key_position()].clone();
         if key.is_null() {
             return Ok(false);

@@ -177,7 +177,8 @@ impl Modify {
                 }
             }
             Source::Join(query) => {
-                let (mut joined, mut seen) = (query.run(context).await?, HashSet::new());
+                let mut joined = query.run(context).await?;
+                let mut seen = HashSet::new();
                 while let Some(mut rows) = joined.next_batch().await? {
                     if table.view().is_some() {
                         self.change(context, rows, target, returning).await?;
@@ -233,7 +234,8 @@ impl Modify {
         target: &mut Target,
         returning: &mut Returning<'_>,
     ) -> Result<()> {
-        let (mut edits, mut budget) = (Vec::with_capacity(rows.len()), context.budget());
+        let mut edits = Vec::with_capacity(rows.len());
+        let mut budget = context.budget();
         for old in rows {
             let new = match &self.assignments {
                 Some(assignments) => Some(assign(context, &self.rules, assignments, &old).await?),

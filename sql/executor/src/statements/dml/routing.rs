@@ -35,7 +35,8 @@ impl Context {
                 ));
             };
             let partition = self.catalog().rules(oid)?;
-            (row, rules) = (convert(row, &rules.table, &partition.table), partition);
+            row = convert(row, &rules.table, &partition.table);
+            rules = partition;
         }
         Ok((rules, row))
     }

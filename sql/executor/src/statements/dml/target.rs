@@ -157,10 +157,8 @@ impl Target {
         for run in routed.chunk_by_mut(|a, b| {
             is_batched && !a.0.checks_see_rows && a.0.table.oid == b.0.table.oid
         }) {
-            let (rules, mut rows) = (
-                run[0].0.clone(),
-                Vec::from_iter(run.iter_mut().map(|(_, row)| std::mem::take(row))),
-            );
+            let rules = run[0].0.clone();
+            let mut rows = Vec::from_iter(run.iter_mut().map(|(_, row)| std::mem::take(row)));
             self.enter(&rules).await;
             if !is_batched
                 && !self.context.fire_before(
@@ -213,7 +211,8 @@ impl Target {
         edits: Vec<(Row, Option<Row>)>,
         returning: &mut Returning<'_>,
     ) -> Result<()> {
-        let (mut batch, mut batch_rules) = (Vec::with_capacity(edits.len()), self.rules.clone());
+        let mut batch = Vec::with_capacity(edits.len());
+        let mut batch_rules = self.rules.clone();
         for (old, new) in edits {
             if self.context.writes_on_demand() {
                 // Computing the new row may have run another part of the statement, and the first
@@ -234,18 +233,14 @@ impl Target {
                 self.write(&batch_rules, std::mem::take(&mut batch), returning)
                     .await?;
             }
-            let (table, event) = (
-                &self.rules.table,
-                if new.is_some() {
-                    Event::Update
-                } else {
-                    Event::Delete
-                },
-            );
-            let (old, mut new) = (
-                convert(old, table, &rules.table),
-                new.map(|row| convert(row, table, &rules.table)),
-            );
+            let table = &self.rules.table;
+            let event = if new.is_some() {
+                Event::Update
+            } else {
+                Event::Delete
+            };
+            let old = convert(old, table, &rules.table);
+            let mut new = new.map(|row| convert(row, table, &rules.table));
             if !self
                 .context
                 .fire_before(&rules, self.occasion(event, Some(&old)), new.as_mut())?
@@ -316,7 +311,8 @@ impl Target {
     fn require_unchanged(&mut self, rules: &Arc<Rules>, old: &Row) -> Result<()> {
         if self.context.has_nested.load(Ordering::Relaxed) {
             self.writer(rules).claimed.clear();
-            let (table, key) = (&rules.table, layout::row_key(&rules.table, old)?);
+            let table = &rules.table;
+            let key = layout::row_key(&rules.table, old)?;
             let encoded = |row: &[Datum]| layout::encode_row(table, row, &mut Vec::new());
             let is_same = match self.context.transaction().own_write(&key) {
                 Some(Some(value)) => {
@@ -393,10 +389,8 @@ impl Target {
                 self.occasion(Event::Insert, None),
                 Some(&version.row),
             )?;
-            let (old, new) = (
-                convert(old.clone(), &from.table, &self.rules.table),
-                convert(version.row, &to.table, &self.rules.table),
-            );
+            let old = convert(old.clone(), &from.table, &self.rules.table);
+            let new = convert(version.row, &to.table, &self.rules.table);
             self.check(Subject::Updated, &new).await?;
             self.record(Event::Update, Some(old), Some(new), returning)
                 .await?;
@@ -473,7 +467,8 @@ impl Target {
         returning: &mut Returning<'_>,
     ) -> Result<()> {
         if let Some(transitions) = self.occasion(event, None).transitions.cloned() {
-            let (table, ty) = (&self.rules.table, row_type(&self.rules.table));
+            let table = &self.rules.table;
+            let ty = row_type(&self.rules.table);
             for (list, row) in lock(&transitions).iter_mut().zip([&old, &new]) {
                 row.iter().try_for_each(|row| self.budget.charge(row))?;
                 list.extend(row.as_ref().map(|row| {
@@ -513,7 +508,8 @@ impl Target {
     /// Runs referential actions, key checks and `AFTER` triggers, unless other parts of the
     /// statement are still to run.
     pub(super) async fn finish(self) -> Result<()> {
-        let (context, changes) = (self.context.clone(), self.end()?);
+        let context = self.context.clone();
+        let changes = self.end()?;
         if let Some(compound) = context.compound.get() {
             lock(&compound.key_changes).extend(changes);
             return Ok(());

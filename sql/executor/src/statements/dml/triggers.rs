@@ -31,21 +31,19 @@ impl BoundTrigger {
         occasion: Occasion,
         new: Option<&Row>,
     ) -> Result<Option<TriggerCall>> {
-        let (
-            Trigger {
-                events,
-                columns,
-                enabled,
-                is_per_row,
-                ..
-            },
-            Occasion {
-                event,
-                assigned,
-                old,
-                transitions,
-            },
-        ) = (&self.definition, occasion);
+        let Trigger {
+            events,
+            columns,
+            enabled,
+            is_per_row,
+            ..
+        } = &self.definition;
+        let Occasion {
+            event,
+            assigned,
+            old,
+            transitions,
+        } = occasion;
         let is_enabled = *enabled == 'A'
             || *enabled
                 == if context.settings.is_replica {

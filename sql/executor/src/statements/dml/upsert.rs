@@ -64,11 +64,9 @@ impl<'a> Upsert<'a> {
         mut changes: Vec<Change>,
         returning: &mut Returning<'_>,
     ) -> Result<()> {
-        let (context, named, arbiters) = (
-            target.context.clone(),
-            target.rules.clone(),
-            &self.arbiters_in(&target.rules, rules)?,
-        );
+        let context = target.context.clone();
+        let named = target.rules.clone();
+        let arbiters = &self.arbiters_in(&target.rules, rules)?;
         ensure!(
             self.clause.update.is_none()
                 || !arbiters
@@ -157,8 +155,10 @@ impl<'a> Upsert<'a> {
         arbiters: &[usize],
         changes: &mut Vec<Change>,
     ) -> Result<()> {
-        let (context, rules) = (writer.context.clone(), writer.rules.clone());
-        let (transaction, mut wanted) = (context.transaction(), keys(arbiters, changes));
+        let context = writer.context.clone();
+        let rules = writer.rules.clone();
+        let transaction = context.transaction();
+        let mut wanted = keys(arbiters, changes);
         if self.clause.update.is_some() {
             // Rows are locked before their index entries, as UPDATE and DELETE do.
             let secondary: Vec<_> = wanted

@@ -218,10 +218,12 @@ impl Writer {
 
     /// Applies changes in order. Deleted rows must be locked with `Update`.
     pub(super) async fn write(&mut self, changes: &[Change]) -> Result<()> {
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         for change in changes {
             for (position, bound) in self.rules.indexes.iter().enumerate() {
-                let (index, [old, new]) = (&bound.definition, change.entries(position));
+                let index = &bound.definition;
+                let [old, new] = change.entries(position);
                 if index.unique
                     && change.replaces_entry(position, bound)
                     && !(index.primary && new.is_none())
@@ -280,10 +282,8 @@ impl Writer {
         index: &BoundIndex,
         table: &Table,
     ) -> Result<()> {
-        let ([old, new], is_replaced) = (
-            change.entries(position),
-            change.replaces_entry(position, index),
-        );
+        let [old, new] = change.entries(position);
+        let is_replaced = change.replaces_entry(position, index);
         if index.has_terms() {
             return if is_replaced {
                 index.write_terms(&self.context, old, new).map(drop)
@@ -339,7 +339,8 @@ impl Writer {
     }
 
     fn apply(&mut self, change: &Change) -> Result<()> {
-        let (rules, has_moved) = (self.rules.clone(), change.has_moved());
+        let rules = self.rules.clone();
+        let has_moved = change.has_moved();
         for (position, index) in rules.indexes.iter().enumerate() {
             self.apply_entry(change, position, index, &rules.table)?;
         }
@@ -370,7 +371,8 @@ impl Writer {
 
     fn store(&mut self, key: &Bytes, value: Option<Bytes>) -> Result<()> {
         if let Some(claimed) = self.claimed.get_mut(key) {
-            (claimed.value, claimed.changed) = (value.clone(), false);
+            claimed.value = value.clone();
+            claimed.changed = false;
         }
         match value {
             Some(value) => self.context.transaction().put(key.clone(), value),
@@ -399,7 +401,8 @@ pub(crate) async fn default_values(
                 .collect()
         }
         Some(ColumnDefault::Expression(expr)) => {
-            let (mut values, mut budget) = (Vec::with_capacity(count), context.budget());
+            let mut values = Vec::with_capacity(count);
+            let mut budget = context.budget();
             for _ in 0..count {
                 let value = context.value(expr, &[]).await?;
                 budget.charge_bytes(value.memory_size())?;

@@ -75,16 +75,15 @@ impl Frame {
         element: Option<Type>,
         args: &[Datum],
     ) -> Result<Self> {
-        let (mut frame, mut args) = (Self::new(&object.name, routine.language), args.iter());
+        let mut frame = Self::new(&object.name, routine.language);
+        let mut args = args.iter();
         let visible = routine
             .parameters
             .iter()
             .filter(|parameter| routine.language == Language::PlPgSql || parameter.is_input());
         for (parameter, number) in visible.zip(1..) {
-            let (ty, value) = (
-                parameter.ty.instantiate(element)?,
-                parameter.is_input().then(|| args.next()).flatten(),
-            );
+            let ty = parameter.ty.instantiate(element)?;
+            let value = parameter.is_input().then(|| args.next()).flatten();
             value
                 .iter()
                 .try_for_each(|value| context.check_domains(ty, value))?;
@@ -99,7 +98,9 @@ impl Frame {
     }
 
     pub(super) fn declare(&mut self, name: &str, ty: Type, value: Datum) -> usize {
-        let (label, name, declared) = (self.label.clone(), name.to_owned(), (ty, NO_TYPMOD));
+        let label = self.label.clone();
+        let name = name.to_owned();
+        let declared = (ty, NO_TYPMOD);
         self.variables.push(Variable {
             label,
             name,

@@ -115,10 +115,8 @@ impl<'a> Interpreter<'a> {
     /// Adds the routine to the context of an error. A position would refer to text that the client
     /// has not sent.
     pub(super) fn locate(&self, mut error: Error, name: &str) -> Error {
-        let (own, earlier) = (
-            format!("{name} at line {}", self.line),
-            error.context.take(),
-        );
+        let own = format!("{name} at line {}", self.line);
+        let earlier = error.context.take();
         error.context = Some(earlier.map_or(own.clone(), |earlier| {
             if earlier.len() > 2000 {
                 earlier
@@ -137,7 +135,8 @@ impl<'a> Interpreter<'a> {
         result: Type,
         returns_set: bool,
     ) -> Result<Datum> {
-        (self.result, self.frame.hides_columns) = (result, program.hides_columns);
+        self.result = result;
+        self.frame.hides_columns = program.hides_columns;
         self.set = returns_set.then(|| (Vec::new(), self.scope.memory.budget()));
         match (self.block(&program.body)?, self.set.take()) {
             (_, Some((rows, _))) => Ok(rows.into()),
@@ -233,7 +232,8 @@ impl<'a> Interpreter<'a> {
         if routine.language == Language::Sql
             && sql_statements(program).all(|statement| is_planned(&statement))
         {
-            let (mut columns, result) = (None, routine.result_for(None)?);
+            let mut columns = None;
+            let result = routine.result_for(None)?;
             for (_, sql) in sql_statements(program) {
                 columns = self.plan(&self.scope, sql, None)?.0.columns.clone();
             }
@@ -317,10 +317,8 @@ impl<'a> Interpreter<'a> {
         label: &str,
         run: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
-        let (count, outer) = (
-            self.frame.variables.len(),
-            std::mem::replace(&mut self.frame.label, label.to_owned()),
-        );
+        let count = self.frame.variables.len();
+        let outer = std::mem::replace(&mut self.frame.label, label.to_owned());
         let result = run(self);
         self.frame.variables.truncate(count);
         self.frame.label = outer;
@@ -328,7 +326,8 @@ impl<'a> Interpreter<'a> {
     }
 
     pub(super) fn declare(&mut self, name: &str, declared: &DeclaredType) -> Result<usize> {
-        let (context, names) = (self.context(), &declared.name.names);
+        let context = self.context();
+        let names = &declared.name.names;
         let variable = self
             .frame
             .find(names)
@@ -380,10 +379,9 @@ impl<'a> Interpreter<'a> {
                                 own.evaluate(initial)
                             })?;
                         let position = own.declare(name, ty)?;
-                        (
-                            own.frame.variables[position].is_constant,
-                            own.frame.variables[position].not_null,
-                        ) = (*is_constant, *not_null);
+                        let variable = &mut own.frame.variables[position];
+                        variable.is_constant = *is_constant;
+                        variable.not_null = *not_null;
                         own.frame.store(&own.context, position, value, from)?;
                     }
                 }
@@ -406,15 +404,15 @@ impl<'a> Interpreter<'a> {
     /// An error undoes everything but the assignments to variables.
     fn protected_steps(&mut self, block: &Block) -> Result<Flow> {
         let context = self.context();
-        let (session, transaction) = (context.session(), context.transaction());
+        let session = context.session();
+        let transaction = context.transaction();
         if self.can_write {
             context.wait(transaction.finish_statement())?;
         }
-        let (mark, nested) = (
-            session.variables().mark(),
-            self.can_write
-                .then(|| (transaction.nest(false), transaction.lock_mark())),
-        );
+        let mark = session.variables().mark();
+        let nested = self
+            .can_write
+            .then(|| (transaction.nest(false), transaction.lock_mark()));
         self.protected += 1;
         let result = self.steps(&block.steps);
         self.protected -= 1;

@@ -93,20 +93,16 @@ impl Interpreter<'_> {
                         )
                     })
                 };
-                let (first, last, step) = (
-                    integer(&bounds[0])?,
-                    integer(&bounds[1])?,
-                    step.as_ref().map_or(Ok(1), integer)?,
-                );
+                let first = integer(&bounds[0])?;
+                let last = integer(&bounds[1])?;
+                let step = step.as_ref().map_or(Ok(1), integer)?;
                 ensure!(
                     step > 0,
                     INVALID_PARAMETER_VALUE,
                     "BY value of FOR loop must be greater than zero"
                 );
-                let (position, sign) = (
-                    self.frame.declare(name, Type::Int4, Datum::Null),
-                    if *is_reverse { -1 } else { 1 },
-                );
+                let position = self.frame.declare(name, Type::Int4, Datum::Null);
+                let sign = if *is_reverse { -1 } else { 1 };
                 let values = (0..=(last - first) * sign)
                     .step_by(step as usize)
                     .map(|distance| first + distance * sign);
@@ -234,7 +230,8 @@ impl Interpreter<'_> {
         steps: &Steps,
         mut advance: impl FnMut(&mut Self) -> Result<bool>,
     ) -> Result<Flow> {
-        let (mut is_found, mut outcome) = (false, Flow::Next);
+        let mut is_found = false;
+        let mut outcome = Flow::Next;
         while advance(self)? {
             is_found = true;
             if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
@@ -276,10 +273,8 @@ impl Interpreter<'_> {
     }
 
     pub(super) fn open(&mut self, cursor: &Path, source: &Source) -> Result<()> {
-        let (mut executed, session) = (
-            self.query(source, Consumer::Cursor)?,
-            self.scope.session.clone(),
-        );
+        let mut executed = self.query(source, Consumer::Cursor)?;
+        let session = self.scope.session.clone();
         let name = self.cursor_name(cursor).unwrap_or_else(|_| {
             format!(
                 "<unnamed portal {}>",

@@ -16,8 +16,9 @@ impl Interpreter<'_> {
     }
 
     fn format(&mut self, format: &str, values: &[Sql]) -> Result<String> {
-        let (mut message, mut values, mut characters) =
-            (String::new(), values.iter(), format.chars().peekable());
+        let mut message = String::new();
+        let mut values = values.iter();
+        let mut characters = format.chars().peekable();
         while let Some(character) = characters.next() {
             match (character == '%' && characters.next_if_eq(&'%').is_none())
                 .then(|| values.next())
@@ -46,7 +47,8 @@ impl Interpreter<'_> {
                 .clone()
                 .unwrap_or_else(|| outside_handler("RAISE without parameters")));
         }
-        let (mut error, mut condition) = (Error::new("", ""), condition.clone());
+        let mut error = Error::new("", "");
+        let mut condition = condition.clone();
         let mut message = format
             .as_ref()
             .map(|(format, values)| self.format(format, values))
@@ -93,7 +95,8 @@ impl Interpreter<'_> {
             Some(_) => sqlstate::SUCCESSFUL_COMPLETION,
         };
         let (name, code) = condition.unwrap_or((default.to_owned(), default));
-        (error.code, error.message) = (code, message.unwrap_or(name));
+        error.code = code;
+        error.message = message.unwrap_or(name);
         match severity {
             Some(severity) => self.scope.session.notify(severity, error),
             None => return Err(error),

@@ -196,17 +196,17 @@ fn interpret<T>(
     control: Option<&mut dyn Control>,
     work: impl FnOnce(&mut Interpreter<'_>, &Program) -> Result<T>,
 ) -> Result<T> {
-    let (program, session) = (program(context, object, routine)?, context.session());
-    let (mut scope, is_trigger) = (enter(context)?, routine.result == Type::Trigger);
+    let program = program(context, object, routine)?;
+    let session = context.session();
+    let mut scope = enter(context)?;
+    let is_trigger = routine.result == Type::Trigger;
     scope.depth.1 = context.trigger_depth() + u16::from(is_trigger);
     let can_write = is_trigger || routine.volatility() == Volatility::Volatile;
     if can_write {
         context.has_nested.store(true, Ordering::Relaxed);
     }
-    let (before, is_configured) = (
-        session.settings(),
-        routine.is_security_definer || !routine.settings.is_empty(),
-    );
+    let before = session.settings();
+    let is_configured = routine.is_security_definer || !routine.settings.is_empty();
     let configure = || {
         if routine.is_security_definer {
             session

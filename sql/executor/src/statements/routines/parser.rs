@@ -134,11 +134,9 @@ impl Parser<'_> {
     }
 
     fn block(&mut self, label: String) -> Result<Block> {
-        let (mut block, cursors, has_declarations) = (
-            Block::default(),
-            self.cursors.len(),
-            self.input.is_at("declare"),
-        );
+        let mut block = Block::default();
+        let cursors = self.cursors.len();
+        let has_declarations = self.input.is_at("declare");
         self.labels.push((label, false));
         while has_declarations && !self.input.is_at("begin") {
             if !self.input.eat("declare") {
@@ -213,10 +211,8 @@ impl Parser<'_> {
             }));
             return Ok(Declaration::Cursor);
         }
-        let (is_constant, ty) = (
-            self.input.eat("constant"),
-            self.declared_type(&["collate", "not", "default", ":", "=", ";"])?,
-        );
+        let is_constant = self.input.eat("constant");
+        let ty = self.declared_type(&["collate", "not", "default", ":", "=", ";"])?;
         if self.input.eat("collate") {
             sql_planner::binder::check_collation(&sql_syntax::ast::Names(self.input.path()?))?;
         }
@@ -324,11 +320,9 @@ mod tests {
 
     #[test]
     fn mutated_bodies_parse_or_report_a_user_error() {
-        let (words, memory, mut rng) = (
-            Vec::from_iter(BODY.split(' ').chain(["'", "\"", "$$", "é"])),
-            Memory::new(1 << 30),
-            StdRng::seed_from_u64(1),
-        );
+        let words = Vec::from_iter(BODY.split(' ').chain(["'", "\"", "$$", "é"]));
+        let memory = Memory::new(1 << 30);
+        let mut rng = StdRng::seed_from_u64(1);
         assert_eq!(
             parse(BODY, Language::PlPgSql, &memory)
                 .unwrap()

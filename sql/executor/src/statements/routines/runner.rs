@@ -104,7 +104,8 @@ impl Interpreter<'_> {
                 values.iter().map(|(value, _)| value.clone()).collect(),
             ));
         }
-        let (mut plans, variables) = (lock(&sql.plans), &self.frame.variables);
+        let mut plans = lock(&sql.plans);
+        let variables = &self.frame.variables;
         plans.retain(|cached| cached.plan.is_valid(scope));
         let is_same = |(position, ty): &(usize, Type)| {
             variables
@@ -441,10 +442,8 @@ impl Interpreter<'_> {
                 rows: mut source,
                 ..
             } => {
-                let (rows, mut budget) = (
-                    source.take_at_least(rows_wanted, &self.context).await?,
-                    scope.memory.budget(),
-                );
+                let rows = source.take_at_least(rows_wanted, &self.context).await?;
+                let mut budget = scope.memory.budget();
                 rows.iter().try_for_each(|row| budget.charge(row))?;
                 let rest = (rows.len() >= rows_wanted).then_some(source);
                 Executed {

@@ -16,7 +16,8 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
         .trigger
         .trigger()
         .ok_or_else(|| Error::internal("the object is not a trigger"))?;
-    let (table, ty) = (&call.table, row_type(&call.table));
+    let table = &call.table;
+    let ty = row_type(&call.table);
     let record = |row: Option<&Row>| {
         row.map(|row| {
             ty.compose(

@@ -68,7 +68,9 @@ fn typed<T: DataType>(
     memory: PageMemory,
     view: fn(&T::T) -> Stored,
 ) -> Column {
-    let (mut values, mut levels, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut levels = Vec::new();
+    let mut repetitions = Vec::new();
     Box::new(move |source, row_bytes, env| {
         // The decoders panic on some damaged pages.
         let read = catch_unwind(AssertUnwindSafe(|| {

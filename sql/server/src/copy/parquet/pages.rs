@@ -193,11 +193,9 @@ impl Pages {
 
     fn data_page(&self, header: &Struct, stored: &[u8]) -> Result<Page> {
         let own = header.child(DATA_HEADER)?;
-        let (num_values, encoding, levels) = (
-            own.number(1)?,
-            encoding(&own, 2)?,
-            [encoding(&own, 4), encoding(&own, 3)],
-        );
+        let num_values = own.number(1)?;
+        let levels = [encoding(&own, 4), encoding(&own, 3)];
+        let encoding = encoding(&own, 2)?;
         self.reserve(header, self.decoder_bytes(num_values, encoding)?, false)?;
         let buf = decompress(self.codec, stored, 0, header.number(UNCOMPRESSED_SIZE)?)?;
         let mut values = &buf[..];
@@ -232,14 +230,12 @@ impl Pages {
 
     fn data_page_v2(&self, header: &Struct, stored: &[u8]) -> Result<Page> {
         let own = header.child(DATA_HEADER_V2)?;
-        let (num_values, num_nulls, num_rows, encoding) = (
-            own.number(1)?,
-            own.number(2)?,
-            own.number(3)?,
-            encoding(&own, 4)?,
-        );
-        let (def_levels_byte_len, rep_levels_byte_len): (u32, u32) =
-            (own.number(5)?, own.number(6)?);
+        let num_values = own.number(1)?;
+        let num_nulls = own.number(2)?;
+        let num_rows = own.number(3)?;
+        let encoding = encoding(&own, 4)?;
+        let def_levels_byte_len: u32 = own.number(5)?;
+        let rep_levels_byte_len: u32 = own.number(6)?;
         self.reserve(header, self.decoder_bytes(num_values, encoding)?, false)?;
         let levels = def_levels_byte_len as usize + rep_levels_byte_len as usize;
         let buf = decompress(
@@ -253,7 +249,8 @@ impl Pages {
             header.number(UNCOMPRESSED_SIZE)?,
         )?;
         check_delta_headers(&buf[levels..], encoding, num_values)?;
-        let (is_compressed, statistics) = (false, None);
+        let is_compressed = false;
+        let statistics = None;
         Ok(Page::DataPageV2 {
             buf,
             num_values,
@@ -353,12 +350,10 @@ fn check_delta_headers(mut input: &[u8], encoding: Encoding, page_values: u32) -
         _ => 0,
     };
     for later in (0..streams).rev() {
-        let (block_values, miniblocks, count, _first) = (
-            varint(&mut input)?,
-            varint(&mut input)?,
-            varint(&mut input)?,
-            varint(&mut input)?,
-        );
+        let block_values = varint(&mut input)?;
+        let miniblocks = varint(&mut input)?;
+        let count = varint(&mut input)?;
+        let _first = varint(&mut input)?;
         if block_values > DELTA_BLOCK_VALUES_MAX
             || !(1..=block_values).contains(&miniblocks)
             || count > page_values as usize

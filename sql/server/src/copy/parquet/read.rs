@@ -79,7 +79,8 @@ impl Reader {
             .iter()
             .map(|column| (column.name.clone(), column.ty))
             .collect();
-        let (memory, file_memory) = (memory.clone(), memory.budget());
+        let file_memory = memory.budget();
+        let memory = memory.clone();
         Self {
             targets,
             ignores_extra_columns: layout.ignores_extra_columns,
@@ -94,7 +95,8 @@ impl Reader {
     }
 
     pub(crate) fn push(&mut self, data: &[u8]) -> Result<()> {
-        let (len, capacity) = (self.received.len(), self.received.capacity());
+        let len = self.received.len();
+        let capacity = self.received.capacity();
         if len + data.len() > capacity {
             let more = data.len().max(capacity / 8);
             self.file_memory.charge_bytes(len + more - capacity)?;
@@ -147,7 +149,8 @@ impl Reader {
             file.row_groups.advance(file.row_groups.len() - rest.len());
         }
         self.rows_left -= 1;
-        let (mut row, mut bytes) = (Row::with_capacity(self.columns.len() + 1), 0);
+        let mut row = Row::with_capacity(self.columns.len() + 1);
+        let mut bytes = 0;
         for ((column, source), (name, _)) in self
             .columns
             .iter_mut()
@@ -171,11 +174,13 @@ fn open_columns(
 ) -> Result<Vec<Column>> {
     let mut in_file_order = Vec::from_iter(sources.iter().enumerate());
     in_file_order.sort_by_key(|(_, source)| source.position);
-    let (mut columns, mut position) = (Vec::new(), 0);
+    let mut columns = Vec::new();
+    let mut position = 0;
     for (index, source) in in_file_order {
         (position..source.position).try_for_each(|_| Struct::read(&mut chunks).map(drop))?;
         position = source.position + 1;
-        let (chunk, memory) = (Struct::read(&mut chunks)?, PageMemory::new(memory.budget()));
+        let chunk = Struct::read(&mut chunks)?;
+        let memory = PageMemory::new(memory.budget());
         if chunk.bytes(CHUNK_PATH).is_some_and(|path| !path.is_empty()) {
             return Err(Error::unsupported("a Parquet column in another file"));
         }

@@ -64,11 +64,14 @@ pub(super) fn sources(
         .enumerate()
         .map(|(index, (name, _))| (name.as_bytes(), index))
         .collect();
-    let (mut found, mut leaves) = (Vec::from_iter(columns.iter().map(|_| None)), 0);
+    let mut found = Vec::from_iter(columns.iter().map(|_| None));
+    let mut leaves = 0;
     let mut first_extra = None;
     Struct::read(&mut elements)?;
     while !elements.is_empty() {
-        let (position, mut path, mut pending) = (leaves, Vec::new(), 1usize);
+        let position = leaves;
+        let mut path = Vec::new();
+        let mut pending = 1usize;
         while pending > 0 {
             let element = Struct::read(&mut elements)?;
             let children = element

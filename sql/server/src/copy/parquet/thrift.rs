@@ -103,7 +103,8 @@ impl<'a> Struct<'a> {
     }
 
     fn read_nested(input: &mut &'a [u8], depth: usize) -> Result<Self> {
-        let (mut fields, mut number) = (Self::default(), 0i64);
+        let mut fields = Self::default();
+        let mut number = 0i64;
         while let header @ 1.. = take(input, 1)?[0] {
             number = if header >> 4 == 0 {
                 zigzag(input)?

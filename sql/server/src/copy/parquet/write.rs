@@ -348,11 +348,10 @@ impl Chunk {
 
     fn flush(&mut self, writer: &mut ColumnWriter) -> Result<(), ParquetError> {
         use std::mem::take;
-        let (definitions, repetitions) = (take(&mut self.definitions), take(&mut self.repetitions));
-        let (definitions, repetitions) = (
-            Some(&definitions[..]),
-            self.is_list.then_some(&repetitions[..]),
-        );
+        let definitions = take(&mut self.definitions);
+        let repetitions = take(&mut self.repetitions);
+        let definitions = Some(&definitions[..]);
+        let repetitions = self.is_list.then_some(&repetitions[..]);
         let written = match (writer, &mut self.values) {
             (ColumnWriter::BoolColumnWriter(writer), Values::Bool(values)) => {
                 writer.write_batch(&take(values), definitions, repetitions)

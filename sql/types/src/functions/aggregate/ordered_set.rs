@@ -102,11 +102,13 @@ fn count_runs(c: &Call, state: &mut Vec<Datum>) -> Result<()> {
         return Ok(());
     };
     if current != value {
-        (*current, *length) = (value.clone(), 0);
+        *current = value.clone();
+        *length = 0;
     }
     *length += 1;
     if length > longest {
-        (*mode, *longest) = (current.clone(), *length);
+        *mode = current.clone();
+        *longest = *length;
     }
     Ok(())
 }

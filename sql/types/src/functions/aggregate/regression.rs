@@ -60,7 +60,8 @@ impl Moments {
 }
 
 fn map(c: &Call) -> Result<Datum> {
-    let (y, x) = (c.float(0)?, c.float(1)?);
+    let y = c.float(0)?;
+    let x = c.float(1)?;
     let [xx, yy] = [x, y].map(|value| if value.is_finite() { 0.0 } else { f64::NAN });
     Ok(Moments {
         count: 1.0,
@@ -75,17 +76,16 @@ fn map(c: &Call) -> Result<Datum> {
 
 /// When the second operand is one row, this rounds exactly as PostgreSQL does.
 fn combine(c: &Call) -> Result<Datum> {
-    let (a, b) = (Moments::read(c, 0)?, Moments::read(c, 1)?);
-    let (count, x, y) = (a.count + b.count, a.x + b.x, a.y + b.y);
-    let (shift_x, shift_y, scale) = (
-        b.x * count - x * b.count,
-        b.y * count - y * b.count,
-        1.0 / (count * a.count * b.count),
-    );
-    let (xx, yy) = (
-        a.xx + b.xx + shift_x * shift_x * scale,
-        a.yy + b.yy + shift_y * shift_y * scale,
-    );
+    let a = Moments::read(c, 0)?;
+    let b = Moments::read(c, 1)?;
+    let count = a.count + b.count;
+    let x = a.x + b.x;
+    let y = a.y + b.y;
+    let shift_x = b.x * count - x * b.count;
+    let shift_y = b.y * count - y * b.count;
+    let scale = 1.0 / (count * a.count * b.count);
+    let xx = a.xx + b.xx + shift_x * shift_x * scale;
+    let yy = a.yy + b.yy + shift_y * shift_y * scale;
     let xy = a.xy + b.xy + shift_x * shift_y * scale;
     let overflows = |results: &[f64], inputs: &[f64]| {
         results.iter().any(|n| n.is_infinite()) && !inputs.iter().any(|n| n.is_infinite())

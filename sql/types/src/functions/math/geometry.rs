@@ -18,12 +18,10 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar(
         "array_subscript(point, int4) float8; array_subscript(box, int4) point",
         |c| {
-            let (Rectangle { low, high }, position) = (
-                arg(c, 0),
-                usize::try_from(c.int(1)?)
-                    .ok()
-                    .filter(|position| *position < 2),
-            );
+            let Rectangle { low, high } = arg(c, 0);
+            let position = usize::try_from(c.int(1)?)
+                .ok()
+                .filter(|position| *position < 2);
             Ok(position
                 .map(|position| {
                     if c.ty(0) == Type::Box {
@@ -42,7 +40,8 @@ pub(super) fn register(r: &mut Registry) {
             .into())
     });
     r.scalar("bound_box(box, box) box", |c| {
-        let (a, b) = (arg(c, 0), arg(c, 1));
+        let a = arg(c, 0);
+        let b = arg(c, 1);
         Ok(Rectangle {
             low: Rectangle::new(a.low, b.low).low,
             high: Rectangle::new(a.high, b.high).high,
@@ -50,7 +49,8 @@ pub(super) fn register(r: &mut Registry) {
         .to_datum(Type::Box))
     });
     r.scalar("#(box, box) box", |c| {
-        let (a, b) = (arg(c, 0), arg(c, 1));
+        let a = arg(c, 0);
+        let b = arg(c, 1);
         let shared = Rectangle {
             low: Rectangle::new(a.low, b.low).high,
             high: Rectangle::new(a.high, b.high).low,
@@ -58,7 +58,8 @@ pub(super) fn register(r: &mut Registry) {
         Ok(overlap(a, b).then(|| shared.to_datum(Type::Box)).into())
     });
     r.scalar("+ - * /(T, point) T for point box", |c| {
-        let (own, other) = (arg(c, 0), arg(c, 1).low);
+        let own = arg(c, 0);
+        let other = arg(c, 1).low;
         Ok(Rectangle::new(
             transform(c, own.high, other)?,
             transform(c, own.low, other)?,
@@ -80,15 +81,13 @@ fn register_tests(r: &mut Registry) {
         "@>(box, T) bool for point box; <@(T, box) bool for point box",
         |c| {
             let position = usize::from(c.function.name == "@>");
-            let (inner, outer, slack) = (
-                arg(c, position),
-                arg(c, 1 - position),
-                if c.ty(position) == Type::Box {
-                    EPSILON
-                } else {
-                    0.0
-                },
-            );
+            let inner = arg(c, position);
+            let outer = arg(c, 1 - position);
+            let slack = if c.ty(position) == Type::Box {
+                EPSILON
+            } else {
+                0.0
+            };
             Ok((0..2)
                 .all(|axis| {
                     outer.low[axis] <= inner.low[axis] + slack
@@ -98,7 +97,8 @@ fn register_tests(r: &mut Registry) {
         },
     );
     r.scalar("~=(T, T) bool for point box; <>(point, point) bool", |c| {
-        let (a, b) = (arg(c, 0), arg(c, 1));
+        let a = arg(c, 0);
+        let b = arg(c, 1);
         Ok(
             ((is_same(a.low, b.low) && is_same(a.high, b.high)) == (c.function.name == "~="))
                 .into(),
@@ -107,11 +107,9 @@ fn register_tests(r: &mut Registry) {
     r.scalar(
         "<< >> <<| |>>(T, T) bool for point box; &< &> &<| |&>(box, box) bool",
         |c| {
-            let (a, b, axis) = (
-                arg(c, 0),
-                arg(c, 1),
-                usize::from(c.function.name.contains('|')),
-            );
+            let a = arg(c, 0);
+            let b = arg(c, 1);
+            let axis = usize::from(c.function.name.contains('|'));
             Ok(Datum::Bool(match c.function.name.trim_matches('|') {
                 "<<" => a.high[axis] + EPSILON < b.low[axis],
                 ">>" => a.low[axis] > b.high[axis] + EPSILON,
@@ -125,7 +123,8 @@ fn register_tests(r: &mut Registry) {
         Ok(is_near(arg(c, 0).low[axis], arg(c, 1).low[axis]).into())
     });
     r.scalar("= < <= > >=(box, box) bool", |c| {
-        let (a, b) = (arg(c, 0).area()?, arg(c, 1).area()?);
+        let a = arg(c, 0).area()?;
+        let b = arg(c, 1).area()?;
         Ok(Datum::Bool(match c.function.name {
             "=" => is_near(a, b),
             "<" => a + EPSILON < b,
@@ -163,16 +162,19 @@ fn overlap(a: Rectangle, b: Rectangle) -> bool {
 
 /// Between the centers of two boxes, and otherwise between the nearest points.
 fn distance(c: &Call) -> Result<f64> {
-    let (a, b) = (arg(c, 0), arg(c, 1));
+    let a = arg(c, 0);
+    let b = arg(c, 1);
     let gap = |axis: usize| match (c.ty(0), c.ty(1)) {
         (Type::Box, Type::Box) => sum(a.center()?[axis], -b.center()?[axis]),
         _ if a.high[axis] < b.low[axis] => sum(b.low[axis], -a.high[axis]),
         _ if a.low[axis] <= b.high[axis] && c.ty(0) != c.ty(1) => Ok(0.0),
         _ => sum(a.low[axis], -b.high[axis]),
     };
-    let [x, y] = [gap(0)?, gap(1)?];
+    let x = gap(0)?;
+    let y = gap(1)?;
     // Scaling by the longer side rounds as PostgreSQL does, which `f64::hypot` does not.
-    let (long, short) = (x.abs().max(y.abs()), x.abs().min(y.abs()));
+    let long = x.abs().max(y.abs());
+    let short = x.abs().min(y.abs());
     let length = if short == 0.0 || !(x + y).is_finite() {
         x.hypot(y)
     } else {

@@ -40,7 +40,8 @@ struct RowBound {
 
 impl BtreeSearch {
     pub(super) fn new(index: &BoundIndex, conjuncts: &[&Expr]) -> Self {
-        let (mut equalities, mut bounds) = (Vec::new(), Vec::new());
+        let mut equalities = Vec::new();
+        let mut bounds = Vec::new();
         for key in &index.keys {
             let (equal, other): (Vec<_>, _) = Condition::all(key, conjuncts)
                 .partition(|condition| condition.comparison == Comparison::Eq);
@@ -134,7 +135,8 @@ impl BtreeSearch {
             .iter()
             .take_while(|condition| condition.form != Form::List)
             .count();
-        let (mut backward, last) = (None, order.last()?);
+        let mut backward = None;
+        let last = order.last()?;
         let is_fixed = |sort: &&SortKey| {
             index.keys[..fixed]
                 .iter()
@@ -169,7 +171,8 @@ impl BtreeSearch {
 
     /// The keys in ascending order.
     pub(super) async fn keys(&self, context: &Context, index: &BoundIndex) -> Result<Keys> {
-        let (mut prefixes, mut exact) = (vec![layout::key(index.definition.storage, [])], true);
+        let mut prefixes = vec![layout::key(index.definition.storage, [])];
+        let mut exact = true;
         // Each prefix becomes two keys of a range.
         let check_memory = |prefixes: &[Vec<u8>], copies: usize, added_bytes: usize| {
             let bytes: usize = prefixes
@@ -245,7 +248,8 @@ impl BtreeSearch {
     }
 
     async fn apply_bounds(&self, context: &Context, suffixes: &mut Suffixes<'_>) -> Result<()> {
-        (suffixes.start, suffixes.end) = (vec![NOT_NULL.start], vec![NOT_NULL.end]);
+        suffixes.start = vec![NOT_NULL.start];
+        suffixes.end = vec![NOT_NULL.end];
         for bound in self.bounds.iter().filter(|bound| bound.form != Form::Null) {
             let value = bound.value(context).await?;
             if value.is_null() {

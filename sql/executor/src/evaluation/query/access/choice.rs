@@ -94,11 +94,9 @@ impl Demand<'_> {
     }
 
     fn search(self, position: usize, conjuncts: &[&Expr]) -> Option<Choice> {
-        let (table, index, methods) = (
-            &*self.rules.table,
-            &self.rules.indexes[position],
-            self.rules.scan_methods,
-        );
+        let table = &*self.rules.table;
+        let index = &self.rules.indexes[position];
+        let methods = self.rules.scan_methods;
         if !index.covers(conjuncts) || !(methods.index || methods.bitmap) {
             return None;
         }
@@ -109,10 +107,8 @@ impl Demand<'_> {
         };
         if index.has_terms() {
             let method = TermSearch::new(table, index, conjuncts);
-            let (used, cost) = (
-                BTreeMap::from_iter(method.conjuncts()),
-                method.selectivity() * partial * TERM_FETCH_COST,
-            );
+            let used = BTreeMap::from_iter(method.conjuncts());
+            let cost = method.selectivity() * partial * TERM_FETCH_COST;
             let searches = vec![IndexSearch {
                 index: position,
                 method: Method::Terms(method),
@@ -125,12 +121,10 @@ impl Demand<'_> {
             });
         }
         let method = BtreeSearch::new(index, conjuncts);
-        let (used, backward) = (
-            BTreeMap::from_iter(method.conjuncts()),
-            method
-                .direction(table, index, self.order)
-                .filter(|_| methods.index),
-        );
+        let used = BTreeMap::from_iter(method.conjuncts());
+        let backward = method
+            .direction(table, index, self.order)
+            .filter(|_| methods.index);
         let fetch = if index.definition.primary {
             1.0
         } else {
@@ -169,7 +163,8 @@ impl Demand<'_> {
             .filter(|conjunct| conjunct.kind != ExprKind::Or)
             .take(SHARED_CONJUNCTS_MAX)
             .collect();
-        let (mut union, mut is_implied) = (Choice::scan(0.0), true);
+        let mut union = Choice::scan(0.0);
+        let mut is_implied = true;
         for alternative in alternatives(conjuncts[position]) {
             let all = [plain.clone(), alternative.conjuncts()].concat();
             let branch = Self { order: &[], ..self }.improve(

@@ -231,14 +231,12 @@ impl AccessPath {
             self.indexes().map(|index| index.definition.name.as_str()),
         ))
         .join(", ");
-        let (table, only) = (
-            &self.table().name,
-            if self.needs == Needs::Entry {
-                " Only"
-            } else {
-                ""
-            },
-        );
+        let table = &self.table().name;
+        let only = if self.needs == Needs::Entry {
+            " Only"
+        } else {
+            ""
+        };
         let direction = if self.is_backward() { " Backward" } else { "" };
         match () {
             () if self.may_repeat() => format!("Bitmap Index Scan using {names} on {table}"),
@@ -293,7 +291,8 @@ impl AccessPath {
                 .collect();
             Ok(Arc::new(Self::new(rules, filter, columns)))
         });
-        let (paths, mut cached) = (paths.collect::<Result<Vec<_>>>()?, lock(&self.partitions));
+        let paths = paths.collect::<Result<Vec<_>>>()?;
+        let mut cached = lock(&self.partitions);
         if let ([only], ..CACHED_PARTITIONS_MAX) = (&paths[..], cached.len()) {
             cached.insert(only.table().oid, only.clone());
         }
@@ -341,7 +340,9 @@ impl AccessPath {
     }
 
     async fn union_keys(&self, context: &Context, view: View) -> Result<Keys> {
-        let (mut points, mut ranges, mut is_exact) = (BTreeSet::new(), BTreeSet::new(), true);
+        let mut points = BTreeSet::new();
+        let mut ranges = BTreeSet::new();
+        let mut is_exact = true;
         for search in &self.choice.searches {
             context.check_interrupt()?;
             match search.keys(context, &self.rules, view).await? {

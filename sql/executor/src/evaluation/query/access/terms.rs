@@ -106,7 +106,8 @@ impl TermSearch {
         index: &BoundIndex,
         view: View,
     ) -> Result<Keys> {
-        let (mut searches, mut group) = (Vec::new(), None);
+        let mut searches = Vec::new();
+        let mut group = None;
         if let Some((part, operands)) = self.group(index) {
             group = Some((
                 part,
@@ -122,11 +123,9 @@ impl TermSearch {
                 || index.part_prefix(test.part),
                 |(_, prefix)| prefix.clone(),
             );
-            let (class, key, value) = (
-                index.classes[test.part],
-                &index.keys[test.part],
-                context.value(&test.operand, &[]).await?,
-            );
+            let class = index.classes[test.part];
+            let key = &index.keys[test.part];
+            let value = context.value(&test.operand, &[]).await?;
             let ty = if test.is_list {
                 key.ty
             } else {
@@ -137,7 +136,8 @@ impl TermSearch {
             } else {
                 std::slice::from_ref(&value)
             };
-            let (mut alternatives, mut budget) = (Vec::new(), context.budget());
+            let mut alternatives = Vec::new();
+            let mut budget = context.budget();
             for operand in operands {
                 context.check_interrupt()?;
                 alternatives.push(
@@ -259,7 +259,8 @@ async fn occupied(
     level_offset: usize,
     view: View,
 ) -> Result<Vec<[Term; 2]>> {
-    let (mut kept, mut rest) = (Vec::new(), &spans[..]);
+    let mut kept = Vec::new();
+    let mut rest = &spans[..];
     while let [first, .., last] = rest
         && first[0][level_offset] != last[0][level_offset]
     {

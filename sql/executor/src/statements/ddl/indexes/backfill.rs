@@ -53,7 +53,8 @@ impl Backfill {
             scope.transaction.start_statement();
         }
         scope.refresh_catalog().await?;
-        let (context, rules) = (scope.context(), scope.catalog.rules(self.table)?);
+        let context = scope.context();
+        let rules = scope.catalog.rules(self.table)?;
         let index = rules
             .indexes
             .iter()
@@ -119,8 +120,10 @@ impl Backfill {
         index: &BoundIndex,
         keys: Vec<Bytes>,
     ) -> Result<()> {
-        let (transaction, wanted) = (context.transaction(), index.wanted_columns(table));
-        let (mut unique, mut written) = (Vec::<(Bytes, Row, Bytes)>::new(), 0);
+        let transaction = context.transaction();
+        let wanted = index.wanted_columns(table);
+        let mut unique = Vec::<(Bytes, Row, Bytes)>::new();
+        let mut written = 0;
         for (locked, key) in transaction
             .lock_keys(&keys, LockMode::Share, LockWait::SkipLocked)
             .await?

@@ -46,19 +46,14 @@ impl Editor {
         index: &Index,
         options: IndexOptions,
     ) -> Result<()> {
-        let (context, index) = (
-            &*self.context,
-            BoundIndex::new(&self.catalog(), table, index, options)?,
-        );
-        let (wanted, mut entries, mut budget) = (
-            index.wanted_columns(table),
-            Entries::default(),
-            context.budget(),
-        );
-        let (positions, mut row) = (
-            Vec::from_iter((0..table.columns.len()).filter(|position| wanted[*position])),
-            vec![Datum::Null; wanted.len()],
-        );
+        let context = &*self.context;
+        let index = BoundIndex::new(&self.catalog(), table, index, options)?;
+        let wanted = index.wanted_columns(table);
+        let mut entries = Entries::default();
+        let mut budget = context.budget();
+        let positions =
+            Vec::from_iter((0..table.columns.len()).filter(|position| wanted[*position]));
+        let mut row = vec![Datum::Null; wanted.len()];
         let mut scan = self.transaction().scan(
             layout::range(table.storage),
             ScanOptions {
@@ -124,7 +119,8 @@ impl Editor {
     }
 
     async fn find_conflicts(&mut self, table: Oid, index: Oid) -> Result<()> {
-        let (rules, mut cursor) = (self.catalog().rules(table)?, self.scan(table).await?);
+        let rules = self.catalog().rules(table)?;
+        let mut cursor = self.scan(table).await?;
         while let Some(rows) = cursor.next(&self.context).await? {
             dml::verify_rows(&self.context, &rules, index, &rows)
                 .await

@@ -160,11 +160,9 @@ impl Steps {
 
     /// Commits DDL without making writers wait long. Returns its catalog.
     async fn change(&self, statement: &Ddl) -> Result<Arc<Catalog>> {
-        let (started, limit, mut attempt) = (
-            Instant::now(),
-            self.scope.session.settings().lock_timeout,
-            0u64,
-        );
+        let started = Instant::now();
+        let limit = self.scope.session.settings().lock_timeout;
+        let mut attempt = 0u64;
         let execute = |mut scope: Scope| async move {
             ddl::execute(&mut scope, statement, self.command)
                 .await
@@ -193,7 +191,8 @@ impl Steps {
         lock_timeout: Option<Duration>,
         work: impl Fn(Scope) -> F,
     ) -> Result<T> {
-        let (session, mut restarts) = (&self.scope.session, 0);
+        let session = &self.scope.session;
+        let mut restarts = 0;
         loop {
             self.scope.interrupt.check()?;
             let transaction = session.database.store.begin(Isolation::ReadCommitted);

@@ -28,13 +28,11 @@ pub(super) fn targets(context: &Context, target: &ReindexTarget) -> Result<Vec<(
             .filter(|table| is_own(table) && schema.is_none_or(|name| name == table.schema));
         tables.map(|table| table.oid).collect()
     };
-    let (mut named, editor) = (
-        None,
-        Editor {
-            context: context.shared(),
-            footprint: Default::default(),
-        },
-    );
+    let mut named = None;
+    let editor = Editor {
+        context: context.shared(),
+        footprint: Default::default(),
+    };
     let tables: Vec<_> = match target {
         ReindexTarget::Index(name) => {
             let (table, position) = editor.owned(name, &[ObjectKind::Index])?;
@@ -205,9 +203,10 @@ impl Editor {
     }
 
     async fn replace(&mut self, old: Oid, new: Oid) -> Result<()> {
-        let ((mut table, old_position, options), (_, new_position, built)) =
-            (self.find_index(old)?, self.find_index(new)?);
-        let (oid, storage) = (table.oid, table.indexes[new_position].storage);
+        let (mut table, old_position, options) = self.find_index(old)?;
+        let (_, new_position, built) = self.find_index(new)?;
+        let oid = table.oid;
+        let storage = table.indexes[new_position].storage;
         table.indexes[new_position].storage =
             std::mem::replace(&mut table.indexes[old_position].storage, storage);
         self.save(table).await?;

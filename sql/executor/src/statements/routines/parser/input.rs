@@ -145,7 +145,9 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn skip_to(&mut self, stops: &[&str]) -> Result<&'a str> {
-        let (first, start, mut depth) = (self.next, self.offset(), 0);
+        let first = self.next;
+        let start = self.offset();
+        let mut depth = 0;
         loop {
             let follows_dot = self.next > first
                 && &self.text[self.tokens[self.next - 1].clone()] == "."

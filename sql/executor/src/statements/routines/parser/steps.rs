@@ -17,7 +17,8 @@ impl Parser<'_> {
         if is_assignment {
             return self.assignment();
         }
-        let (label, keyword) = (self.label()?, self.input.token(0).to_ascii_lowercase());
+        let label = self.label()?;
+        let keyword = self.input.token(0).to_ascii_lowercase();
         match keyword.as_str() {
             "declare" | "begin" => return self.block(label).map(Step::Block),
             "loop" | "while" | "for" | "foreach" => return self.repetition(label),
@@ -66,7 +67,8 @@ impl Parser<'_> {
     }
 
     fn assignment(&mut self) -> Result<Step> {
-        let (path, subscripts) = (self.input.path()?, self.input.skip_to(&[": =", "="])?);
+        let path = self.input.path()?;
+        let subscripts = self.input.skip_to(&[": =", "="])?;
         self.input.eat(":");
         self.input.expect("=")?;
         let text = self.input.until(&[";"])?;
@@ -93,7 +95,9 @@ impl Parser<'_> {
 
     /// Takes the `INTO` clause out of the statement.
     fn sql_statement(&mut self) -> Result<Step> {
-        let (mut text, mut into, mut is_strict) = (String::new(), Vec::new(), false);
+        let mut text = String::new();
+        let mut into = Vec::new();
+        let mut is_strict = false;
         while !self.input.is_at(";") {
             text = format!(
                 "{text}\n{}",
@@ -111,7 +115,8 @@ impl Parser<'_> {
                     SYNTAX_ERROR,
                     "INTO specified more than once"
                 );
-                (is_strict, into) = (self.input.eat("strict"), self.targets()?);
+                is_strict = self.input.eat("strict");
+                into = self.targets()?;
             }
         }
         Ok(Step::Execute {
@@ -122,15 +127,14 @@ impl Parser<'_> {
     }
 
     fn execute(&mut self) -> Result<Step> {
-        let (text, mut values, mut into, mut is_strict) = (
-            self.expression(&["into", "using", ";"])?,
-            Vec::new(),
-            Vec::new(),
-            false,
-        );
+        let text = self.expression(&["into", "using", ";"])?;
+        let mut values = Vec::new();
+        let mut into = Vec::new();
+        let mut is_strict = false;
         loop {
             if into.is_empty() && self.input.eat("into") {
-                (is_strict, into) = (self.input.eat("strict"), self.targets()?);
+                is_strict = self.input.eat("strict");
+                into = self.targets()?;
             } else if values.is_empty() && self.input.eat("using") {
                 values = self.list(",", |parser| parser.expression(&[",", "into", ";"]))?;
             } else {
@@ -172,12 +176,10 @@ impl Parser<'_> {
         self.input.name()?;
         let mut positions = 0..;
         let mut arguments = self.parenthesized(|parser| {
-            let (name, position) = (
-                parser
-                    .input
-                    .peek(|input| input.name().ok().filter(|_| input.is_at(": ="))),
-                positions.next(),
-            );
+            let name = parser
+                .input
+                .peek(|input| input.name().ok().filter(|_| input.is_at(": =")));
+            let position = positions.next();
             let position = name.as_ref().map_or(position, |name| {
                 cursor.parameters.iter().position(|(own, _)| own == name)
             });
@@ -207,7 +209,8 @@ impl Parser<'_> {
     }
 
     fn branches(&mut self, keyword: &str) -> Result<Step> {
-        let (is_case, mut branches) = (keyword == "case", Vec::new());
+        let is_case = keyword == "case";
+        let mut branches = Vec::new();
         let operand = (is_case && !self.input.is_at("when"))
             .then(|| self.expression(&["when"]))
             .transpose()?;
@@ -302,7 +305,8 @@ impl Parser<'_> {
             .filter(|_| targets.is_empty());
         let name = name
             .ok_or_else(|| Error::syntax("integer FOR loop must have only one target variable"))?;
-        let (is_reverse, first) = (self.input.eat("reverse"), self.expression(&[". ."])?);
+        let is_reverse = self.input.eat("reverse");
+        let first = self.expression(&[". ."])?;
         self.input.expect(". .")?;
         let bounds = [first, self.expression(&["by", "loop"])?];
         Ok(Loop::Integers {
@@ -371,7 +375,8 @@ impl Parser<'_> {
         }
         if self.input.eat("using") {
             raise.options = self.list(",", |parser| {
-                let (name, _) = (parser.input.name()?, parser.input.eat(":"));
+                let name = parser.input.name()?;
+                let _ = parser.input.eat(":");
                 parser
                     .input
                     .expect("=")
@@ -385,7 +390,8 @@ impl Parser<'_> {
         let is_stacked = !self.input.eat("current") && self.input.eat("stacked");
         self.input.expect("diagnostics")?;
         let items = self.list(",", |parser| {
-            let (target, _) = (parser.input.path()?, parser.input.eat(":"));
+            let target = parser.input.path()?;
+            let _ = parser.input.eat(":");
             parser
                 .input
                 .expect("=")
