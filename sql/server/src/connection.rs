@@ -186,7 +186,7 @@ impl Connection {
                 self.describe_rows(Some(columns), &Formats::default())?;
             }
             let tag = self.send_outcome(outcome, &Formats::default()).await?;
-            // The last tag tells the client that the implicit transaction has committed.
+            // The last tag shows the client that the implicit transaction has committed.
             if index + 1 == statements.len() {
                 self.client.session.sync().await?;
             }

@@ -1,5 +1,5 @@
-//! COPY's options. Its CSV dialect tells a quoted empty string from NULL, which general CSV
-//! libraries do not.
+//! COPY's options. Its CSV dialect distinguishes a quoted empty string from NULL, which general
+//! CSV libraries do not.
 
 mod decode;
 mod encode;

@@ -175,7 +175,7 @@ impl Handshake<'_> {
         if self.certificate_user.as_deref() == Some(user) {
             return storage.log_in(self.peer, &[user]).await;
         }
-        // Clients send the name of the OS account unless told otherwise, so a server without other
+        // Clients send the name of the OS account by default, so a server without other
         // users takes any name.
         if user == "default"
             || storage

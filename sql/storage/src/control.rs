@@ -237,7 +237,7 @@ impl Storage {
     }
 
     /// Whether the server has snapshots but no WAL, so that a restart finds each store as of
-    /// another moment.
+    /// another time.
     #[doc(hidden)]
     pub async fn has_only_snapshots(&self) -> Result<bool> {
         self.call_node(Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]))

@@ -1,4 +1,4 @@
-//! Tells the engine where a transaction's rows went, so that statements that wait for them can
+//! Reports to the engine where a transaction's rows went, so that statements that wait for them can
 //! follow a change of primary key.
 
 use bytes::Bytes;

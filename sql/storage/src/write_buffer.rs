@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Leaves room for the rest of a staged part within the store's 2 MiB.
+/// Leaves space for the rest of a staged part within the store's 2 MiB.
 const VALUE_BYTES_MAX: usize = 2_000_000;
 const BUFFER_BYTES_MAX: usize = 8 << 30;
 /// Estimated memory of a write beside its key and value.
@@ -462,8 +462,12 @@ impl WriteBuffer {
         self.publish();
         let published = &self.published;
         let dropped = Vec::from_iter(self.dropped());
-        let is_kept = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
-        let loads = Vec::from_iter(self.loads.iter().filter(|(range, _)| is_kept(&range.start)));
+        let is_retained = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
+        let loads = Vec::from_iter(
+            self.loads
+                .iter()
+                .filter(|(range, _)| is_retained(&range.start)),
+        );
         let loaded = loads.into_iter().flat_map(move |(range, rows)| {
             let is_unchanged = published
                 .range::<Bytes, _>(&range.start..&range.end)
@@ -478,7 +482,7 @@ impl WriteBuffer {
             .map(|(key, value)| (&key[..], value.as_deref()));
         parts::encode(
             loaded,
-            writes.filter(move |(key, _)| is_kept(key)),
+            writes.filter(move |(key, _)| is_retained(key)),
             &self.schema_changes,
             packs,
         )

@@ -25,7 +25,7 @@ impl Location {
 
     /// Gives an error this position, unless it has one. [`crate::locate`] must be applied before a
     /// client sees it.
-    pub fn blame(self, mut error: Error) -> Error {
+    pub fn attach_to(self, mut error: Error) -> Error {
         error.position = error
             .position
             .or(usize::try_from(self.0).ok().map(|offset| offset + 1));

@@ -117,7 +117,7 @@ impl<'de, T: Fields> Visitor<'de> for Object<T> {
             if value.read(key, &mut map)? {
                 continue;
             } else if !IGNORED.contains(&key) {
-                return fail(refusal(key));
+                return fail(unsupported_clause(key));
             }
             map.next_value::<IgnoredAny>()?;
         }
@@ -125,7 +125,7 @@ impl<'de, T: Fields> Visitor<'de> for Object<T> {
     }
 }
 
-fn refusal(key: &str) -> Error {
+fn unsupported_clause(key: &str) -> Error {
     match CLAUSES.iter().find(|(field, _)| is_named(key, field)) {
         Some((_, clause)) => Error::unsupported(clause),
         None => Error::unsupported(format_args!("the clause \"{key}\"")),

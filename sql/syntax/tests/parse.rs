@@ -68,7 +68,7 @@ fn positions_count_characters() {
         ("42601", Some(17), "syntax error at or near \"from\"".into())
     );
     assert_eq!(
-        locate(Location(12).blame(Error::syntax("")), "select 'é', x").position,
+        locate(Location(12).attach_to(Error::syntax("")), "select 'é', x").position,
         Some(12)
     );
 }

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_who_fills_the_pool_leaves_room_for_others_and_for_small_statements() {
+    fn a_user_who_fills_the_pool_leaves_capacity_for_others_and_small_statements() {
         let pool = MemoryPool::new(160 << 20);
         let take = |user, mib: usize| {
             let mut budget = pool.memory(user, 100 << 20).budget();

@@ -18,7 +18,7 @@ use sql_types::Result;
 use super::Instance;
 use super::locks::database::exclude_sessions;
 use crate::foundation::layout;
-use crate::foundation::names::heir_name;
+use crate::foundation::names::retired_role_name;
 
 const DEFAULT_DATABASE: &str = "postgres";
 
@@ -102,7 +102,7 @@ impl Instance {
             for (_, value) in page {
                 let mut record: Record = layout::decode_record(&value)?;
                 if !record.has_present_owner(&self.storage) {
-                    record.database.owner = heir_name(&record.database.owner, 1);
+                    record.database.owner = retired_role_name(&record.database.owner, 1);
                 }
                 databases.push(record.database);
             }

@@ -60,7 +60,7 @@ impl Context {
                 .known_user(name)
                 .is_some_and(|user| user.is_superuser)
         };
-        // The views and functions of a deleted user must not run with the rights of the next.
+        // The views and functions of a deleted user must not run with the privileges of the next.
         is_superuser && !self.has_predecessor(name)
     }
 
@@ -79,7 +79,7 @@ impl Context {
     }
 
     /// Like [`Self::has_predecessor`], and asks the session to retire that predecessor.
-    fn meets_predecessor(&self, name: &str) -> bool {
+    fn note_predecessor(&self, name: &str) -> bool {
         let has_predecessor = self.has_predecessor(name);
         if has_predecessor {
             self.session()
@@ -122,7 +122,7 @@ impl Context {
     /// runs again after retiring it.
     pub(crate) async fn role_name(&self, role: &Role) -> Result<String> {
         let name = self.existing_role(role).await?;
-        if self.meets_predecessor(&name) {
+        if self.note_predecessor(&name) {
             Err(restart())
         } else {
             Ok(name)
@@ -186,7 +186,7 @@ impl Context {
     /// Only a `SET` statement of the client recovers from this error. The login's predecessor was
     /// retired when it connected.
     fn require_no_predecessor(&self, name: &str) -> Result<()> {
-        if name == self.session().user.name || !self.meets_predecessor(name) {
+        if name == self.session().user.name || !self.note_predecessor(name) {
             return Ok(());
         }
         let error = error!(

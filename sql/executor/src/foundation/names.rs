@@ -23,7 +23,7 @@ pub(crate) fn is_system_schema(name: &str) -> bool {
 }
 
 /// No user of the server can have this name, because it contains a space.
-pub(crate) fn heir_name(name: &str, number: usize) -> String {
+pub(crate) fn retired_role_name(name: &str, number: usize) -> String {
     let suffix = if number == 1 {
         " (deleted)".to_owned()
     } else {

@@ -459,10 +459,10 @@ impl Settings {
         )?;
         Arc::make_mut(&mut self.current).store(&name, &value)?;
         if !local && !name.starts_with("transaction_") {
-            let lasting = Arc::make_mut(&mut self.after_commit);
-            lasting.store(&name, &value)?;
+            let after_commit = Arc::make_mut(&mut self.after_commit);
+            after_commit.store(&name, &value)?;
             if let Some(mode) = name.strip_prefix("default_transaction_") {
-                lasting.store(&format!("transaction_{mode}"), &value)?;
+                after_commit.store(&format!("transaction_{mode}"), &value)?;
             }
         }
         Ok(())

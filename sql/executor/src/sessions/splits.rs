@@ -15,7 +15,7 @@ use crate::catalog::Catalog;
 const NAMED_TABLES_MAX: usize = 10;
 
 impl Session {
-    /// Sends one warning for each finding of the process.
+    /// Sends one warning each time that the process finds more.
     pub(super) async fn warn_of_splits(&mut self) {
         let Some(splits) = self.scope.session.database.store.known_splits().await else {
             return;
@@ -35,7 +35,10 @@ impl Session {
 
 fn warning(catalog: &Catalog, splits: &[Split]) -> Error {
     let lost = tables_in(catalog, &splits.iter().map(|split| split.lost_in).collect());
-    let kept = tables_in(catalog, &splits.iter().map(|split| split.kept_in).collect());
+    let retained = tables_in(
+        catalog,
+        &splits.iter().map(|split| split.retained_in).collect(),
+    );
     error!(
         WARNING,
         "database \"{}\" has only parts of some committed transactions",
@@ -43,7 +46,7 @@ fn warning(catalog: &Catalog, splits: &[Split]) -> Error {
     )
     .with_detail(format!(
         "After a restore, a forced recovery or a crash without a WAL, their changes may be missing \
-         from {lost}, and present in {kept}."
+         from {lost}, and present in {retained}."
     ))
     .with_hint(
         "Repair the data or restore the whole cluster. Then a superuser ends this warning with \

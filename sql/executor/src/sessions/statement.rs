@@ -339,7 +339,7 @@ impl Session {
         other.sync().await?;
         session
             .variables()
-            .lasting_changes
+            .irreversible_changes
             .insert("the change of privileges on another database");
         Ok(Outcome::done(command))
     }

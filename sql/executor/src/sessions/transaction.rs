@@ -111,9 +111,9 @@ impl Session {
             }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
-            let lasting_changes =
-                std::mem::take(&mut self.scope.session.variables().lasting_changes);
-            for change in lasting_changes {
+            let irreversible_changes =
+                std::mem::take(&mut self.scope.session.variables().irreversible_changes);
+            for change in irreversible_changes {
                 self.scope.session.notify(
                     "WARNING",
                     error!(FEATURE_NOT_SUPPORTED, "the rollback did not undo {change}"),
@@ -353,7 +353,7 @@ impl Session {
             variables.transaction_id = None;
             variables.mode_limits = ModeLimits::default();
             variables.locks.end_transaction();
-            variables.lasting_changes.clear();
+            variables.irreversible_changes.clear();
             variables.locks.take_released()
         };
         for holder in released {

@@ -153,8 +153,8 @@ fn find_constraints(context: &Context, name: &Name, must_be_deferrable: bool) ->
     for schema in context.searched_schemas(name.schema.as_deref()) {
         let mut found = Vec::new();
         let objects = context.catalog().objects();
-        let namesakes = context.catalog().find(&Property::Name(name.name.clone()));
-        let holders: BTreeSet<_> = namesakes
+        let same_name = context.catalog().find(&Property::Name(name.name.clone()));
+        let holders: BTreeSet<_> = same_name
             .map(|oid| {
                 objects
                     .get(oid)

@@ -264,7 +264,7 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
             .filter(|last| matches!(&last.contype[7..], "PRIMARY" | "UNIQUE" | "FOREIGN"));
         let target = target.ok_or_else(|| {
             item.location
-                .blame(Error::syntax("misplaced constraint attribute"))
+                .attach_to(Error::syntax("misplaced constraint attribute"))
         })?;
         match attribute {
             "DEFERRABLE" => target.deferrable = true,

@@ -96,7 +96,7 @@ pub(super) fn sequence_options<'a>(
         {
             return Err(option
                 .location
-                .blame(Error::syntax("conflicting or redundant options")));
+                .attach_to(Error::syntax("conflicting or redundant options")));
         }
         parsed.push(new);
     }

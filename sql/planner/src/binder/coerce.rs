@@ -17,7 +17,7 @@ impl Binder<'_> {
             self.note_cast(source, expr.ty, ty);
         }
         self.build_cast(expr, ty, typmod, explicit && typmod != NO_TYPMOD)
-            .map_err(|error| source.blame(error))
+            .map_err(|error| source.attach_to(error))
     }
 
     fn build_cast(
@@ -156,7 +156,7 @@ impl Binder<'_> {
             );
             return Err(expr
                 .source()
-                .blame(error.with_hint("You will need to rewrite or cast the expression.")));
+                .attach_to(error.with_hint("You will need to rewrite or cast the expression.")));
         }
         self.convert(expr, ty, typmod, false)
     }

@@ -161,7 +161,7 @@ impl Binder<'_> {
             &target.indirection[..],
         ) {
             (_, Some(_), []) if overriding.is_some() => {
-                return Err(target.location.blame(Error::new(
+                return Err(target.location.attach_to(Error::new(
                     sqlstate::DUPLICATE_COLUMN,
                     format!("column \"{name}\" specified more than once"),
                 )));

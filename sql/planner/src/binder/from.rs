@@ -56,7 +56,7 @@ impl Binder<'_> {
         let ((plan, mut scope), alias) = match factor {
             Ast::RangeVar(name) => (
                 self.named_relation(name)
-                    .map_err(|error| name.location.blame(error))?,
+                    .map_err(|error| name.location.attach_to(error))?,
                 &name.alias,
             ),
             Ast::RangeFunction(function) => (self.table_functions(function)?, &function.alias),
@@ -185,7 +185,7 @@ impl Binder<'_> {
         };
         found.ok_or_else(|| {
             let prefix = schema.map_or_else(String::new, |schema| format!("{schema}."));
-            name.location.blame(Error::new(
+            name.location.attach_to(Error::new(
                 sqlstate::UNDEFINED_TABLE,
                 format!("relation \"{prefix}{relation}\" does not exist"),
             ))

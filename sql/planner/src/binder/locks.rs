@@ -82,7 +82,7 @@ impl Binder<'_> {
     fn locked_tables(&mut self, names: &[ast::RangeVar]) -> Result<Vec<TableScan>> {
         for name in names {
             if name.schema().is_some() {
-                return Err(name.location.blame(Error::syntax(
+                return Err(name.location.attach_to(Error::syntax(
                     "a locking clause must specify unqualified relation names",
                 )));
             }
@@ -98,7 +98,7 @@ impl Binder<'_> {
                 );
                 return Err(name
                     .location
-                    .blame(Error::new(sqlstate::UNDEFINED_TABLE, message)));
+                    .attach_to(Error::new(sqlstate::UNDEFINED_TABLE, message)));
             };
             self.note(|notes| _ = notes.locked.insert(name.location.0, qualifier));
         }

@@ -179,7 +179,7 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
         Ast::CallStmt(tree) => {
             let (query, procedure, outputs) = binder
                 .procedure_call(&tree.funccall)
-                .map_err(|error| tree.funccall.location.blame(error))?;
+                .map_err(|error| tree.funccall.location.attach_to(error))?;
             let fields = procedure
                 .ret
                 .attributes()
@@ -354,7 +354,7 @@ fn reject(features: &[(bool, &str)]) -> Result<()> {
         .map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
 }
 
-/// What a result description says about a column besides its type.
+/// What a result description has about a column besides its type.
 #[derive(Clone, Copy)]
 struct ColumnInfo {
     typmod: i32,

@@ -110,7 +110,7 @@ impl Binder<'_> {
             return Err(into
                 .rel
                 .location
-                .blame(Error::syntax("SELECT ... INTO is not allowed here")));
+                .attach_to(Error::syntax("SELECT ... INTO is not allowed here")));
         }
         let selection = match (&query.larg, &query.rarg) {
             (Some(left), Some(right)) => {

@@ -52,7 +52,7 @@ impl Binder<'_> {
         let location = expr.location();
         self.nested(|binder| binder.primary(expr))
             .map(|bound| bound.with_source(location))
-            .map_err(|error| location.blame(error))
+            .map_err(|error| location.attach_to(error))
     }
 
     pub(super) fn exprs<'e>(
@@ -69,7 +69,7 @@ impl Binder<'_> {
     pub(super) fn boolean(&mut self, expr: &Ast, construct: &str) -> Result<Expr> {
         let bound = self.expr(expr)?;
         self.require(bound, Type::Bool, construct)
-            .map_err(|error| expr.location().blame(error))
+            .map_err(|error| expr.location().attach_to(error))
     }
 
     /// Binds an optional clause that filters input rows.

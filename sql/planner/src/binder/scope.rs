@@ -455,7 +455,7 @@ impl Binder<'_> {
                 .qualified_relation(qualifier)
                 .map(|relation| relation.columns.clone()),
         }
-        .map_err(|error| reference.location.blame(error))?;
+        .map_err(|error| reference.location.attach_to(error))?;
         self.note(|notes| {
             _ = notes.columns.insert(
                 column_key(reference),

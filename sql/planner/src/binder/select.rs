@@ -197,7 +197,7 @@ impl Binder<'_> {
     ) -> Result<Option<usize>> {
         let position = targets
             .referenced(expr, clause)
-            .map_err(|error| expr.location().blame(error))?;
+            .map_err(|error| expr.location().attach_to(error))?;
         self.note(|notes| {
             notes
                 .targets

@@ -59,7 +59,7 @@ impl Destination {
         let position = self
             .named
             .column(name)
-            .ok_or_else(|| target.location.blame(missing()))?;
+            .ok_or_else(|| target.location.attach_to(missing()))?;
         self.columns[position].as_column().ok_or_else(|| {
             Error::unsupported(format_args!(
                 "assignment to the computed column \"{name}\" of view \"{relation}\""

@@ -40,7 +40,7 @@ pub fn bind_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i
             typmod,
         ))
     };
-    resolve().map_err(|error| name.location.blame(error))
+    resolve().map_err(|error| name.location.attach_to(error))
 }
 
 fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i32)> {

@@ -27,7 +27,7 @@ impl Binder<'_> {
         for definition in definitions {
             self.count_operator()?;
             if self.named_window(&definition.name).is_ok() {
-                return Err(definition.location.blame(window_error(format!(
+                return Err(definition.location.attach_to(window_error(format!(
                     "window \"{}\" is already defined",
                     definition.name
                 ))));

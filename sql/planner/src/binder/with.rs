@@ -123,7 +123,7 @@ impl Binder<'_> {
                     sqlstate::DUPLICATE_ALIAS,
                     format!("WITH query name \"{name}\" specified more than once"),
                 );
-                return Err(cte.location.blame(error));
+                return Err(cte.location.attach_to(error));
             }
             let own_references = count_references(cte).get(name).copied().unwrap_or(0);
             let uses = references
@@ -144,7 +144,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// `is_detached` says that statements with other column identifiers may read the query.
+    /// `is_detached` means that statements with other column identifiers may read the query.
     fn reading_cte(
         &mut self,
         cte: &ast::CommonTableExpr,

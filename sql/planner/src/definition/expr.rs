@@ -666,7 +666,7 @@ impl Printer<'_> {
     }
 }
 
-/// Whether the text of a constant says more than its value would: it has the name of an object, or
+/// Whether the text of a constant holds more than its value would: it has the name of an object, or
 /// takes its unit from the modifier.
 fn is_kept_as_written(ty: Type, typmod: i32) -> bool {
     matches!(

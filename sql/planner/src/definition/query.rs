@@ -455,7 +455,7 @@ impl Printer<'_> {
         ));
     }
 
-    /// `is_leading` says that a join needs no parentheses here.
+    /// `is_leading` means that a join needs no parentheses here.
     fn relation(&mut self, item: &Ast, is_leading: bool) -> Result<()> {
         let alias = match item {
             Ast::RangeVar(name) => match self.notes.tables.get(&name.location.0) {

@@ -72,7 +72,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Returns `None` if no whole row is left. `is_done` says that no more input follows.
+    /// Returns `None` if no whole row is left. `is_done` means that no more input follows.
     pub(crate) fn next_row(&mut self, is_done: bool) -> Result<Option<Row>> {
         let row = match &mut self.parquet {
             Some(reader) if is_done => reader.next_row(),

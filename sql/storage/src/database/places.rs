@@ -60,7 +60,7 @@ impl Database {
         self.0.is_distributed.load(Ordering::Relaxed)
     }
 
-    /// Whether a crash finds each store as of another moment. A replica set logs at every
+    /// Whether a crash finds each store as of another time. A replica set logs at every
     /// durability level.
     pub(crate) async fn has_only_snapshots(&self) -> Result<bool> {
         if self.0.config.is_replica_set {

@@ -28,7 +28,7 @@ pub struct Split {
     /// The store that has lost them.
     pub lost_in: Place,
     /// The store that has its part.
-    pub kept_in: Place,
+    pub retained_in: Place,
     /// How many there are, at least.
     pub transactions: u64,
     /// Whether the store that has lost them was their primary.
@@ -96,7 +96,7 @@ impl Database {
             // A request that is repeated after a lost reply adds too much, which the next check
             // reports.
             let args = Args::of(&["LEDGER"])
-                .number(split.kept_in.0)
+                .number(split.retained_in.0)
                 .number(missing.decided)
                 .number(missing.applied);
             self.call_for(self.id(0), split.lost_in, "SQL.SWEEP", &args)
@@ -134,7 +134,11 @@ impl Database {
     fn publish(&self, splits: Vec<Split>, is_settled: bool) {
         let mut found = lock(&self.0.splits.found);
         let pairs = |splits: &[Split]| {
-            BTreeSet::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in)))
+            BTreeSet::from_iter(
+                splits
+                    .iter()
+                    .map(|split| (split.lost_in, split.retained_in)),
+            )
         };
         let known = found.as_deref().map(pairs).unwrap_or_default();
         if is_settled {
@@ -195,25 +199,27 @@ impl Ledgers {
     /// commits ran in between.
     fn missing_from(&self, later: &Ledgers) -> Vec<Split> {
         let mut splits = Vec::new();
-        for (&(kept_in, lost_in), kept) in self.0.iter().filter(|((own, other), _)| own != other) {
+        for (&(retained_in, lost_in), retained) in
+            self.0.iter().filter(|((own, other), _)| own != other)
+        {
             let other = later
                 .0
-                .get(&(lost_in, kept_in))
+                .get(&(lost_in, retained_in))
                 .copied()
                 .unwrap_or_default();
-            let lost_parts = kept
+            let lost_parts = retained
                 .decided
                 .saturating_sub(other.applied.saturating_add(other.in_doubt));
-            let lost_decisions = kept.applied.saturating_sub(other.decided);
+            let lost_decisions = retained.applied.saturating_sub(other.decided);
             splits.push(Split {
                 lost_in,
-                kept_in,
+                retained_in,
                 transactions: lost_parts,
                 is_lost_in_primary: false,
             });
             splits.push(Split {
                 lost_in,
-                kept_in,
+                retained_in,
                 transactions: lost_decisions,
                 is_lost_in_primary: true,
             });

@@ -73,8 +73,8 @@ pub(super) struct Cluster {
     pub(super) rng: Rng,
     pub(super) has_faults: bool,
     pub(super) crashed: BTreeSet<Bytes>,
-    /// Each step at which a fault struck, and whether that was after it.
-    pub(super) struck: BTreeSet<(&'static str, bool, Fault)>,
+    /// Each step at which a fault was injected, and whether that was after it.
+    pub(super) injected: BTreeSet<(&'static str, bool, Fault)>,
     /// By store.
     pub(super) requests: BTreeMap<Bytes, usize>,
 }
@@ -94,7 +94,7 @@ pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
         rng: Rng::new(seed),
         has_faults: false,
         crashed: Default::default(),
-        struck: Default::default(),
+        injected: Default::default(),
         requests: Default::default(),
     }));
     tokio::spawn(async {
@@ -130,8 +130,8 @@ impl Group {
         self.synced += count;
     }
 
-    fn change_leader(&mut self, kept: usize, now: u64) {
-        self.sync(kept);
+    fn change_leader(&mut self, retained: usize, now: u64) {
+        self.sync(retained);
         self.leader = Stores::new(&[SERVICE]);
         self.unsynced = VecDeque::new();
         self.term += 1;
@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     /// Returns whether the client loses its connection.
-    fn strike(&mut self, args: &[Bytes], is_after: bool) -> bool {
+    fn inject_fault(&mut self, args: &[Bytes], is_after: bool) -> bool {
         let step = STEPS
             .into_iter()
             .find(|step| args.iter().take(HEADER + 3).any(|arg| arg == step));
@@ -202,21 +202,22 @@ impl Cluster {
         let fault = self.rng.pick(&FAULTS);
         let now = self.now();
         let other = self.rng.below(self.groups.len());
-        self.struck.extend(step.map(|step| (step, is_after, fault)));
+        self.injected
+            .extend(step.map(|step| (step, is_after, fault)));
         let name = if fault == Fault::OtherFailover {
             self.groups.keys().nth(other).unwrap().clone()
         } else {
             args[1].clone()
         };
         let unsynced = self.group(&name).unsynced.len();
-        let kept = if fault == Fault::Move {
+        let retained = if fault == Fault::Move {
             unsynced
         } else {
             self.rng.below(unsynced + 1)
         };
         match fault {
             Fault::Failover | Fault::OtherFailover | Fault::Move => {
-                self.group(&name).change_leader(kept, now)
+                self.group(&name).change_leader(retained, now)
             }
             Fault::ProcessCrash => _ = self.crashed.insert(args[CLIENT].clone()),
             Fault::Disconnect => return true,
@@ -358,7 +359,7 @@ pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> 
     if is_alive() {
         *is_sent = true;
         with(|cluster| *cluster.requests.entry(args[1].clone()).or_default() += 1);
-        let is_cut_off = with(|cluster| cluster.strike(&args, false));
+        let is_cut_off = with(|cluster| cluster.inject_fault(&args, false));
         let served = tokio::spawn(serve(args, is_cut_off));
         let reply = if is_cut_off {
             None
@@ -391,7 +392,7 @@ async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
             None => sleep(Duration::from_millis(2) + arrived.elapsed() / 4).await,
         }
     };
-    let is_cut_off = with(|cluster| cluster.strike(&args, true));
+    let is_cut_off = with(|cluster| cluster.inject_fault(&args, true));
     while is_leading().map(|()| with(|cluster| cluster.group(&args[1]).synced < position))? {
         pause(&[2]).await;
     }

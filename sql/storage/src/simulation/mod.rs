@@ -265,17 +265,21 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
 }
 
 #[test]
-fn histories_are_strictly_serializable_whichever_party_fails() {
+fn histories_are_strictly_serializable_under_every_fault() {
     let seeds = std::env::var("COREWHEEL_SIM_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
     let mut commits = 0;
-    let mut struck = BTreeSet::new();
+    let mut injected = BTreeSet::new();
     for seed in 0..seeds.max(40) {
         commits += run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-        with(|cluster| struck.append(&mut cluster.struck));
+        with(|cluster| injected.append(&mut cluster.injected));
     }
     println!("{commits} commits in several stores");
     assert!(commits as u64 > 10 * seeds);
-    assert_eq!(struck.len(), STEPS.len() * 2 * FAULTS.len(), "{struck:?}");
+    assert_eq!(
+        injected.len(),
+        STEPS.len() * 2 * FAULTS.len(),
+        "{injected:?}"
+    );
 }
 
 #[test]
@@ -357,7 +361,7 @@ fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
             let found = Vec::from_iter(
                 splits
                     .iter()
-                    .map(|split| (split.lost_in, split.kept_in, split.transactions)),
+                    .map(|split| (split.lost_in, split.retained_in, split.transactions)),
             );
             assert_eq!(found, [(Place(lost), Place(3 - lost), 2)]);
             assert_eq!(database.accept_splits().await.unwrap(), *splits);

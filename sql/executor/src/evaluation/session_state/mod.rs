@@ -85,7 +85,7 @@ pub(crate) struct Variables {
     pub(crate) writing: Vec<Oid>,
     /// The kinds of change that the transaction has made outside its database, which a rollback
     /// must report.
-    pub(crate) lasting_changes: BTreeSet<&'static str>,
+    pub(crate) irreversible_changes: BTreeSet<&'static str>,
     /// The names that the statement has used whose [predecessors](Context::has_predecessor) must be
     /// retired first.
     pub(crate) predecessors: BTreeSet<String>,
@@ -138,7 +138,7 @@ impl Variables {
             nested_changes: Default::default(),
             transaction_id: None,
             writing: Default::default(),
-            lasting_changes: BTreeSet::new(),
+            irreversible_changes: BTreeSet::new(),
             predecessors: BTreeSet::new(),
         }
     }

@@ -36,10 +36,10 @@ pub struct IndexAdvice {
 
 /// The proposals for all databases, by database and table.
 #[derive(Default)]
-pub(crate) struct Advisor(HashMap<(Oid, Oid, Proposal), Evidence>);
+pub(crate) struct Advisor(HashMap<(Oid, Oid, Proposal), Observations>);
 
 #[derive(Clone, Default)]
-struct Evidence {
+struct Observations {
     /// The user whose share it counts toward.
     login: String,
     scans: u64,
@@ -232,18 +232,18 @@ impl Context {
         if proposals.len() >= PROPOSALS_MAX && !proposals.contains_key(&key) {
             evict(
                 proposals,
-                |evidence| &evidence.login,
-                |evidence| evidence.last_scan,
+                |observations| &observations.login,
+                |observations| observations.last_scan,
             );
         }
-        let evidence = proposals.entry(key).or_insert_with(|| Evidence {
+        let observations = proposals.entry(key).or_insert_with(|| Observations {
             login: self.session().user.name.clone(),
-            ..Evidence::default()
+            ..Observations::default()
         });
-        evidence.scans += 1;
-        evidence.rows_read += rows_read;
-        evidence.rows_returned += rows_returned;
-        evidence.last_scan = self.scope.statement_time;
+        observations.scans += 1;
+        observations.rows_read += rows_read;
+        observations.rows_returned += rows_returned;
+        observations.last_scan = self.scope.statement_time;
     }
 
     /// The proposals for this database that no index serves, with the most rows read first. Row
@@ -252,35 +252,36 @@ impl Context {
     pub fn index_advice(&self) -> Vec<IndexAdvice> {
         let catalog = self.catalog();
         let proposals = lock(&self.session().instance.advisor).0.clone();
-        let advice = proposals
-            .into_iter()
-            .filter_map(|((database, table, proposal), evidence)| {
-                let table = catalog
-                    .table(table)
-                    .filter(|_| database == catalog.database().oid)?
-                    .clone();
-                let is_shown = (self.acts_as(&table.owner) || self.is_monitor())
-                    && !table
-                        .indexes
-                        .iter()
-                        .any(|index| proposal.is_served_by(self, &table, index));
-                let definition = proposal.sql(&table)?;
-                let Evidence {
-                    scans,
-                    rows_read,
-                    rows_returned,
-                    last_scan,
-                    ..
-                } = evidence;
-                is_shown.then_some(IndexAdvice {
-                    table,
-                    definition,
-                    scans,
-                    rows_read,
-                    rows_returned,
-                    last_scan,
-                })
-            });
+        let advice =
+            proposals
+                .into_iter()
+                .filter_map(|((database, table, proposal), observations)| {
+                    let table = catalog
+                        .table(table)
+                        .filter(|_| database == catalog.database().oid)?
+                        .clone();
+                    let is_shown = (self.acts_as(&table.owner) || self.is_monitor())
+                        && !table
+                            .indexes
+                            .iter()
+                            .any(|index| proposal.is_served_by(self, &table, index));
+                    let definition = proposal.sql(&table)?;
+                    let Observations {
+                        scans,
+                        rows_read,
+                        rows_returned,
+                        last_scan,
+                        ..
+                    } = observations;
+                    is_shown.then_some(IndexAdvice {
+                        table,
+                        definition,
+                        scans,
+                        rows_read,
+                        rows_returned,
+                        last_scan,
+                    })
+                });
         let mut advice: Vec<_> = advice.collect();
         advice.sort_by(|a, b| (b.rows_read, &a.definition).cmp(&(a.rows_read, &b.definition)));
         advice

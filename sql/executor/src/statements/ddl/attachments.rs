@@ -161,12 +161,12 @@ impl Editor {
     ) -> Result<()> {
         let (partition, position) = self.owned(name, &[ObjectKind::Index])?;
         let own = &partition.indexes[position.expect("an index has a position")];
-        let refusal = format!(
+        let message = format!(
             "cannot attach index \"{name}\" as a partition of index \"{}\"",
             index.name
         );
         let refuse = |detail: String| {
-            Err(error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{refusal}").with_detail(detail))
+            Err(error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{message}").with_detail(detail))
         };
         if self.parent(partition.oid) != Some(parent.oid) {
             return refuse(format!(
@@ -186,7 +186,7 @@ impl Editor {
         ensure!(
             fits,
             INVALID_OBJECT_DEFINITION,
-            "{refusal}: their definitions differ"
+            "{message}: their definitions differ"
         );
         self.context.require_level_6("attaching this index")?;
         self.list_attachments(partition.oid).await?;

@@ -231,8 +231,8 @@ impl Editor {
         } else {
             Box::pin(self.place(oid)).await?;
         }
-        if let Some((parent, donor)) = split {
-            Box::pin(self.finish_split(parent, donor)).await?;
+        if let Some((parent, source_partition)) = split {
+            Box::pin(self.finish_split(parent, source_partition)).await?;
         }
         for template in &templates {
             self.copy_constraints(oid, template).await?;

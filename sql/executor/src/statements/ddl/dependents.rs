@@ -60,11 +60,11 @@ fn uses(table: &Table, oid: Oid) -> Vec<Use> {
 }
 
 impl Editor {
-    /// Adds the objects that cannot exist without `oid` to `going`, and changes those that can.
+    /// Adds the objects that cannot exist without `oid` to `to_drop`, and changes those that can.
     pub(super) async fn drop_dependents(
         &mut self,
         oid: Oid,
-        going: &mut Vec<Oid>,
+        to_drop: &mut Vec<Oid>,
         cascade: bool,
     ) -> Result<()> {
         let catalog = self.catalog();
@@ -72,12 +72,12 @@ impl Editor {
         for (table, index) in self
             .indexes_of_extension(oid)?
             .into_iter()
-            .filter(|(table, _)| !going.contains(&table.oid))
+            .filter(|(table, _)| !to_drop.contains(&table.oid))
         {
             self.remove_use(&table, Use::Index(index), &described, cascade)
                 .await?;
         }
-        let whole = self.parent(oid).filter(|parent| !going.contains(parent));
+        let whole = self.parent(oid).filter(|parent| !to_drop.contains(parent));
         for (child, constraint, _) in whole
             .map(|parent| catalog.references_into(parent))
             .unwrap_or_default()
@@ -85,7 +85,7 @@ impl Editor {
             if !catalog
                 .objects()
                 .ancestors(child.oid)
-                .any(|ancestor| going.contains(&ancestor))
+                .any(|ancestor| to_drop.contains(&ancestor))
             {
                 self.cascade_to(
                     &format!(
@@ -108,7 +108,7 @@ impl Editor {
                 view.sources.iter().any(|source| source.oid == oid) || mentions(&view.query, oid)
             });
             if (found.is_empty() && !is_read)
-                || going.contains(&table.oid)
+                || to_drop.contains(&table.oid)
                 || self.catalog().table(table.oid).is_none()
             {
                 continue;
@@ -118,7 +118,7 @@ impl Editor {
                     && found.iter().any(|part| matches!(part, Use::Column(_))))
             {
                 self.cascade_to(&self.describe(table.oid), &described, cascade)?;
-                going.push(table.oid);
+                to_drop.push(table.oid);
                 continue;
             }
             for part in found {
@@ -126,10 +126,10 @@ impl Editor {
             }
         }
         for object in self.catalog().objects_with(&Property::Uses(oid)) {
-            if !going.contains(&object.oid)
+            if !to_drop.contains(&object.oid)
                 && !object
                     .relation
-                    .is_some_and(|relation| going.contains(&relation))
+                    .is_some_and(|relation| to_drop.contains(&relation))
             {
                 let whole = object
                     .relation
@@ -138,7 +138,7 @@ impl Editor {
                 self.cascade_to(&self.describe(whole), &described, cascade)?;
                 match without(object, oid) {
                     Some(changed) => self.save_object(changed).await?,
-                    None => going.push(whole),
+                    None => to_drop.push(whole),
                 }
             }
         }

@@ -107,7 +107,7 @@ impl Editor {
                 });
             }
             _ => {
-                return Err(constraint.location.blame(Error::syntax(
+                return Err(constraint.location.attach_to(Error::syntax(
                     "a domain can only have DEFAULT, NOT NULL and CHECK",
                 )));
             }

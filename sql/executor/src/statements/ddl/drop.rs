@@ -114,28 +114,28 @@ impl Editor {
     /// has been changed.
     pub(super) fn drop_all(
         &mut self,
-        mut going: Vec<Oid>,
+        mut to_drop: Vec<Oid>,
         cascade: bool,
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut next = 0;
-            while let Some(&oid) = going.get(next) {
+            while let Some(&oid) = to_drop.get(next) {
                 next += 1;
                 self.context.check_interrupt()?;
                 self.lock(oid).await?;
                 let parts = self.parts_of(oid);
-                going.extend(
+                to_drop.extend(
                     parts
                         .into_iter()
-                        .filter(|part| !going.contains(part))
+                        .filter(|part| !to_drop.contains(part))
                         .collect::<Vec<_>>(),
                 );
-                self.drop_dependents(oid, &mut going, cascade).await?;
+                self.drop_dependents(oid, &mut to_drop, cascade).await?;
             }
             let catalog = self.catalog();
             // This comes first, because it saves all partitions of a parent, including those that
-            // are going.
-            for object in going.iter().filter_map(|oid| catalog.objects().get(*oid)) {
+            // are being dropped.
+            for object in to_drop.iter().filter_map(|oid| catalog.objects().get(*oid)) {
                 let parent = object
                     .options()
                     .and_then(|options| options.partition_of.as_ref())
@@ -143,11 +143,11 @@ impl Editor {
                 self.touch(
                     parent
                         .or(object.relation)
-                        .filter(|relation| !going.contains(relation)),
+                        .filter(|relation| !to_drop.contains(relation)),
                 )
                 .await?;
             }
-            for &oid in &going {
+            for &oid in &to_drop {
                 if let Some(table) = catalog.table(oid) {
                     self.require_no_pending_checks(table)?;
                     self.free_storage(table)?;
@@ -161,7 +161,7 @@ impl Editor {
                 }
             }
             self.change_catalog(|catalog| {
-                for &oid in &going {
+                for &oid in &to_drop {
                     catalog.remove_table(oid);
                     catalog.remove_object(oid);
                 }

@@ -48,7 +48,7 @@ impl Editor {
             return Ok(());
         }
         let is_invalid = definition.is_concurrent
-            && concurrent::is_worthwhile(&table)
+            && concurrent::supports_concurrent_build(&table)
             && self.has_second_format().await?;
         let options = IndexOptions {
             nulls_not_distinct: definition.nulls_not_distinct,

@@ -206,11 +206,11 @@ impl Editor {
             Some(relation) => catalog.objects().of_relation(relation).collect(),
             None => catalog.objects().named(&object.name).collect(),
         };
-        let mut namesakes = siblings
+        let mut same_name = siblings
             .into_iter()
             .filter(|other| other.name == object.name && other.schema == object.schema);
         if let Some(routine) = object.routine() {
-            let is_taken = namesakes.any(|other| {
+            let is_taken = same_name.any(|other| {
                 other
                     .routine()
                     .is_some_and(|other| other.signature() == routine.signature())
@@ -231,7 +231,7 @@ impl Editor {
             );
         } else {
             ensure!(
-                !namesakes.any(|other| noun(other) == noun(&object)),
+                !same_name.any(|other| noun(other) == noun(&object)),
                 DUPLICATE_OBJECT,
                 "{} \"{}\" already exists",
                 noun(&object),
@@ -283,7 +283,7 @@ impl Editor {
     }
 
     async fn drop_named(&mut self, drop: &ast::DropStmt) -> Result<()> {
-        let mut going = Vec::new();
+        let mut to_drop = Vec::new();
         for object in &drop.objects {
             if is_plpgsql(&drop.remove_type, object) {
                 return Err(Error::unsupported(format_args!(
@@ -291,12 +291,12 @@ impl Editor {
                 )));
             }
             let found = self.owned_of_kind(&drop.remove_type, object).await;
-            going.extend(
+            to_drop.extend(
                 self.skip_if(drop.missing_ok, found)?
                     .map(|object| object.oid),
             );
         }
-        self.drop_all(going, drop.behavior == DropBehavior::Cascade)
+        self.drop_all(to_drop, drop.behavior == DropBehavior::Cascade)
             .await
     }
 

@@ -164,7 +164,10 @@ impl Editor {
                 .storage
                 .pin((&session.user.name, origin), partition, group)
                 .await?;
-            session.variables().lasting_changes.insert("SET TABLESPACE");
+            session
+                .variables()
+                .irreversible_changes
+                .insert("SET TABLESPACE");
             self.notice(format!(
                 "partition {partition} of the cluster is pinned to {}",
                 group.unwrap_or("no group")
@@ -198,7 +201,7 @@ impl Editor {
             .ok_or_else(|| error!(PROGRAM_LIMIT_EXCEEDED, "out of storage identifiers"))
     }
 
-    /// Writes or deletes the key that tells the table's writers in its own store that its
+    /// Writes or deletes the key that shows the table's writers in its own store that its
     /// definition has changed.
     pub(super) fn mirror(&self, table: &Table, exists: bool) -> Result<()> {
         match (

@@ -15,7 +15,7 @@ use sql_types::Result;
 use super::Editor;
 use crate::catalog::Property;
 use crate::foundation::layout;
-use crate::foundation::names::heir_name;
+use crate::foundation::names::retired_role_name;
 
 impl Editor {
     /// Makes a name stand for its present user, unless it does already.
@@ -52,13 +52,13 @@ impl Editor {
         }
         let role = catalog.objects().role(name);
         if owns_database || self.has_dependents(name) {
-            let heir = self
-                .create_heir(name, role.and_then(|object| object.role()))
+            let retired_role = self
+                .create_retired_role(name, role.and_then(|object| object.role()))
                 .await?;
-            self.rename_everywhere(name, &heir).await?;
+            self.rename_everywhere(name, &retired_role).await?;
             self.notice(format!(
                 "the objects and privileges of the deleted user \"{name}\" now belong to role \
-                 \"{heir}\""
+                 \"{retired_role}\""
             ));
         } else {
             self.revoke_memberships(name).await?;
@@ -67,13 +67,17 @@ impl Editor {
             .await
     }
 
-    async fn create_heir(&mut self, name: &str, predecessor: Option<&Role>) -> Result<String> {
+    async fn create_retired_role(
+        &mut self,
+        name: &str,
+        predecessor: Option<&Role>,
+    ) -> Result<String> {
         let mut number = 1;
-        while self.context.role_exists(&heir_name(name, number)) {
+        while self.context.role_exists(&retired_role_name(name, number)) {
             number += 1;
         }
-        let heir = heir_name(name, number);
-        let mut object = self.new_role(&heir, false).await?;
+        let retired_role = retired_role_name(name, number);
+        let mut object = self.new_role(&retired_role, false).await?;
         if let Some(predecessor) = predecessor {
             object.definition = Definition::Role(Role {
                 can_login: false,
@@ -81,7 +85,7 @@ impl Editor {
                 ..predecessor.clone()
             });
         }
-        self.save_object(object).await.map(|()| heir)
+        self.save_object(object).await.map(|()| retired_role)
     }
 
     async fn rename_everywhere(&mut self, old: &str, new: &str) -> Result<()> {

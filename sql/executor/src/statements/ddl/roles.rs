@@ -179,7 +179,7 @@ impl Editor {
             .await?;
         session
             .variables()
-            .lasting_changes
+            .irreversible_changes
             .insert("the change of a password");
         Ok(())
     }

@@ -323,12 +323,12 @@ impl Editor {
         let name = Name::from_parts(names)?;
         let catalog = self.catalog();
         let schema = self.creation_schema(&name).await?;
-        let mut namesakes = catalog
+        let mut same_name = catalog
             .objects()
             .named(&name.name)
             .filter(|object| replace && object.schema == schema)
             .filter_map(|object| Some((object, object.routine()?)));
-        let Some((object, old)) = namesakes.find(|(_, old)| old.signature() == routine.signature())
+        let Some((object, old)) = same_name.find(|(_, old)| old.signature() == routine.signature())
         else {
             let object = self
                 .new_object(&schema, &name.name, None, Definition::Routine(routine))

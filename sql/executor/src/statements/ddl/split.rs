@@ -30,11 +30,13 @@ impl Editor {
             .objects()
             .partitions(parent.oid)
             .filter_map(|oid| Some((oid, &self.options(oid).partition_of.as_ref()?.1)));
-        let donors = siblings.filter(|(_, bound)| {
+        let candidates = siblings.filter(|(_, bound)| {
             conflicts(bound, &taken) || matches!(bound, PartitionBound::Default)
         });
-        let donor = donors.min_by_key(|(_, bound)| matches!(bound, PartitionBound::Default));
-        let Some((oid, rest)) = donor.and_then(|(oid, bound)| Some((oid, without(bound, &taken)?)))
+        let source_partition =
+            candidates.min_by_key(|(_, bound)| matches!(bound, PartitionBound::Default));
+        let Some((oid, rest)) =
+            source_partition.and_then(|(oid, bound)| Some((oid, without(bound, &taken)?)))
         else {
             let hint = "Take one end of a range, some values of a list or of the default \
                 partition, or a remainder of twice the modulus.";
@@ -44,22 +46,22 @@ impl Editor {
             )
             .with_hint(hint));
         };
-        let donor = self.table(oid)?;
+        let source_partition = self.table(oid)?;
         ensure!(
-            self.context.acts_as(&donor.owner),
+            self.context.acts_as(&source_partition.owner),
             INSUFFICIENT_PRIVILEGE,
             "must be owner of table {}",
-            donor.name
+            source_partition.name
         );
         ensure!(
             !catalog.objects().is_partitioned(oid) && catalog.references_to(oid).is_empty(),
             FEATURE_NOT_SUPPORTED,
             "cannot split \"{}\", because it has partitions or a foreign key references it \
              directly",
-            donor.name
+            source_partition.name
         );
-        self.require_no_pending_checks(&donor)?;
-        // These get new records too, but their writers stay correct until they touch the donor.
+        self.require_no_pending_checks(&source_partition)?;
+        // These get new records too, but their writers stay correct until they touch the source.
         // Only other DDL has to wait.
         let others = BTreeSet::from_iter(
             parent
@@ -80,31 +82,41 @@ impl Editor {
             options.partition_of = Some((parent.oid, rest))
         })
         .await?;
-        let current = Place::of_storage(donor.storage);
-        let place = self.choose_place(&donor, current).await?.unwrap_or(current);
-        self.replace_storage_in(place, donor.clone())
+        let current = Place::of_storage(source_partition.storage);
+        let place = self
+            .choose_place(&source_partition, current)
+            .await?
+            .unwrap_or(current);
+        self.replace_storage_in(place, source_partition.clone())
             .await
-            .map(|()| (donor, rows))
+            .map(|()| (source_partition, rows))
     }
 
-    /// Stores the donor's rows in the partitions to which they now belong. The functions of their
-    /// keys run as the donor's owner.
+    /// Stores the source's rows in the partitions to which they now belong. The functions of their
+    /// keys run as the source's owner.
     pub(super) async fn finish_split(
         &mut self,
         parent: Oid,
-        (donor, cursor): (Table, Cursor),
+        (source_partition, cursor): (Table, Cursor),
     ) -> Result<()> {
-        let caller = self.act_as_owner(&donor)?;
-        let result = self.distribute(parent, &donor, cursor).await;
+        let caller = self.act_as_owner(&source_partition)?;
+        let result = self.distribute(parent, &source_partition, cursor).await;
         self.act_as(caller).and(result)
     }
 
-    async fn distribute(&self, parent: Oid, donor: &Table, mut cursor: Cursor) -> Result<()> {
+    async fn distribute(
+        &self,
+        parent: Oid,
+        source_partition: &Table,
+        mut cursor: Cursor,
+    ) -> Result<()> {
         let parent = self.catalog().rules(parent)?;
         while let Some(rows) = cursor.next(&self.context).await? {
             let routed = rows.into_iter().map(|row| {
-                self.context
-                    .route(parent.clone(), convert(row, donor, &parent.table))
+                self.context.route(
+                    parent.clone(),
+                    convert(row, source_partition, &parent.table),
+                )
             });
             let mut routed = routed.collect::<Result<Vec<_>>>()?;
             // The new partition may have further columns that are `NOT NULL`.

@@ -14,7 +14,7 @@ use crate::catalog::rules::{Link, Rules};
 use crate::evaluation::Context;
 use crate::evaluation::query::scan::Cursor;
 use crate::foundation::layout;
-use crate::statements::dml::{Occasion, Writer, default_values};
+use crate::statements::dml::{TriggerEvent, Writer, default_values};
 use crate::syntax::{Name, ObjectKind, SequenceOption};
 
 /// How a rewrite changes each row.
@@ -261,7 +261,7 @@ impl Editor {
                     .collect::<Vec<_>>(),
             );
         }
-        let occasion = Occasion {
+        let trigger_event = TriggerEvent {
             event: Event::Truncate,
             assigned: &[],
             old: None,
@@ -270,7 +270,7 @@ impl Editor {
         for &oid in &emptied {
             self.lock(oid).await?;
             self.context
-                .fire_before(&*catalog.rules(oid)?, occasion, None)?;
+                .fire_before(&*catalog.rules(oid)?, trigger_event, None)?;
         }
         for &oid in &emptied {
             let table = self.table(oid)?;
@@ -293,7 +293,7 @@ impl Editor {
         }
         emptied.iter().try_for_each(|oid| {
             self.context
-                .queue_after(&*self.catalog().rules(*oid)?, occasion, None)
+                .queue_after(&*self.catalog().rules(*oid)?, trigger_event, None)
         })?;
         self.context.fire_after()
     }

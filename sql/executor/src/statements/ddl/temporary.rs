@@ -70,7 +70,7 @@ impl Editor {
             .await?;
         for (schema, lock) in others.iter().zip(locked) {
             if !lock.skipped {
-                self.drop_quietly(schema).await?;
+                self.drop_without_notices(schema).await?;
             }
         }
         Ok(())
@@ -83,12 +83,12 @@ impl Editor {
             .and_then(|name| self.context.catalog().schema(name))
             .cloned()
         {
-            Some(schema) => self.drop_quietly(&schema).await,
+            Some(schema) => self.drop_without_notices(&schema).await,
             None => Ok(()),
         }
     }
 
-    async fn drop_quietly(&mut self, schema: &Schema) -> Result<()> {
+    async fn drop_without_notices(&mut self, schema: &Schema) -> Result<()> {
         let notices = self.context.session().variables().notices.len();
         self.remove_schema(schema, true).await?;
         self.context.session().variables().notices.truncate(notices);

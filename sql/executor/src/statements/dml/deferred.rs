@@ -123,7 +123,7 @@ pub(crate) async fn verify_rows(
 }
 
 /// The index of a deferrable key has an entry for each row. Locking their common prefix makes
-/// concurrent checks of a value take turns.
+/// concurrent checks of a value run one after another.
 async fn verify_unique(
     context: &Context,
     rules: &Rules,

@@ -35,7 +35,7 @@ pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;
 pub(crate) use self::row_checks::format_values;
 use self::target::Target;
-pub(crate) use self::triggers::Occasion;
+pub(crate) use self::triggers::TriggerEvent;
 pub(crate) use self::writer::{Writer, default_values};
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;

@@ -13,7 +13,7 @@ use sql_storage::{LockMode, LockWait};
 use sql_types::{Datum, Result};
 
 use super::foreign_keys::enforce;
-use super::triggers::Occasion;
+use super::triggers::TriggerEvent;
 use super::upsert::Upsert;
 use super::writer::Change;
 use super::{Returning, Writer};
@@ -86,18 +86,18 @@ impl Target {
             .iter()
             .filter(|(event, _)| !continued.contains(event))
         {
-            context.fire_before(&target.rules, target.occasion(*event, None), None)?;
+            context.fire_before(&target.rules, target.trigger_event(*event, None), None)?;
         }
         Ok(target)
     }
 
-    fn occasion<'a>(&'a self, event: Event, old: Option<&'a Row>) -> Occasion<'a> {
+    fn trigger_event<'a>(&'a self, event: Event, old: Option<&'a Row>) -> TriggerEvent<'a> {
         let transitions = self
             .events
             .iter()
             .find(|(own, _)| *own == event)
             .and_then(|(_, rows)| rows.as_ref());
-        Occasion {
+        TriggerEvent {
             event,
             assigned: &self.assigned,
             old,
@@ -163,7 +163,7 @@ impl Target {
             if !is_batched
                 && !self.context.fire_before(
                     &rules,
-                    self.occasion(Event::Insert, None),
+                    self.trigger_event(Event::Insert, None),
                     Some(&mut rows[0]),
                 )?
             {
@@ -241,10 +241,11 @@ impl Target {
             };
             let old = convert(old, table, &rules.table);
             let mut new = new.map(|row| convert(row, table, &rules.table));
-            if !self
-                .context
-                .fire_before(&rules, self.occasion(event, Some(&old)), new.as_mut())?
-            {
+            if !self.context.fire_before(
+                &rules,
+                self.trigger_event(event, Some(&old)),
+                new.as_mut(),
+            )? {
                 continue;
             } else if rules.table.view().is_some() {
                 Box::pin(self.report(&rules, Some(old), new, returning)).await?;
@@ -343,7 +344,7 @@ impl Target {
         )?;
         if !self
             .context
-            .fire_before(from, self.occasion(Event::Delete, Some(&old)), None)?
+            .fire_before(from, self.trigger_event(Event::Delete, Some(&old)), None)?
         {
             return Ok(());
         }
@@ -362,11 +363,12 @@ impl Target {
         let removal = [self.writer(from).replacement(old.clone(), None)?];
         self.writer(from).write(&removal).await?;
         self.context
-            .queue_after(from, self.occasion(Event::Delete, Some(&old)), None)?;
-        if !self
-            .context
-            .fire_before(&to, self.occasion(Event::Insert, None), Some(&mut new))?
-        {
+            .queue_after(from, self.trigger_event(Event::Delete, Some(&old)), None)?;
+        if !self.context.fire_before(
+            &to,
+            self.trigger_event(Event::Insert, None),
+            Some(&mut new),
+        )? {
             return Ok(());
         }
         self.writer(&to).claimed.clear();
@@ -386,7 +388,7 @@ impl Target {
             );
             self.context.queue_after(
                 &to,
-                self.occasion(Event::Insert, None),
+                self.trigger_event(Event::Insert, None),
                 Some(&version.row),
             )?;
             let old = convert(old.clone(), &from.table, &self.rules.table);
@@ -453,7 +455,7 @@ impl Target {
             _ => Event::Update,
         };
         self.context
-            .queue_after(rules, self.occasion(event, old.as_ref()), new.as_ref())?;
+            .queue_after(rules, self.trigger_event(event, old.as_ref()), new.as_ref())?;
         let [old, new] =
             [old, new].map(|row| row.map(|row| convert(row, &rules.table, &self.rules.table)));
         self.record(event, old, new, returning).await
@@ -466,7 +468,7 @@ impl Target {
         new: Option<Row>,
         returning: &mut Returning<'_>,
     ) -> Result<()> {
-        if let Some(transitions) = self.occasion(event, None).transitions.cloned() {
+        if let Some(transitions) = self.trigger_event(event, None).transitions.cloned() {
             let table = &self.rules.table;
             let ty = row_type(&self.rules.table);
             for (list, row) in lock(&transitions).iter_mut().zip([&old, &new]) {
@@ -495,7 +497,7 @@ impl Target {
         }
         self.events.iter().rev().try_for_each(|(event, _)| {
             self.context
-                .queue_after(&self.rules, self.occasion(*event, None), None)
+                .queue_after(&self.rules, self.trigger_event(*event, None), None)
         })?;
         Ok(self
             .writers

@@ -15,7 +15,7 @@ use crate::statements::routines;
 
 /// What a statement does to one row, or to the table as a whole.
 #[derive(Clone, Copy)]
-pub(crate) struct Occasion<'a> {
+pub(crate) struct TriggerEvent<'a> {
     pub(crate) event: Event,
     /// The names of the columns in its `SET` list.
     pub(crate) assigned: &'a [String],
@@ -28,7 +28,7 @@ impl BoundTrigger {
         &self,
         context: &Context,
         table: &Arc<Table>,
-        occasion: Occasion,
+        trigger_event: TriggerEvent,
         new: Option<&Row>,
     ) -> Result<Option<TriggerCall>> {
         let Trigger {
@@ -38,12 +38,12 @@ impl BoundTrigger {
             is_per_row,
             ..
         } = &self.definition;
-        let Occasion {
+        let TriggerEvent {
             event,
             assigned,
             old,
             transitions,
-        } = occasion;
+        } = trigger_event;
         let is_enabled = *enabled == 'A'
             || *enabled
                 == if context.settings.is_replica {
@@ -93,7 +93,7 @@ impl Context {
     pub(in crate::statements) fn fire_before(
         &self,
         rules: &Rules,
-        occasion: Occasion,
+        trigger_event: TriggerEvent,
         mut new: Option<&mut Row>,
     ) -> Result<bool> {
         for trigger in rules
@@ -101,7 +101,8 @@ impl Context {
             .iter()
             .filter(|trigger| trigger.definition.timing != Timing::After)
         {
-            let Some(call) = trigger.call(self, &rules.table, occasion, new.as_deref())? else {
+            let Some(call) = trigger.call(self, &rules.table, trigger_event, new.as_deref())?
+            else {
                 continue;
             };
             match (routines::fire(self, &call)?, &mut new) {
@@ -120,7 +121,7 @@ impl Context {
     pub(in crate::statements) fn queue_after(
         &self,
         rules: &Rules,
-        occasion: Occasion,
+        trigger_event: TriggerEvent,
         new: Option<&Row>,
     ) -> Result<()> {
         for trigger in rules
@@ -128,7 +129,7 @@ impl Context {
             .iter()
             .filter(|trigger| trigger.definition.timing == Timing::After)
         {
-            if let Some(call) = trigger.call(self, &rules.table, occasion, new)? {
+            if let Some(call) = trigger.call(self, &rules.table, trigger_event, new)? {
                 let after = &mut *lock(&self.after);
                 call.old.iter().chain(&call.new).try_for_each(|row| {
                     after

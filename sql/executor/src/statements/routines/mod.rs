@@ -244,9 +244,9 @@ fn enter(context: &Context) -> Result<Scope> {
         STATEMENT_TOO_COMPLEX,
         "stack depth limit exceeded: routines are nested more than {DEPTH_MAX} deep"
     );
-    let has_room = stacker::remaining_stack().is_none_or(|bytes| bytes > STACK_RESERVE);
+    let has_stack_space = stacker::remaining_stack().is_none_or(|bytes| bytes > STACK_RESERVE);
     ensure!(
-        has_room,
+        has_stack_space,
         STATEMENT_TOO_COMPLEX,
         "stack depth limit exceeded: the nested routines are too complex"
     );

@@ -29,7 +29,7 @@
 //!   commit timestamp, and A applies the debit. B applies the credit in the same way, and keeps the
 //!   decision until both have confirmed that.
 //! - **B changes its leader before step 4.** The mark and the locks were only in memory. `DECIDE`
-//!   names the old epoch and is refused, so the coordinator tells A to discard the debit.
+//!   names the old epoch and is refused, so the coordinator makes A discard the debit.
 //! - **A changes its leader after step 1.** A quorum had the debit before A replied, so the new
 //!   leader is in doubt too. It has lost the locks, and grants none until it knows the outcome.
 

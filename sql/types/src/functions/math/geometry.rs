@@ -83,15 +83,15 @@ fn register_tests(r: &mut Registry) {
             let position = usize::from(c.function.name == "@>");
             let inner = arg(c, position);
             let outer = arg(c, 1 - position);
-            let slack = if c.ty(position) == Type::Box {
+            let tolerance = if c.ty(position) == Type::Box {
                 EPSILON
             } else {
                 0.0
             };
             Ok((0..2)
                 .all(|axis| {
-                    outer.low[axis] <= inner.low[axis] + slack
-                        && inner.high[axis] <= outer.high[axis] + slack
+                    outer.low[axis] <= inner.low[axis] + tolerance
+                        && inner.high[axis] <= outer.high[axis] + tolerance
                 })
                 .into())
         },

@@ -96,7 +96,7 @@ pub(crate) async fn run_concurrently(
 }
 
 /// Whether a table's indexes can be built in steps. A temporary table has no other writers.
-pub(super) fn is_worthwhile(table: &Table) -> bool {
+pub(super) fn supports_concurrent_build(table: &Table) -> bool {
     !is_temporary_schema(&table.schema)
 }
 

@@ -5,7 +5,7 @@ use sql_planner::schema::{Index, Oid, Table};
 use sql_storage::LockMode;
 use sql_types::Result;
 
-use super::concurrent::is_worthwhile;
+use super::concurrent::supports_concurrent_build;
 use crate::catalog::inheritance::inherited_index;
 use crate::evaluation::Context;
 use crate::foundation::layout::{self, record};
@@ -175,7 +175,7 @@ impl Editor {
 
     async fn add_replacement(&mut self, oid: Oid) -> Result<()> {
         let (table, position, options) = self.find_index(oid)?;
-        if !is_worthwhile(&table) || !self.has_second_format().await? {
+        if !supports_concurrent_build(&table) || !self.has_second_format().await? {
             return self.rebuild(oid).await;
         }
         let old = &table.indexes[position];
