@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 
+/// The identifier of a table or index, with which each of its keys starts.
+pub(crate) const STORAGE_ID_BYTES: usize = 4;
 const COUNTER_BITS: u32 = 23;
 const PLACED: u32 = 1 << 31;
 const SLOTS_PER_PARTITION: u16 = 64;
@@ -48,7 +50,9 @@ impl Place {
         if self == Place::HOME {
             key.clone()
         } else {
-            [&self.storage(0).to_be_bytes(), &key[4..]].concat().into()
+            [&self.storage(0).to_be_bytes(), &key[STORAGE_ID_BYTES..]]
+                .concat()
+                .into()
         }
     }
 

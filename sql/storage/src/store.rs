@@ -102,7 +102,9 @@ impl Store {
         name: String,
         has_new_epoch: &Arc<AtomicBool>,
     ) -> Store {
-        let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.clone())));
+        let new_link = || Link::new(config, Target::Store(name.clone()));
+        let link = new_link();
+        let renewal_link = new_link();
         Store {
             name,
             link,

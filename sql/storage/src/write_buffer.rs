@@ -1,12 +1,13 @@
 //! A transaction's uncommitted writes. The current statement's are kept apart, because its own
 //! scans must not see them.
 
+mod commit;
+
 use crate::Transaction;
-use crate::moves::{Move, compose};
-use crate::parts::{self, PART_BYTES};
-use crate::range::{KEY_BYTES_MAX, whole_tables};
-use crate::resp::Args;
-use crate::{KeyRange, Place, SortedRows, View};
+use crate::moves::Move;
+use crate::parts::PART_BYTES;
+use crate::range::KEY_BYTES_MAX;
+use crate::{KeyRange, SortedRows, View};
 use bytes::Bytes;
 use sql_types::{Budget, Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -18,14 +19,6 @@ const VALUE_BYTES_MAX: usize = 2_000_000;
 const BUFFER_BYTES_MAX: usize = 8 << 30;
 /// Estimated memory of a write beside its key and value.
 const WRITE_BYTES: usize = 128;
-
-/// The catalog changes that may accompany a drop when the server is out of memory.
-const DROP_BYTES_MAX: usize = 1 << 20;
-
-/// The prefix of the front end's catalog.
-const CATALOG: &[u8] = &[0; 4];
-/// The keys below this are the catalog and its log.
-const CATALOG_END: &[u8] = &[0, 0, 0, 3];
 
 /// `None` deletes the key.
 type Writes = BTreeMap<Bytes, Option<Bytes>>;
@@ -92,6 +85,13 @@ fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
             format!("{what} size {size} exceeds maximum {max}"),
         ))
     }
+}
+
+/// Merging two maps takes time for all entries of both, and inserting only for the new ones.
+fn is_worth_merging(published: &Writes, pending: &Writes) -> bool {
+    const MERGED_WRITES_MIN: usize = 16;
+    const INSERT_COST_RATIO: usize = 8;
+    published.is_empty() || pending.len() > MERGED_WRITES_MIN + published.len() / INSERT_COST_RATIO
 }
 
 impl WriteBuffer {
@@ -237,7 +237,7 @@ impl WriteBuffer {
                     .into_iter()
                     .map(|(key, value)| (key.clone(), self.published.insert(key, value))),
             ),
-            None if self.published.is_empty() || pending.len() > 16 + self.published.len() / 8 => {
+            None if is_worth_merging(&self.published, &pending) => {
                 self.published.append(&mut pending)
             }
             None => self.published.extend(pending),
@@ -286,206 +286,6 @@ impl WriteBuffer {
             };
         }
         self.statement_start = mark;
-    }
-
-    /// Whether committing drops a table or only deletes, and so must work when the server is out of
-    /// memory.
-    pub(crate) fn frees_memory(&self) -> bool {
-        (self.dropped().next().is_some() && self.bytes <= DROP_BYTES_MAX)
-            || (self.loads.is_empty()
-                && self
-                    .layers(View::Latest)
-                    .flat_map(Writes::values)
-                    .all(Option::is_none))
-    }
-
-    fn dropped(&self) -> impl Iterator<Item = &KeyRange> {
-        self.schema_changes.iter().filter_map(|change| {
-            if let Operation::DropRange(range) = change {
-                Some(range)
-            } else {
-                None
-            }
-        })
-    }
-
-    /// The tables that the commit changes, and those of `reads` other than the catalog.
-    pub(crate) fn tables(&self, reads: &[KeyRange]) -> Vec<KeyRange> {
-        let written = self.layers(View::Latest).flat_map(|writes| {
-            let in_next_table = |key: &&Bytes| {
-                Some(
-                    writes
-                        .range(KeyRange::prefix(&key[..key.len().min(4)]).end..)
-                        .next()?
-                        .0,
-                )
-            };
-            std::iter::successors(writes.keys().next(), in_next_table)
-        });
-        let written = written
-            .chain(self.loads.iter().map(|(range, _)| &range.start))
-            .map(|key| (&key[..], &key[..]));
-        // The engine keeps the catalog version under the empty key.
-        let catalog = self.changes_catalog().then_some((&[][..], CATALOG));
-        let ranges = self
-            .dropped()
-            .chain(reads.iter().filter(|range| !range.end.starts_with(CATALOG)));
-        whole_tables(
-            written
-                .chain(catalog)
-                .chain(ranges.map(|range| (&range.start[..], range.last_table()))),
-        )
-    }
-
-    pub(crate) fn changes_catalog(&self) -> bool {
-        self.schema_changes
-            .iter()
-            .any(|change| matches!(change, Operation::ChangeCatalog))
-    }
-
-    /// Whether it changes more than the catalog version.
-    pub(crate) fn changes_data(&self) -> bool {
-        let has_writes =
-            !self.loads.is_empty() || self.layers(View::Latest).any(|writes| !writes.is_empty());
-        has_writes
-            || self
-                .schema_changes
-                .iter()
-                .any(|change| !matches!(change, Operation::ChangeCatalog))
-    }
-
-    /// Divides the writes among their stores. The catalog version also changes in `catalog_places`.
-    pub(crate) fn split(mut self, catalog_places: &[Place]) -> BTreeMap<Place, WriteBuffer> {
-        self.undo = None;
-        self.publish();
-        let mut all = BTreeMap::<Place, WriteBuffer>::new();
-        while let Some(place) = self
-            .published
-            .last_key_value()
-            .map(|(key, _)| Place::of(key))
-        {
-            let first = place.storage(0).to_be_bytes();
-            all.entry(place).or_default().published =
-                self.published.split_off(if place == Place::HOME {
-                    &first[..0]
-                } else {
-                    &first[..]
-                });
-        }
-        self.loads.into_iter().for_each(|load| {
-            all.entry(Place::of(&load.0.start))
-                .or_default()
-                .loads
-                .push(load)
-        });
-        self.moves.into_iter().for_each(|moved| {
-            all.entry(Place::of(&moved.0))
-                .or_default()
-                .moves
-                .push(moved)
-        });
-        for change in self.schema_changes {
-            let place = if let Operation::DropRange(range) = &change {
-                Place::of(&range.start)
-            } else {
-                Place::HOME
-            };
-            all.entry(place).or_default().change_schema(change);
-        }
-        catalog_places.iter().for_each(|place| {
-            all.entry(*place)
-                .or_default()
-                .change_schema(Operation::ChangeCatalog)
-        });
-        all.values_mut()
-            .for_each(|own| (own.bytes, own.budget) = (self.bytes, self.budget.take()));
-        all
-    }
-
-    /// Removes the published changes to the catalog, if they fit in one part and other writes are
-    /// left.
-    pub(crate) fn take_catalog_part(&mut self) -> Option<Args> {
-        let records = self
-            .published
-            .iter()
-            .take_while(|(key, _)| **key < CATALOG_END)
-            .map(|(key, value)| (&key[..], value.as_deref()));
-        let [part] = Vec::from_iter(
-            parts::encode(
-                std::iter::empty(),
-                records,
-                &[Operation::ChangeCatalog],
-                true,
-            )
-            .take(2),
-        )
-        .try_into()
-        .ok()?;
-        let has_others = !self.loads.is_empty()
-            || self
-                .published
-                .last_key_value()
-                .is_some_and(|(key, _)| *key >= CATALOG_END);
-        (has_others && self.changes_catalog()).then(|| {
-            self.published = self.published.split_off(CATALOG_END);
-            self.schema_changes
-                .retain(|change| !matches!(change, Operation::ChangeCatalog));
-            part
-        })
-    }
-
-    /// Removes the hooks, and returns one. They are all the same.
-    pub(crate) fn take_hook(&mut self) -> Option<CommitHook> {
-        let hooks = self
-            .schema_changes
-            .extract_if(.., |change| matches!(change, Operation::BeforeCommit(_)));
-        if let Some(Operation::BeforeCommit(hook)) = hooks.last() {
-            Some(hook)
-        } else {
-            None
-        }
-    }
-
-    /// Call once, when the transaction commits.
-    pub(crate) fn compose_moves(&mut self) {
-        self.moves = compose(self.take_moves()).collect();
-    }
-
-    pub(crate) fn take_moves(&mut self) -> Vec<Move> {
-        std::mem::take(&mut self.moves)
-    }
-
-    /// See [`parts::encode`]. No key is written twice, because the engine applies the last part
-    /// first.
-    pub(crate) fn parts(&mut self, packs: bool) -> Box<dyn Iterator<Item = Args> + Send + '_> {
-        self.undo = None;
-        self.publish();
-        let published = &self.published;
-        let dropped = Vec::from_iter(self.dropped());
-        let is_retained = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
-        let loads = Vec::from_iter(
-            self.loads
-                .iter()
-                .filter(|(range, _)| is_retained(&range.start)),
-        );
-        let loaded = loads.into_iter().flat_map(move |(range, rows)| {
-            let is_unchanged = published
-                .range::<Bytes, _>(&range.start..&range.end)
-                .next()
-                .is_none();
-            rows.iter()
-                .filter(move |(key, _)| is_unchanged || !published.contains_key(*key))
-                .map(|(key, value)| (key, Some(value)))
-        });
-        let writes = published
-            .iter()
-            .map(|(key, value)| (&key[..], value.as_deref()));
-        parts::encode(
-            loaded,
-            writes.filter(move |(key, _)| is_retained(key)),
-            &self.schema_changes,
-            packs,
-        )
     }
 }
 

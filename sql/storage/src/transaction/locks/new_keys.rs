@@ -5,6 +5,7 @@
 
 use super::request::{KeyLock, Policy};
 use super::{LockMode, LockWait, Locked};
+use crate::place::STORAGE_ID_BYTES;
 use crate::range::successor;
 use crate::resp::{Reply, pack};
 use crate::write_buffer::check_key;
@@ -16,8 +17,6 @@ use sql_types::Result;
 const RUN_KEYS_MIN: usize = 32;
 const RUN_KEYS_MAX: usize = 2048;
 const RUN_BYTES_MAX: usize = 256 << 10;
-/// The identifier of a table or index, with which each of its keys starts.
-const STORAGE_ID_BYTES: usize = 4;
 
 impl Transaction {
     /// Locks those of the keys that are free, in order to add them. For one that is in use, it only

@@ -1,0 +1,215 @@
+//! Turns a transaction's buffered writes into what its commit sends to each store.
+
+use super::{CommitHook, Operation, WriteBuffer, Writes};
+use crate::moves::{Move, compose};
+use crate::place::STORAGE_ID_BYTES;
+use crate::range::whole_tables;
+use crate::resp::Args;
+use crate::{KeyRange, Place, View, parts};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The catalog changes that may accompany a drop when the server is out of memory.
+const DROP_BYTES_MAX: usize = 1 << 20;
+/// The prefix of the front end's catalog.
+const CATALOG: &[u8] = &[0; 4];
+/// The keys below this are the catalog and its log.
+const CATALOG_END: &[u8] = &[0, 0, 0, 3];
+
+impl WriteBuffer {
+    /// Removes the hooks, and returns one. They are all the same.
+    pub(crate) fn take_hook(&mut self) -> Option<CommitHook> {
+        let is_hook = |change: &mut Operation| matches!(change, Operation::BeforeCommit(_));
+        match self.schema_changes.extract_if(.., is_hook).last() {
+            Some(Operation::BeforeCommit(hook)) => Some(hook),
+            _ => None,
+        }
+    }
+
+    /// Call once, when the transaction commits.
+    pub(crate) fn compose_moves(&mut self) {
+        self.moves = compose(self.take_moves()).collect();
+    }
+
+    pub(crate) fn take_moves(&mut self) -> Vec<Move> {
+        std::mem::take(&mut self.moves)
+    }
+
+    pub(crate) fn changes_catalog(&self) -> bool {
+        self.schema_changes
+            .iter()
+            .any(|change| matches!(change, Operation::ChangeCatalog))
+    }
+
+    /// Whether it changes more than the catalog version.
+    pub(crate) fn changes_data(&self) -> bool {
+        let has_writes =
+            !self.loads.is_empty() || self.layers(View::Latest).any(|writes| !writes.is_empty());
+        has_writes
+            || self
+                .schema_changes
+                .iter()
+                .any(|change| !matches!(change, Operation::ChangeCatalog))
+    }
+
+    /// Whether committing drops a table or only deletes, and so must work when the server is out of
+    /// memory.
+    pub(crate) fn frees_memory(&self) -> bool {
+        let drops_table = self.dropped().next().is_some();
+        if drops_table && self.bytes <= DROP_BYTES_MAX {
+            return true;
+        }
+        let mut values = self.layers(View::Latest).flat_map(Writes::values);
+        self.loads.is_empty() && values.all(Option::is_none)
+    }
+
+    /// Divides the writes among their stores. The catalog version also changes in `catalog_places`.
+    pub(crate) fn split(mut self, catalog_places: &[Place]) -> BTreeMap<Place, WriteBuffer> {
+        self.publish_for_commit();
+        let mut by_store = BTreeMap::<Place, WriteBuffer>::new();
+
+        // The keys of a store are adjacent, so each step cuts those of the last one off the end.
+        while let Some((last_key, _)) = self.published.last_key_value() {
+            let place = Place::of(last_key);
+            let writes = if place == Place::HOME {
+                std::mem::take(&mut self.published)
+            } else {
+                self.published
+                    .split_off(&place.storage(0).to_be_bytes()[..])
+            };
+            by_store.entry(place).or_default().published = writes;
+        }
+        for (range, rows) in self.loads {
+            let place = Place::of(&range.start);
+            by_store.entry(place).or_default().loads.push((range, rows));
+        }
+        // The statements that wait for a row do so in the store that it has left.
+        for (from, to) in self.moves {
+            by_store
+                .entry(Place::of(&from))
+                .or_default()
+                .moves
+                .push((from, to));
+        }
+        for change in self.schema_changes {
+            let place = match &change {
+                Operation::DropRange(range) => Place::of(&range.start),
+                _ => Place::HOME,
+            };
+            by_store.entry(place).or_default().change_schema(change);
+        }
+        for place in catalog_places {
+            by_store
+                .entry(*place)
+                .or_default()
+                .change_schema(Operation::ChangeCatalog);
+        }
+
+        // The size per store is not known. With the total, `is_large` errs on the safe side. The
+        // first buffer takes over the whole reservation.
+        for buffer in by_store.values_mut() {
+            buffer.bytes = self.bytes;
+            buffer.budget = self.budget.take();
+        }
+        by_store
+    }
+
+    /// The tables that the commit changes, and those of `reads` other than the catalog.
+    pub(crate) fn tables(&self, reads: &[KeyRange]) -> Vec<KeyRange> {
+        let written = self.layers(View::Latest).flat_map(first_key_of_each_table);
+        let loaded = self.loads.iter().map(|(range, _)| &range.start);
+        // Each item has a key of the first and of the last table that it covers.
+        let of_keys = written.chain(loaded).map(|key| (&key[..], &key[..]));
+        // The engine keeps the catalog version under the empty key.
+        let catalog = self.changes_catalog().then_some((&[][..], CATALOG));
+        let table_reads = reads.iter().filter(|range| !range.end.starts_with(CATALOG));
+        let ranges = self.dropped().chain(table_reads);
+        let of_ranges = ranges.map(|range| (&range.start[..], range.last_table()));
+        whole_tables(of_keys.chain(catalog).chain(of_ranges))
+    }
+
+    /// Removes the published changes to the catalog, if they fit in one part and other writes are
+    /// left.
+    pub(crate) fn take_catalog_part(&mut self) -> Option<Args> {
+        let last_key = self.published.last_key_value().map(|(key, _)| key);
+        let has_others = !self.loads.is_empty() || last_key.is_some_and(|key| *key >= CATALOG_END);
+        if !has_others || !self.changes_catalog() {
+            return None;
+        }
+        let part = {
+            let records = self
+                .published
+                .iter()
+                .take_while(|(key, _)| **key < CATALOG_END);
+            let records = records.map(|(key, value)| (&key[..], value.as_deref()));
+            let new_version = &[Operation::ChangeCatalog];
+            let mut parts = parts::encode(std::iter::empty(), records, new_version, true);
+            let first = parts.next()?;
+            if parts.next().is_some() {
+                return None;
+            }
+            first
+        };
+        self.published = self.published.split_off(CATALOG_END);
+        self.schema_changes
+            .retain(|change| !matches!(change, Operation::ChangeCatalog));
+        Some(part)
+    }
+
+    /// See [`parts::encode`]. No key is written twice, because the engine applies the last part
+    /// first.
+    pub(crate) fn parts(&mut self, packs: bool) -> Box<dyn Iterator<Item = Args> + Send + '_> {
+        self.publish_for_commit();
+        let published = &self.published;
+        let dropped = Vec::from_iter(self.dropped());
+        let is_retained = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
+        let loads = Vec::from_iter(
+            self.loads
+                .iter()
+                .filter(|(range, _)| is_retained(&range.start)),
+        );
+        let loaded = loads.into_iter().flat_map(move |(range, rows)| {
+            let is_unchanged = published
+                .range::<Bytes, _>(&range.start..&range.end)
+                .next()
+                .is_none();
+            rows.iter()
+                .filter(move |(key, _)| is_unchanged || !published.contains_key(*key))
+                .map(|(key, value)| (key, Some(value)))
+        });
+        let writes = published
+            .iter()
+            .map(|(key, value)| (&key[..], value.as_deref()));
+        parts::encode(
+            loaded,
+            writes.filter(move |(key, _)| is_retained(key)),
+            &self.schema_changes,
+            packs,
+        )
+    }
+
+    /// No savepoint is needed any more, so this records nothing to undo.
+    fn publish_for_commit(&mut self) {
+        self.undo = None;
+        self.publish();
+    }
+
+    fn dropped(&self) -> impl Iterator<Item = &KeyRange> {
+        self.schema_changes.iter().filter_map(|change| {
+            if let Operation::DropRange(range) = change {
+                Some(range)
+            } else {
+                None
+            }
+        })
+    }
+}
+
+/// Seeks from table to table, so the time does not depend on the number of writes in each.
+fn first_key_of_each_table(writes: &Writes) -> impl Iterator<Item = &Bytes> {
+    std::iter::successors(writes.keys().next(), |key| {
+        let table = KeyRange::prefix(&key[..key.len().min(STORAGE_ID_BYTES)]);
+        let (next_key, _) = writes.range(table.end..).next()?;
+        Some(next_key)
+    })
+}
