@@ -166,22 +166,20 @@ fn for_each_case(check: impl Fn(&mut Rng, &[&str])) {
 fn corrupt(rng: &mut Rng, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..rng.u8(1..4) {
-        let (at, choices) = (
-            rng.usize(..bytes.len()),
-            [0, 0xff, rng.u8(..), bytes[rng.usize(..bytes.len())]],
-        );
+        let at = rng.usize(..bytes.len());
+        let choices = [0, 0xff, rng.u8(..), bytes[rng.usize(..bytes.len())]];
         bytes.splice(at..at + rng.usize(..2), rng.choice(choices));
     }
     bytes
 }
 
 fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Event<'a> {
-    let (tag, lsn, oid) = (rng.choice(*b"kBCRTIUD").unwrap(), rng.u64(..), rng.u32(..));
-    let (lsn_bytes, oid_bytes, count) = (
-        lsn.to_be_bytes(),
-        oid.to_be_bytes(),
-        (texts.len() as u16).to_be_bytes(),
-    );
+    let tag = rng.choice(*b"kBCRTIUD").unwrap();
+    let lsn = rng.u64(..);
+    let oid = rng.u32(..);
+    let lsn_bytes = lsn.to_be_bytes();
+    let oid_bytes = oid.to_be_bytes();
+    let count = (texts.len() as u16).to_be_bytes();
     if tag == b'k' {
         out.clear();
     }

@@ -187,7 +187,8 @@ async fn pipeline(
                 for mut call in std::iter::once(call).chain(calls.try_iter()).filter(
                     |call| !call.answer.is_closed()
                 ) {
-                    let (batch, bytes) = (output.get_mut(), std::mem::take(&mut call.bytes));
+                    let batch = output.get_mut();
+                    let bytes = std::mem::take(&mut call.bytes);
                     if batch.is_empty() { *batch = bytes } else { batch.extend(bytes) }
                     in_flight.push_back(call);
                     if batch.len() >= WRITE_BYTES || in_flight.len() == IN_FLIGHT_MAX {
@@ -269,7 +270,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reply_that_is_too_deep_fails_only_its_own_call() {
-        let (pool, caller) = (pool("deep"), caller("a"));
+        let pool = pool("deep");
+        let caller = caller("a");
         let commands = [["DEEP"], ["PING"], ["PING"]].repeat(30);
         let replies = join_all(commands.iter().map(|command| pool.ask(&caller, command))).await;
         let ok = Ok(Value::Status("OK".to_owned()));

@@ -66,10 +66,8 @@ impl Coordinator {
             backups,
         };
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (pool, handle) = (
-            runtime.block_on(async { Pool::start(&config, is_replica_set) }),
-            runtime.handle().clone(),
-        );
+        let pool = runtime.block_on(async { Pool::start(&config, is_replica_set) });
+        let handle = runtime.handle().clone();
         thread::Builder::new()
             .name("coordinator".to_owned())
             .spawn(move || runtime.block_on(future::pending::<()>()))?;
@@ -95,26 +93,18 @@ impl Coordinator {
         args: Args<'_>,
         respond: Box<dyn FnOnce(Vec<u8>) + Send>,
     ) -> oneshot::Sender<()> {
-        let (tenant, origin) = (
-            Tenant::User(user[..].into()),
-            address.parse().unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
-        );
-        let (permit, request) = (
-            self.commands.try_take(&tenant, 1),
-            Request::parse(args.iter_from(0)),
-        );
-        let (pool, requests, number) = (
-            self.pool.clone(),
-            self.store_requests.clone(),
-            self.submitted.fetch_add(1, Ordering::Relaxed),
-        );
+        let tenant = Tenant::User(user[..].into());
+        let origin = address.parse().unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+        let permit = self.commands.try_take(&tenant, 1);
+        let request = Request::parse(args.iter_from(0));
+        let pool = self.pool.clone();
+        let requests = self.store_requests.clone();
+        let number = self.submitted.fetch_add(1, Ordering::Relaxed);
         let (guard, cancelled) = oneshot::channel();
         let outcome = async move {
-            let (_permit, user) = (
-                permit?,
-                String::from_utf8(user)
-                    .map_err(|_| bad_request("the user's name is not valid UTF-8"))?,
-            );
+            let _permit = permit?;
+            let user = String::from_utf8(user)
+                .map_err(|_| bad_request("the user's name is not valid UTF-8"))?;
             // As for a certificate, the server takes the name without a password.
             let caller = Caller {
                 origin,

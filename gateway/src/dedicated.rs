@@ -91,7 +91,8 @@ impl Exclusive {
         commands: &[u8],
         count: usize,
     ) -> Result<(Vec<Value>, Exclusive), PoolError> {
-        let (mut stream, mut reader) = (connect(target).await?, ReplyReader::default());
+        let mut stream = connect(target).await?;
+        let mut reader = ReplyReader::default();
         let replies = exchange(&mut stream, &mut reader, commands, count)
             .await
             .map_err(|_| PoolError::Lost)??;

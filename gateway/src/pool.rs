@@ -201,10 +201,8 @@ impl Pool {
                 connections,
             )
         };
-        let (own, local) = (
-            this_node(1),
-            follows_leader.then(|| this_node(CORE_CONNECTIONS)),
-        );
+        let own = this_node(1);
+        let local = follows_leader.then(|| this_node(CORE_CONNECTIONS));
         let (routes, router, dedicated, tenants): (_, _, _, Tenants) = Default::default();
         let dedicated_calls = tenants.resource("dedicated-connections", DEDICATED_CALLS);
         let shared = Arc::new(Shared {
@@ -430,7 +428,8 @@ impl Pool {
 
     /// Authenticates the caller on this node, and returns its user's name.
     pub(crate) async fn user_name(&self, caller: &Caller) -> Result<Vec<u8>, PoolError> {
-        let (tenant, mut bytes) = (self.identify(self.local_queue(), caller).await?, Vec::new());
+        let tenant = self.identify(self.local_queue(), caller).await?;
+        let mut bytes = Vec::new();
         caller.introduce("", &mut bytes);
         match only(
             self.local_queue()
@@ -456,15 +455,10 @@ impl Pool {
             .await?
             .unwrap_or_else(|| self.tenants().of(caller));
         let permit = self.shared.dedicated_calls.try_take(&tenant, 1)?;
-        let (
-            Encoded {
-                bytes, preamble, ..
-            },
-            target,
-        ) = (
-            self.encode(caller, requests).reserving(),
-            self.node_target(node),
-        );
+        let Encoded {
+            bytes, preamble, ..
+        } = self.encode(caller, requests).reserving();
+        let target = self.node_target(node);
         let opened = timeout_at(
             caller.until,
             Exclusive::open(&target, permit, &bytes, preamble + requests.len()),
@@ -504,7 +498,8 @@ impl Pool {
         is_reusable: bool,
     ) -> Result<Value, PoolError> {
         let may_repeat = !forward::is_script(args);
-        let (queue, encode) = (self.queue_for(&[args]), || self.encode(caller, &[args]));
+        let queue = self.queue_for(&[args]);
+        let encode = || self.encode(caller, &[args]);
         if !queue.target.follows_leader {
             return only(
                 self.call_dedicated(queue, caller, encode(), 1, is_reusable, may_repeat)
@@ -662,7 +657,8 @@ impl Pool {
     /// Runs a command as the gateway on the current leader. It needs a new connection, because a
     /// pooled one may reach a former leader.
     pub(crate) async fn ask_leader_as_gateway(&self, args: &[&[u8]]) -> Result<Value, PoolError> {
-        let (mut bytes, until) = (Vec::new(), Instant::now() + TIMEOUT);
+        let mut bytes = Vec::new();
+        let until = Instant::now() + TIMEOUT;
         put_request(&mut bytes, args);
         // All groups must agree on that leader, so it is the one with the coordination stores.
         let pool = self.in_group(

@@ -165,7 +165,8 @@ impl Pool {
         at: u64,
         look_at: usize,
     ) -> Result<(u64, Vec<Vec<u8>>), PoolError> {
-        let (at, look_at) = (at.to_string(), look_at.to_string());
+        let at = at.to_string();
+        let look_at = look_at.to_string();
         let mut words: Vec<&[u8]> = vec![
             b"SCAN",
             at.as_bytes(),

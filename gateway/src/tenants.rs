@@ -63,7 +63,8 @@ impl Tenants {
 
     /// The user that `proof` was last found to identify.
     pub(crate) fn user(&self, proof: &Proof) -> Option<Tenant> {
-        let (key, mut identities) = (self.key(proof)?, lock(&self.identities));
+        let key = self.key(proof)?;
+        let mut identities = lock(&self.identities);
         if let Some(user) = identities.newer.get(&key) {
             return Some(user.clone());
         }
@@ -174,8 +175,10 @@ mod tests {
 
     #[test]
     fn credentials_in_use_survive_a_flood_of_others() {
-        let (tenants, token) = (Tenants::default(), |text: String| Proof::Token(text.into()));
-        let (steady, user) = (token("steady".into()), Tenant::User(b"a"[..].into()));
+        let tenants = Tenants::default();
+        let token = |text: String| Proof::Token(text.into());
+        let steady = token("steady".into());
+        let user = Tenant::User(b"a"[..].into());
         tenants.remember(&steady, user.clone());
         for number in 0..2 * IDENTITIES_MAX {
             tenants.remember(&token(number.to_string()), Tenant::User(b"b"[..].into()));

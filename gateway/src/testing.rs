@@ -16,7 +16,10 @@ pub(crate) fn pool(name: &str) -> Pool {
             tokio::spawn(serve(stream));
         }
     });
-    let (door, secret, http, grpc) = (name, String::new(), Vec::new(), Vec::new());
+    let door = name;
+    let secret = String::new();
+    let http = Vec::new();
+    let grpc = Vec::new();
     Pool::connect(&Config {
         door,
         secret,
@@ -30,10 +33,8 @@ pub(crate) fn pool(name: &str) -> Pool {
 }
 
 pub(crate) fn caller(user: &str) -> Caller {
-    let (origin, until) = (
-        ([127, 0, 0, 1], 1).into(),
-        Instant::now() + Duration::from_secs(3600),
-    );
+    let origin = ([127, 0, 0, 1], 1).into();
+    let until = Instant::now() + Duration::from_secs(3600);
     Caller {
         origin,
         namespace: "0".to_owned(),

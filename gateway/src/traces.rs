@@ -42,8 +42,10 @@ pub(crate) fn parent_of(header: &str) -> Option<String> {
 fn split(header: &str) -> Option<(&str, &str, &str)> {
     let (head, rest) = header.split_at_checked(55)?;
     let mut words = head.split('-');
-    let (version, trace, span, flags) =
-        (words.next()?, words.next()?, words.next()?, words.next()?);
+    let version = words.next()?;
+    let trace = words.next()?;
+    let span = words.next()?;
+    let flags = words.next()?;
     let is_whole = version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
     // Only later versions may have extra fields.
     (is_whole && (rest.is_empty() || (version != "00" && rest.starts_with('-'))))
@@ -116,13 +118,15 @@ impl Writer {
         else {
             return Err(PoolError::Odd);
         };
-        let (parent, error) = (text(parent)?, text(error)?);
+        let parent = text(parent)?;
+        let error = text(error)?;
         let (trace, above) = match split(&parent) {
             Some((trace, above, _)) => (trace.to_owned(), above.to_owned()),
             None => (self.id() + &self.id(), String::new()),
         };
         let command = text(command)?.replace('|', " ").to_uppercase();
-        let (own, came) = (self.id(), integer(came)?);
+        let own = self.id();
+        let came = integer(came)?;
         let mut children = Vec::new();
         let mut at = came;
         for (name, ns) in PARTS.iter().zip(times) {

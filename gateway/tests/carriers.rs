@@ -31,7 +31,8 @@ impl Server {
         let listener =
             StdListener::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let (door, secret) = (format!("@{name}"), "open".to_owned());
+        let door = format!("@{name}");
+        let secret = "open".to_owned();
         let plan = Config {
             door,
             secret,
@@ -184,7 +185,8 @@ async fn a_server_that_does_not_read_holds_up_one_connection() {
     let (server, shards) = Server::new("stuck");
     let large = "x".repeat(8 << 20);
     let stuck = tokio::spawn({
-        let (shards, large) = (shards.clone(), large.clone());
+        let shards = shards.clone();
+        let large = large.clone();
         async move { shards.ask(&patient(), &["ECHO", &large]).await }
     });
     let mut first = server.accept().await;

@@ -102,7 +102,8 @@ fn differences(before: &Report, after: &Report) -> Vec<String> {
             _ => serde_json::Map::new(),
         }
     };
-    let (left, right) = (fields(&before.settings), fields(&after.settings));
+    let left = fields(&before.settings);
+    let right = fields(&after.settings);
     let mut differences: Vec<String> = left
         .iter()
         .filter(|(name, _)| name.as_str() != "seed")
@@ -114,7 +115,8 @@ fn differences(before: &Report, after: &Report) -> Vec<String> {
             )
         })
         .collect();
-    let (left, right) = (&before.environment.machine, &after.environment.machine);
+    let left = &before.environment.machine;
+    let right = &after.environment.machine;
     for (name, left, right) in [
         ("cpu", &left.cpu, &right.cpu),
         ("kernel", &left.kernel, &right.kernel),
@@ -369,7 +371,8 @@ mod tests {
 
     #[test]
     fn slower_is_worse_and_faster_is_better() {
-        let (slow, fast) = (example(200, 100_000), example(100, 100_000));
+        let slow = example(200, 100_000);
+        let fast = example(100, 100_000);
         let comparison = compare(&fast, &slow, 0.05);
         assert!(comparison.worse);
         assert_eq!(verdict_of(&comparison, "response p50"), "worse");
@@ -395,7 +398,8 @@ mod tests {
 
     #[test]
     fn generator_limited_run_is_inconclusive() {
-        let (fast, mut slow) = (example(100, 100_000), example(200, 100_000));
+        let fast = example(100, 100_000);
+        let mut slow = example(200, 100_000);
         slow.generator.bottleneck = true;
         let comparison = compare(&fast, &slow, 0.05);
         assert!(!comparison.worse);

@@ -345,7 +345,9 @@ impl Flight {
         let mut found = 0;
         match (self.protocol, answer) {
             (Protocol::Resp, Answer::Many(bytes)) => {
-                let (encoder, sizes, tally) = (&self.encoder, &self.sizes, &mut self.tally);
+                let encoder = &self.encoder;
+                let sizes = &self.sizes;
+                let tally = &mut self.tally;
                 borrowed::values(bytes, |index, value| {
                     let Some(value) = value else { return };
                     found += 1;
@@ -358,7 +360,9 @@ impl Flight {
                 });
             }
             (Protocol::Memcached, Answer::Many(bytes)) => {
-                let (encoder, sizes, tally) = (&self.encoder, &self.sizes, &mut self.tally);
+                let encoder = &self.encoder;
+                let sizes = &self.sizes;
+                let tally = &mut self.tally;
                 reply::memcached_values(bytes, |key, value| {
                     found += 1;
                     if pending.check {

@@ -76,7 +76,8 @@ mod tests {
             _ => 63,
         };
         let mut bytes = Vec::new();
-        let (mut bits, mut count) = (0u32, 0);
+        let mut bits = 0u32;
+        let mut count = 0;
         for byte in text.bytes().filter(|&byte| byte != b'=') {
             bits = bits << 6 | u32::from(digit(byte));
             count += 6;

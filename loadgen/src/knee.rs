@@ -30,8 +30,11 @@ pub(crate) fn find<T>(
     to: f64,
     mut try_rate: impl FnMut(f64) -> Result<(Step, T), String>,
 ) -> Result<SearchResult<T>, String> {
-    let (from, to) = (from.min(to), from.max(to));
-    let factor = (to / from).powf(1.0 / GROWTH_STEPS).clamp(1.1, 2.0);
+    let rate_min = from.min(to);
+    let rate_max = from.max(to);
+    let factor = (rate_max / rate_min)
+        .powf(1.0 / GROWTH_STEPS)
+        .clamp(1.1, 2.0);
     let mut found = SearchResult {
         best: None,
         lowest: None,
@@ -39,7 +42,7 @@ pub(crate) fn find<T>(
         steps: Vec::new(),
     };
     let mut failed: Option<f64> = None;
-    let mut rate = from;
+    let mut rate = rate_min;
     while found.steps.len() < STEPS_MAX {
         let mut outcome = try_rate(rate)?;
         if !outcome.0.met {
@@ -59,11 +62,11 @@ pub(crate) fn find<T>(
         }
         rate = match (&found.best, failed) {
             (None, _) => break,
-            (Some((best, _)), None) if *best >= to => {
+            (Some((best, _)), None) if *best >= rate_max => {
                 found.beyond = true;
                 break;
             }
-            (Some((best, _)), None) => (best * factor).min(to),
+            (Some((best, _)), None) => (best * factor).min(rate_max),
             (Some((best, _)), Some(failed)) if failed / best <= GAP => break,
             (Some((best, _)), Some(failed)) => (best * failed).sqrt(),
         };

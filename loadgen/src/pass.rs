@@ -95,12 +95,10 @@ pub(crate) fn run(
     for thread in 0..plan.threads {
         let (start_send, start) = mpsc::channel();
         starts.push(start_send);
-        let (plan, pass, shared, ready) = (
-            plan.clone(),
-            pass.clone(),
-            shared.clone(),
-            ready_send.clone(),
-        );
+        let plan = plan.clone();
+        let pass = pass.clone();
+        let shared = shared.clone();
+        let ready = ready_send.clone();
         let run = if uring {
             worker::run::<RingPort>
         } else {

@@ -222,7 +222,8 @@ mod tests {
         let mut before = (0.0, f64::MAX);
         for point in points.split(' ') {
             let (x, y) = point.split_once(',').unwrap();
-            let (x, y): (f64, f64) = (x.parse().unwrap(), y.parse().unwrap());
+            let x: f64 = x.parse().unwrap();
+            let y: f64 = y.parse().unwrap();
             assert!(
                 (LEFT..=WIDTH - RIGHT).contains(&x)
                     && (TOP - 0.1..=HEIGHT - BOTTOM + 0.1).contains(&y),

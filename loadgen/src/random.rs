@@ -124,7 +124,8 @@ mod tests {
     fn exponential_has_mean_and_deviation_one() {
         let mut random = Random::new(1, 1);
         let n = 200_000;
-        let (mut sum, mut squares) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut squares = 0.0;
         for _ in 0..n {
             let x = random.exponential();
             sum += x;

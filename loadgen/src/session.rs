@@ -212,7 +212,8 @@ impl<'a> Session<'a> {
         let mut tally = measured.outcome.tally;
         let row = tally.row(Kind::Set);
         let seconds = measured.outcome.measured.as_secs_f64();
-        let (ops, errors) = (row.ops, row.errors);
+        let ops = row.ops;
+        let errors = row.errors;
         if errors > 0 {
             return Err(format!(
                 "{errors} of {} keys could not be written: {}",
@@ -240,7 +241,8 @@ impl<'a> Session<'a> {
             Pace::Closed
         } else if let Some((from, to)) = self.load.ramp {
             let slope_s = duration.unwrap_or(DURATION).as_secs_f64();
-            let (from, to) = (self.plan.batches(from), self.plan.batches(to));
+            let from = self.plan.batches(from);
+            let to = self.plan.batches(to);
             Pace::Open(
                 Slope {
                     from,
@@ -369,7 +371,8 @@ impl<'a> Session<'a> {
 
     fn pass(&mut self, pass: PassPlan) -> Result<Measured, String> {
         let mut progress = Progress::new(&pass, self.load.quiet);
-        let (plan, probe) = (&self.plan, &mut self.probe);
+        let plan = &self.plan;
+        let probe = &mut self.probe;
         let mut before = None;
         let outcome = pass::run(
             plan,

@@ -78,11 +78,9 @@ impl Rule {
         let Some(at) = text.find(['<', '>']) else {
             return Err(invalid("missing < or >"));
         };
-        let (name, sign, limit) = (
-            text[..at].trim(),
-            &text[at..=at],
-            text[at + 1..].trim_start_matches('=').trim(),
-        );
+        let name = text[..at].trim();
+        let sign = &text[at..=at];
+        let limit = text[at + 1..].trim_start_matches('=').trim();
         let rule = match name {
             "errors" => Rule::Errors {
                 below: quantity::share(limit)?,

@@ -100,10 +100,8 @@ impl Machines {
         })?
         .into_iter()
         .sum();
-        let (requests, rate) = (
-            latencies.len(),
-            latencies.len() as f64 / start.elapsed().as_secs_f64(),
-        );
+        let requests = latencies.len();
+        let rate = latencies.len() as f64 / start.elapsed().as_secs_f64();
         let [p50, p99] = [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64);
         println!(
             "{requests} requests, {} per second, p50 {}, p99 {} (closed loop)",
@@ -122,13 +120,11 @@ impl Machines {
 
     fn connect(&self) -> Result<Vec<Connection>> {
         Endpoint::resolve(&self.host, self.port)?.check_private(self.i_own_target)?;
-        let (endpoint, tls) = (
-            client::Endpoint::Tcp {
-                host: self.host.clone(),
-                port: self.port,
-            },
-            self.tls.resolve(false)?,
-        );
+        let endpoint = client::Endpoint::Tcp {
+            host: self.host.clone(),
+            port: self.port,
+        };
+        let tls = self.tls.resolve(false)?;
         let token = self
             .token_file
             .as_deref()

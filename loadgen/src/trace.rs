@@ -45,7 +45,8 @@ pub(crate) struct Replay {
 
 impl std::fmt::Display for Replay {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (ratio, byte_ratio) = (self.hit_ratio * 100.0, self.byte_hit_ratio * 100.0);
+        let ratio = self.hit_ratio * 100.0;
+        let byte_ratio = self.byte_hit_ratio * 100.0;
         writeln!(
             f,
             "{} requests in {:.1} s, {} hits",
@@ -119,7 +120,8 @@ fn check_format(first_line: &[u8]) -> Result<(), String> {
 
 /// Reads the accesses of a trace. Errors name the line.
 fn accesses(mut input: impl BufRead) -> impl Iterator<Item = Result<Access, String>> {
-    let (mut line, mut number) = (Vec::new(), 0u64);
+    let mut line = Vec::new();
+    let mut number = 0u64;
     let mut is_first_access = true;
     let lines = std::iter::from_fn(move || {
         line.clear();
@@ -189,7 +191,10 @@ impl Cache {
         } else {
             reply::memcached
         };
-        let (mut missed, mut answered, mut start, mut end) = (Vec::new(), 0, 0, 0);
+        let mut missed = Vec::new();
+        let mut answered = 0;
+        let mut start = 0;
+        let mut end = 0;
         while answered < ops.len() {
             match parse(&self.buffer[start..end]) {
                 Err(Unparsed::Malformed(malformed)) => return Err(malformed.to_string()),
@@ -206,7 +211,8 @@ impl Cache {
                 }
                 Err(Unparsed::Incomplete { bytes_min }) => {
                     self.buffer.copy_within(start..end, 0);
-                    (start, end) = (0, end - start);
+                    end -= start;
+                    start = 0;
                     self.buffer
                         .resize(self.buffer.len().max(bytes_min).max(end + READ_BYTES), 0);
                     end += match self
@@ -236,11 +242,16 @@ pub(crate) fn replay(
     let mut accesses = accesses(BufReader::new(file))
         .take(requests_max.map_or(usize::MAX, |count| count as usize))
         .peekable();
-    let (mut cache, mut random) = (Cache::open(plan)?, Random::new(plan.workload.seed, 0));
-    let (mut replay, mut bytes, mut missed_bytes, started) =
-        (Replay::default(), 0, 0, Instant::now());
+    let mut cache = Cache::open(plan)?;
+    let mut random = Random::new(plan.workload.seed, 0);
+    let mut replay = Replay::default();
+    let mut bytes = 0;
+    let mut missed_bytes = 0;
+    let started = Instant::now();
     while accesses.peek().is_some() && !machine::interrupted() {
-        let (mut reads, mut keys, mut batch_bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut reads = Vec::new();
+        let mut keys = HashSet::new();
+        let mut batch_bytes = 0;
         // A repeated key starts a new batch, so that it finds the value that its first miss wrote.
         while reads.len() < plan.pipeline as usize
             && batch_bytes < BATCH_BYTES_MAX
@@ -266,7 +277,8 @@ pub(crate) fn replay(
         }
         let mut writes = cache.run(&reads).map_err(at_server)?;
         for op in &mut writes {
-            (op.kind, op.ttl_ms) = (Kind::Set, plan.workload.ttls.draw(&mut random));
+            op.kind = Kind::Set;
+            op.ttl_ms = plan.workload.ttls.draw(&mut random);
             missed_bytes += op.size;
         }
         cache.run(&writes).map_err(at_server)?;
@@ -277,10 +289,8 @@ pub(crate) fn replay(
     if replay.requests == 0 {
         return Err(in_file("the trace has no requests".to_owned()));
     }
-    let (hit_ratio, byte_hit_ratio) = (
-        replay.hits as f64 / replay.requests as f64,
-        (bytes - missed_bytes) as f64 / bytes.max(1) as f64,
-    );
+    let hit_ratio = replay.hits as f64 / replay.requests as f64;
+    let byte_hit_ratio = (bytes - missed_bytes) as f64 / bytes.max(1) as f64;
     Ok(Replay {
         hit_ratio,
         byte_hit_ratio,

@@ -136,7 +136,8 @@ impl<P: Port> Worker<P> {
                 .map_err(|error| format!("cannot pin thread {thread} to CPU {cpu}: {error}"))?;
         }
         machine::minimize_timer_slack();
-        let (thread_u64, threads) = (thread as u64, plan.threads as u64);
+        let thread_u64 = thread as u64;
+        let threads = plan.threads as u64;
         let (first, end) = crate::keys::share_of(plan.connections as u64, thread_u64, threads);
         let slots = (end - first) as usize;
         let reply_bytes = plan.workload.sizes.largest() * pass.pipeline as usize;

@@ -148,7 +148,8 @@ impl Mix {
                 "invalid ratio '{text}': expected GETS:SETS, such as 9:1"
             ));
         };
-        let (gets, sets) = (weight_of(gets)?, weight_of(sets)?);
+        let gets = weight_of(gets)?;
+        let sets = weight_of(sets)?;
         if gets + sets == 0.0 {
             return Err(format!(
                 "invalid ratio '{text}': at least one side must be above 0"

@@ -29,11 +29,9 @@ pub(crate) struct Cluster {
 /// A clone opens its own connections.
 impl Clone for Cluster {
     fn clone(&self) -> Cluster {
-        let (config, partition_keys, known_nodes) = (
-            self.config.clone(),
-            self.partition_keys.clone(),
-            self.known_nodes.clone(),
-        );
+        let config = self.config.clone();
+        let partition_keys = self.partition_keys.clone();
+        let known_nodes = self.known_nodes.clone();
         Cluster {
             config,
             partition_keys,

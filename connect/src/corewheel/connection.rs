@@ -77,10 +77,8 @@ impl ServerOptions {
             host: self.host.clone().unwrap_or(url.address.host),
             port: self.port.unwrap_or(url.address.port),
         };
-        (url.user, url.password) = (
-            self.user.clone().or(url.user),
-            self.password.clone().or(url.password),
-        );
+        url.user = self.user.clone().or(url.user);
+        url.password = self.password.clone().or(url.password);
         let is_tls = self.use_tls || url.scheme == "rediss";
         let password = url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?;
         if !url.parameters.is_empty() {

@@ -41,7 +41,8 @@ impl Lock {
         *LEASE.lock().expect("no holder panics") = Some(lease.clone());
         let (_stop_renewing, stopped) = mpsc::channel();
         let renewer = thread::spawn({
-            let (mut cluster, lease) = (cluster.clone(), lease.clone());
+            let mut cluster = cluster.clone();
+            let lease = lease.clone();
             move || {
                 while stopped.recv_timeout(ttl / 4) == Err(RecvTimeoutError::Timeout)
                     && renew(&mut cluster, &lease).is_ok()

@@ -61,7 +61,9 @@ pub(super) fn run(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<In
 
 impl Replay<'_, '_, '_> {
     fn stream(&mut self, interval: Duration) -> Result<Infallible> {
-        let [mut checked, mut reported, mut status_sent] = [Instant::now(); 3];
+        let mut checked = Instant::now();
+        let mut reported = checked;
+        let mut status_sent = checked;
         loop {
             let data = self.source.replication.buffered_copy_data()?;
             if let Some(data) = &data {
@@ -110,7 +112,8 @@ impl Replay<'_, '_, '_> {
                 })
             }
             Event::Commit { end } => {
-                (self.transaction, self.received) = (None, self.received.max(end));
+                self.transaction = None;
+                self.received = self.received.max(end);
                 self.target.reserve()?;
             }
             Event::Relation { oid, columns } => {
@@ -170,7 +173,8 @@ impl Replay<'_, '_, '_> {
                     *new = old;
                 }
             }
-            let (key, position) = (table.key_of(&row)?, self.next_position()?);
+            let key = table.key_of(&row)?;
+            let position = self.next_position()?;
             let fields = self.target.format.fields(table, &row);
             old_key.take_if(|old_key| *old_key == key);
             match &old_key {

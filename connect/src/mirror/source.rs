@@ -139,7 +139,8 @@ impl<'a> Source<'a> {
     /// the slot's start, that position, and the name of a snapshot at it. The snapshot can be
     /// imported until the next use of `replication`.
     pub(super) fn create_slot(&mut self) -> Result<(Schema, Lsn, String)> {
-        let (name, schema) = (self.name.clone(), self.schema()?);
+        let name = self.name.clone();
+        let schema = self.schema()?;
         let tables: Vec<_> = schema.tables.iter().map(Table::reference).collect();
         // A missing privilege must not leave a slot behind that retains WAL.
         tables.iter().try_for_each(|table| {

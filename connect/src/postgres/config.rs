@@ -19,7 +19,8 @@ pub(crate) struct Config {
 impl Config {
     pub(crate) fn parse(url: &str, password_file: Option<&Path>) -> Result<Config> {
         let url = Url::parse(url, &["postgres", "postgresql"], 5432)?;
-        let (mut files, mut mode) = (TlsFiles::default(), None);
+        let mut files = TlsFiles::default();
+        let mut mode = None;
         for (name, value) in &url.parameters {
             match name.as_str() {
                 "sslmode" => mode = Some(value.as_str()),

@@ -341,7 +341,8 @@ fn connect(config: &Config) -> Result<Stream> {
     let Some(tls) = &config.tls else {
         return Ok(stream);
     };
-    let (mut request, mut answer) = (BytesMut::new(), [0]);
+    let mut request = BytesMut::new();
+    let mut answer = [0];
     frontend::ssl_request(&mut request);
     stream.send(&request)?;
     // Exactly one byte, so that no plaintext is mistaken for data from the TLS session.

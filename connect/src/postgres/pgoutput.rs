@@ -95,7 +95,8 @@ impl<'a> Reader<'a> {
     fn event(&mut self) -> Option<Event<'a>> {
         match self.byte()? {
             b'k' => {
-                let (sent, _time) = (self.lsn()?, self.take(8)?);
+                let sent = self.lsn()?;
+                let _time = self.take(8)?;
                 Some(Event::Keepalive {
                     sent,
                     wants_reply: self.byte()? != 0,
@@ -111,16 +112,21 @@ impl<'a> Reader<'a> {
     fn logical_event(&mut self) -> Option<Event<'a>> {
         Some(match self.byte()? {
             b'B' => {
-                let (commit, _time_and_xid) = (self.lsn()?, self.take(12)?);
+                let commit = self.lsn()?;
+                let _time_and_xid = self.take(12)?;
                 Event::Begin { commit }
             }
             b'C' => {
-                let (_flags_and_start, end, _time) = (self.take(9)?, self.lsn()?, self.take(8)?);
+                let _flags_and_start = self.take(9)?;
+                let end = self.lsn()?;
+                let _time = self.take(8)?;
                 Event::Commit { end }
             }
             b'R' => {
-                let (oid, _schema, _name, _identity) =
-                    (self.u32()?, self.string()?, self.string()?, self.byte()?);
+                let oid = self.u32()?;
+                let _schema = self.string()?;
+                let _name = self.string()?;
+                let _identity = self.byte()?;
                 Event::Relation {
                     oid,
                     columns: self.list(Reader::column)?,
@@ -160,8 +166,10 @@ impl<'a> Reader<'a> {
     }
 
     fn column(&mut self) -> Option<(&'a str, u32)> {
-        let (_flags, name, type_oid, _modifier) =
-            (self.byte()?, self.string()?, self.u32()?, self.u32()?);
+        let _flags = self.byte()?;
+        let name = self.string()?;
+        let type_oid = self.u32()?;
+        let _modifier = self.u32()?;
         Some((name, type_oid))
     }
 

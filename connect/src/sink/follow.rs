@@ -154,17 +154,18 @@ struct Session<'a> {
 
 impl Session<'_> {
     fn follow(&mut self, has_progressed: &mut bool) -> Result<()> {
-        let (mut maintained_at, mut epochs) = (Instant::now(), None);
+        let mut maintained_at = Instant::now();
+        let mut epochs = None;
         loop {
             self.eviction.poll(self.cluster)?;
-            let (mut served, mut complete, mut now_ms) = (0, 0, u64::MAX);
+            let mut served = 0;
+            let mut complete = 0;
+            let mut now_ms = u64::MAX;
             for share in self.cluster.by_group(0..partition::COUNT) {
                 let page = self.transfer_page(share[0])?;
-                (served, complete, now_ms) = (
-                    served + page.served,
-                    complete + page.complete,
-                    now_ms.min(page.now_ms),
-                );
+                served += page.served;
+                complete += page.complete;
+                now_ms = now_ms.min(page.now_ms);
             }
             *has_progressed = true;
             let is_caught_up = complete == partition::COUNT && served == complete;

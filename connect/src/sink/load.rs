@@ -21,7 +21,8 @@ const REJECTED_ROWS_MAX: u64 = 100;
 
 pub(crate) fn run(options: &LoadOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
-    let (limit, mut most_rows) = (options.endpoints.retry_limit(false), 0);
+    let limit = options.endpoints.retry_limit(false);
+    let mut most_rows = 0;
     // A failure of the database restarts the scan. A failure of Corewheel repeats only the
     // unconfirmed keys.
     let counts = retry(limit, |has_progressed| {
@@ -30,8 +31,10 @@ pub(crate) fn run(options: &LoadOptions) -> Result<()> {
             name: &options.endpoints.table,
             prefix: &options.prefix,
         };
-        let (mut batch, mut counts, mut rows, mut reported_at) =
-            (Batch::default(), Counts::default(), 0u64, Instant::now());
+        let mut batch = Batch::default();
+        let mut counts = Counts::default();
+        let mut rows = 0u64;
+        let mut reported_at = Instant::now();
         let mut flush = |mut batch: Batch, counts: &mut Counts| {
             retry(limit, |has_progressed| {
                 cluster.attempt(|cluster| batch.send(cluster, counts, has_progressed))
@@ -39,7 +42,8 @@ pub(crate) fn run(options: &LoadOptions) -> Result<()> {
         };
         table.scan(&mut |row| {
             rows += 1;
-            (*has_progressed, most_rows) = (rows > most_rows, rows.max(most_rows));
+            *has_progressed = rows > most_rows;
+            most_rows = rows.max(most_rows);
             match Restore::of_row(row, options.replace) {
                 Ok(restore) => batch.push(restore),
                 Err(cause) => counts.reject(row[0].unwrap_or_default(), &cause)?,

@@ -14,8 +14,10 @@ pub(super) struct Table<'a> {
 
 impl Table<'_> {
     pub(super) fn create(&mut self) -> Result<()> {
-        let (name, dialect) = (self.name, self.database.dialect());
-        let (bytes, unique_key) = (dialect.bytes_type, dialect.unique_key);
+        let name = self.name;
+        let dialect = self.database.dialect();
+        let bytes = dialect.bytes_type;
+        let unique_key = dialect.unique_key;
         self.database.execute(&format!(
             r#"CREATE TABLE "{name}" (key {bytes} NOT NULL, type text NOT NULL, value {bytes} NOT NULL, expires_at bigint);
             CREATE UNIQUE INDEX "{name}_unique" ON "{name}" ({unique_key});
@@ -41,7 +43,8 @@ impl Table<'_> {
                 &delete,
             )?;
         }
-        let (mut deleted, mut written) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut written = Vec::new();
         for (key, row) in &page.changes {
             let key = Some(&key[..]);
             match row {

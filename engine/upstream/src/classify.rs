@@ -138,7 +138,8 @@ mod tests {
     use wire::{Limits, Parsed, parse, put_request};
 
     fn classify(words: &[&[u8]]) -> String {
-        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut spans = Vec::new();
         put_request(&mut bytes, words);
         assert!(matches!(
             parse(&bytes, &Limits::OPEN, &mut spans),

@@ -35,7 +35,8 @@ fn deadline(expires_at_ms: Option<u64>) -> Option<String> {
 }
 
 fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, replaces: bool) {
-    let (mut words, mut count) = ([&b"SET"[..], key, value, b"", b"", b""], 3);
+    let mut words = [&b"SET"[..], key, value, b"", b"", b""];
+    let mut count = 3;
     if let Some(deadline) = deadline {
         words[3..5].copy_from_slice(&[b"PXAT", deadline.as_bytes()]);
         count = 5;

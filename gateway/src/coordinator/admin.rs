@@ -51,10 +51,8 @@ pub(super) async fn compact(stores: &Stores, request: Request) -> Result<String>
 
 pub(super) async fn flush(stores: &Stores, request: &Request) -> Result<String> {
     let replies: Vec<Json> = stores.ask_each(|store| request.to(store)).await?;
-    let (is_done, instances) = (
-        replies.iter().all(|reply| reply["flushed"] == true),
-        column(&replies, "instances_removed").sum::<u64>(),
-    );
+    let is_done = replies.iter().all(|reply| reply["flushed"] == true);
+    let instances = column(&replies, "instances_removed").sum::<u64>();
     Ok(json!({
         "flushed": is_done,
         "instances_removed": instances,

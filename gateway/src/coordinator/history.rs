@@ -109,7 +109,8 @@ impl Reader {
                 .collect()
         });
         let mut queues = queues.collect::<Result<Vec<VecDeque<(Position, &str)>>>>()?;
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while items.len() < self.limit
             && bytes < PAGE_BYTES
             && let Some((_, store)) = queues
@@ -158,12 +159,11 @@ pub(super) async fn watch(stores: &Stores, mut request: Request) -> Result<Strin
             Duration::from_millis(ms as u64)
         }
     });
-    let (mut reader, started) = (Reader::new(request, stores.count)?, Instant::now());
+    let mut reader = Reader::new(request, stores.count)?;
+    let started = Instant::now();
     loop {
-        let (events, left) = (
-            reader.read(stores).await?,
-            wait.saturating_sub(started.elapsed()).min(WAIT_MAX),
-        );
+        let events = reader.read(stores).await?;
+        let left = wait.saturating_sub(started.elapsed()).min(WAIT_MAX);
         if !events.is_empty() || left.is_zero() || reader.limit == 0 {
             return Ok(format!(
                 r#"{{"events":[{events}],"next_offset":"{}"}}"#,

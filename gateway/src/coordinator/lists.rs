@@ -30,10 +30,8 @@ fn merge(pages: Vec<Page>, key: &str) -> Page {
         .filter_map(|page| page.items.last()?[key].as_str())
         .min()
         .map(str::to_owned);
-    let (total, has_more) = (
-        pages.iter().map(|page| page.total).sum(),
-        pages.iter().any(|page| page.has_more),
-    );
+    let total = pages.iter().map(|page| page.total).sum();
+    let has_more = pages.iter().any(|page| page.has_more);
     let mut items: Vec<Json> = pages.into_iter().flat_map(|page| page.items).collect();
     items.retain(|item| end.is_none() || item[key].as_str() <= end.as_deref());
     items.sort_by(|a, b| a[key].as_str().cmp(&b[key].as_str()));
@@ -45,10 +43,8 @@ fn merge(pages: Vec<Page>, key: &str) -> Page {
 }
 
 pub(super) async fn instances(stores: &Stores, mut request: Request) -> Result<String> {
-    let (mut after, mut skip) = (
-        request.take("AFTER")?,
-        request.take_number("SKIP")?.unwrap_or(0),
-    );
+    let mut after = request.take("AFTER")?;
+    let mut skip = request.take_number("SKIP")?.unwrap_or(0);
     let limit = request
         .take_number("LIMIT")?
         .unwrap_or(DEFAULT_LIMIT)
@@ -58,7 +54,8 @@ pub(super) async fn instances(stores: &Stores, mut request: Request) -> Result<S
             "SKIP is limited to {SKIP_MAX} in a namespace with several stores; use AFTER"
         )));
     }
-    let (mut listed, mut bytes) = (Vec::new(), 0);
+    let mut listed = Vec::new();
+    let mut bytes = 0;
     loop {
         let wanted = (skip + limit - listed.len()).min(ITEMS_MAX);
         let request = request

@@ -83,10 +83,8 @@ impl Stores {
         )
         .await
         .map_err(|_| PoolError::Busy)?;
-        let (mut replies, mut pending) = (
-            vec![Value::Null; indexes.len()],
-            Vec::from_iter(indexes.clone()),
-        );
+        let mut replies = vec![Value::Null; indexes.len()];
+        let mut pending = Vec::from_iter(indexes.clone());
         loop {
             let commands: Vec<Command> = pending.iter().map(|index| command(*index)).collect();
             let results = match self.pool.ask_all(&caller, &commands).await {

@@ -147,12 +147,11 @@ impl Accounts {
     }
 
     pub(super) async fn grant_role(self, request: pb::AuthUserGrantRoleRequest) -> Changed {
-        let (mut roles, role) = (
-            self.user(&request.user)
-                .await?
-                .get::<Vec<String>>("roles")?,
-            own_role(&request.role),
-        );
+        let mut roles = self
+            .user(&request.user)
+            .await?
+            .get::<Vec<String>>("roles")?;
+        let role = own_role(&request.role);
         self.role(role).await?;
         roles.retain(|held| held != role);
         roles.push(role.to_owned());

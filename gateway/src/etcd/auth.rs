@@ -73,7 +73,8 @@ impl Authenticator {
         parts: &Parts,
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Error> {
-        let (user, password) = (request.name, Zeroizing::new(request.password));
+        let user = request.name;
+        let password = Zeroizing::new(request.password);
         let caller = caller_with(
             parts,
             Proof::Password {

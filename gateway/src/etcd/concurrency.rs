@@ -186,7 +186,8 @@ pub(super) async fn observe(
         sort_target: SortTarget::Create.into(),
         ..Default::default()
     };
-    let (mut revisions, mut announced) = (vec![start], None);
+    let mut revisions = vec![start];
+    let mut announced = None;
     loop {
         for revision in revisions {
             let kv = store

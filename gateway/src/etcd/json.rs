@@ -227,7 +227,8 @@ impl Schema {
 
     /// Converts a response. Responses have no packed or fixed-width fields.
     pub(super) fn to_json(&self, message: &str, mut bytes: &[u8]) -> Option<Value> {
-        let (fields, mut object) = (&self.messages[message], Map::new());
+        let fields = &self.messages[message];
+        let mut object = Map::new();
         while !bytes.is_empty() {
             let (tag, wire_type) = encoding::decode_key(&mut bytes).ok()?;
             let field = fields.iter().find(|field| field.number() as u32 == tag)?;
@@ -336,13 +337,15 @@ mod tests {
 
     #[test]
     fn mutated_input_is_rejected_or_framed_and_transcoded() {
-        let (schema, mut accepted) = (Schema::load(), 0);
+        let schema = Schema::load();
+        let mut accepted = 0;
         for seed in 0..5000_u64 {
             let [a, b, c, d, ..] = twox_hash::XxHash3_64::oneshot(&seed.to_le_bytes())
                 .to_le_bytes()
                 .map(|byte| usize::from(byte) % SAMPLE.len());
             let mut input = SAMPLE.to_vec();
-            (input[a], input[c]) = (SAMPLE[b], SAMPLE[d]);
+            input[a] = SAMPLE[b];
+            input[c] = SAMPLE[d];
             let mut scanner = ObjectScanner::default();
             let end = (0..=input.len()).find_map(|received| scanner.find_end(&input[..received]));
             if let Ok(message) = schema.to_protobuf(TXN, &input) {

@@ -49,7 +49,8 @@ pub(super) async fn keep_alive(
     input: &mut Input,
     output: &mut Output,
 ) -> Result<(), Error> {
-    let (mut batches, mut is_input_open) = (FuturesOrdered::new(), true);
+    let mut batches = FuturesOrdered::new();
+    let mut is_input_open = true;
     loop {
         tokio::select! {
             requests = input.batch(BATCH_RENEWALS_MAX),
@@ -79,7 +80,8 @@ async fn renew(
         .iter()
         .map(|request| Command::new("LEASE.RENEW").number(request.id))
         .collect();
-    let (mut revision, mut responses) = (0, Vec::with_capacity(requests.len()));
+    let mut revision = 0;
+    let mut responses = Vec::with_capacity(requests.len());
     for (request, result) in requests
         .iter()
         .zip(store.pipeline_idempotent(commands).await?)

@@ -35,17 +35,16 @@ pub(super) async fn hash(
                 .clone(),
         )
     };
-    let (current, compacted) = (field("revision")?, field("compacted")?);
+    let current = field("revision")?;
+    let compacted = field("compacted")?;
     let hash_revision = if request.revision > 0 {
         request.revision
     } else {
         current
     };
-    let (mut hash, mut cursor, revision) = (
-        0,
-        Some(Bytes::from_static(b"\0")),
-        hash_revision.to_string(),
-    );
+    let mut hash = 0;
+    let mut cursor = Some(Bytes::from_static(b"\0"));
+    let revision = hash_revision.to_string();
     while let Some(start) = cursor {
         let entries: Vec<pb::KeyValue>;
         (_, _, _, entries, cursor) = ask_here::<(i64, i64, bool, _, _)>(

@@ -52,7 +52,8 @@ pub(super) fn split(rule: &[u8]) -> (Type, &[u8]) {
 /// A pattern that is neither a key nor a prefix is shown as it is written.
 pub(super) fn permission(rule: &[u8]) -> pb::Permission {
     let (access, pattern) = split(rule);
-    let (mut key, mut bytes) = (Vec::new(), pattern.iter());
+    let mut key = Vec::new();
+    let mut bytes = pattern.iter();
     let range_end = loop {
         match bytes.next() {
             None => break Vec::new(),

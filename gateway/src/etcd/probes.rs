@@ -34,7 +34,8 @@ pub(super) async fn probe(State(api): State<Arc<Api>>, uri: Uri) -> (StatusCode,
             .split('&')
             .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
     };
-    let (mut report, mut has_failed) = (String::new(), false);
+    let mut report = String::new();
+    let mut has_failed = false;
     for check in checks
         .iter()
         .filter(|check| only.is_none_or(|only| only == **check))

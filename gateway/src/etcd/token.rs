@@ -97,7 +97,8 @@ impl Tokens {
                 .await?,
         )?
         .ok_or(PoolError::Odd)?;
-        let (key, mut keys) = (TokenKey::derive(&secret), self.keys.write().await);
+        let key = TokenKey::derive(&secret);
+        let mut keys = self.keys.write().await;
         keys.retain(|(known, _)| *known != secret);
         keys.insert(0, (secret, key));
         keys.truncate(KEYS_MAX);

@@ -202,7 +202,8 @@ impl Call {
     }
 
     pub(super) fn reply(self, message: &impl Message) -> Result<Response, Status> {
-        let (codec, mut bytes) = (&self.input.codec, Vec::new());
+        let codec = &self.input.codec;
+        let mut bytes = Vec::new();
         codec.encode(message, &mut bytes)?;
         Ok(codec.format.response(match codec.format {
             Format::Grpc => Body::new(UnaryBody(
@@ -281,7 +282,8 @@ impl Input {
         let Some(first) = self.next_message().await? else {
             return Ok(Vec::new());
         };
-        let (mut bytes, mut requests) = (first.len(), vec![decode(first)?]);
+        let mut bytes = first.len();
+        let mut requests = vec![decode(first)?];
         while requests.len() < count_max
             && bytes < BATCH_BYTES
             && let Some(message) = self
@@ -326,7 +328,8 @@ impl Input {
                 return Ok(Some(message));
             }
             if self.buffer.is_empty() {
-                (self.buffer, self.budget) = (BytesMut::new(), None);
+                self.buffer = BytesMut::new();
+                self.budget = None;
             } else {
                 self.deadline
                     .get_or_insert_with(|| Instant::now() + RECEIVE_TIMEOUT);
@@ -440,7 +443,8 @@ impl Output {
             (Format::Grpc, result) => trailers(&result.err().unwrap_or_else(|| Status::ok(""))),
             (Format::Json, Ok(())) => return,
             (Format::Json, Err(status)) => {
-                let (code, http) = (status.code() as i32, http_status(status.code()));
+                let code = status.code() as i32;
+                let http = http_status(status.code());
                 let error = json!({
                     "grpc_code": code,
                     "http_code": http.as_u16(),
@@ -482,10 +486,8 @@ mod tests {
 
     #[test]
     fn a_user_leaves_calls_and_request_memory_for_others() {
-        let (limits, [a, b]) = (
-            Limits::new(&Tenants::default()),
-            [b"a", b"b"].map(|name| Tenant::User(name[..].into())),
-        );
+        let limits = Limits::new(&Tenants::default());
+        let [a, b] = [b"a", b"b"].map(|name| Tenant::User(name[..].into()));
         for (resource, whole, largest) in [
             (&limits.calls, 32_768, 1),
             (&limits.bytes, 256 << 20, 2 * MESSAGE_BYTES_MAX),

@@ -125,7 +125,9 @@ impl Stream<'_> {
     }
 
     async fn create_all(&mut self, requests: Vec<WatchCreateRequest>) -> Result<(), Error> {
-        let (store, mut taken, mut known_revision) = (self.store.renewed(), BTreeSet::new(), None);
+        let store = self.store.renewed();
+        let mut taken = BTreeSet::new();
+        let mut known_revision = None;
         let starts = requests.into_iter().map(|options| {
             let range = KeyRange::new(options.key.clone(), options.range_end.clone());
             let id = if range.is_empty() {
@@ -133,7 +135,8 @@ impl Stream<'_> {
             } else {
                 self.assign_id(options.watch_id, &mut taken)
             };
-            let (store, notifier) = (&store, self.notifier.clone());
+            let store = &store;
+            let notifier = self.notifier.clone();
             async move {
                 Ok::<_, &str>((
                     id?,
@@ -242,11 +245,10 @@ impl Stream<'_> {
     /// Sends one batch of each watcher's events.
     async fn deliver_all(&mut self, ids: &[i64]) -> Result<(), Error> {
         for ids in ids.chunks(CONCURRENT_READS_MAX) {
-            let (store, watchers) = (
-                self.store,
-                ids.iter()
-                    .filter_map(|id| Some((*id, &self.watches.get(id)?.watcher))),
-            );
+            let store = self.store;
+            let watchers = ids
+                .iter()
+                .filter_map(|id| Some((*id, &self.watches.get(id)?.watcher)));
             let reads: Vec<_> = watchers
                 .map(|(id, watcher)| async move { (id, watcher.read(store, None).await) })
                 .collect();
@@ -281,7 +283,8 @@ impl Stream<'_> {
             events.iter_mut().for_each(|event| event.prev_kv = None);
         }
         *is_idle &= events.is_empty();
-        let (revision, may_fragment) = (watcher.revision(), options.fragment);
+        let revision = watcher.revision();
+        let may_fragment = options.fragment;
         while !events.is_empty() {
             let mut bytes = 0;
             // Without fragments, a response can only end between revisions.

@@ -57,7 +57,8 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (tell, told) = mpsc::channel(1);
-        let (pool, is_known) = (self.0.clone(), is_known(&request));
+        let pool = self.0.clone();
+        let is_known = is_known(&request);
         tokio::spawn(async move {
             let mut last = None;
             while !tell.is_closed() {

@@ -235,8 +235,8 @@ fn resume(
             .split_first_chunk()
             .filter(|(_, key)| range.contains(key));
         let (revision, key) = position.ok_or_else(ApiError::bad_cursor)?;
-        (request.revision, request.key) =
-            (i64::from_be_bytes(*revision), Bytes::copy_from_slice(key));
+        request.revision = i64::from_be_bytes(*revision);
+        request.key = Bytes::copy_from_slice(key);
     }
     Ok(request)
 }

@@ -136,7 +136,8 @@ async fn start(
         return Err(PoolError::Refused(error).into());
     }
     let body = streaming::spawn(move |out| async move {
-        let (backlog, ended) = (Mutex::default(), Notify::new());
+        let backlog = Mutex::default();
+        let ended = Notify::new();
         let read = async {
             let failure =
                 timeout(Duration::from_secs(seconds), receive(connection, &backlog)).await;

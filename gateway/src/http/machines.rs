@@ -522,7 +522,8 @@ struct EventPage {
 async fn poll(session: Session, QueryParams(mut input): QueryParams<EventPage>) -> Reply {
     // These are not operation parameters, but `skip_serializing` would also hide them from the
     // OpenAPI description.
-    let (machine, event) = (input.machine.take(), input.event.take());
+    let machine = input.machine.take();
+    let event = input.event.take();
     let wait_ms = input.wait_ms.take().unwrap_or(0).min(WAIT_MS_MAX);
     let params = params_of(&input)?
         .with("machines", machine.as_slice())

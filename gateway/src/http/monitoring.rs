@@ -173,7 +173,8 @@ pub(super) async fn list(
             .iter_mut()
             .find(|setting| setting.name == name && setting.value != value)
         {
-            (setting.value, setting.source) = (value, "runtime".to_owned());
+            setting.value = value;
+            setting.source = "runtime".to_owned();
         }
     }
     Ok(Json(settings))

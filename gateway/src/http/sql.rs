@@ -64,7 +64,8 @@ pub(super) async fn query(
         Proof::Token(text) | Proof::Password { password: text, .. } => Some(text.as_str()),
         Proof::None | Proof::Certificate(_) => None,
     };
-    let (secret, origin) = (&setup.config.secret, session.caller.origin);
+    let secret = &setup.config.secret;
+    let origin = session.caller.origin;
     let request = json!({
         "secret": secret,
         "origin": origin,

@@ -35,7 +35,8 @@ pub(super) async fn snapshot_instance(
         &["SM.GET", &params.require::<String>("instance_id")?],
     )
     .await?;
-    let (offset, text) = (&instance["last_wal_offset"], instance.to_string());
+    let offset = &instance["last_wal_offset"];
+    let text = instance.to_string();
     Ok(json!({
         "instance_id": instance["id"],
         "snapshot_id": format!("snap-{offset}"),
@@ -45,10 +46,8 @@ pub(super) async fn snapshot_instance(
 }
 
 pub(super) async fn wal_stats(pool: &Pool, caller: &Caller) -> Result<Json, PoolError> {
-    let (status, persistence) = (
-        query(pool, caller, &["SM.STATUS"]).await?,
-        info(pool, caller, "persistence").await?,
-    );
+    let status = query(pool, caller, &["SM.STATUS"]).await?;
+    let persistence = info(pool, caller, "persistence").await?;
     let fields = Fields::of_info(&persistence);
     let [segments, bytes, writes, fsyncs] =
         ["log_segments", "log_bytes", "log_frames", "log_syncs"]
@@ -76,10 +75,8 @@ pub(super) async fn compact(
     caller: &Caller,
     mut params: Params,
 ) -> Result<Json, PoolError> {
-    let (before, is_forced) = (
-        params.take::<u64>("before_offset")?.unwrap_or(0),
-        params.take("force_snapshot")?.unwrap_or(false),
-    );
+    let before = params.take::<u64>("before_offset")?.unwrap_or(0);
+    let is_forced = params.take("force_snapshot")?.unwrap_or(false);
     let persistence = info(pool, caller, "persistence").await?;
     let history = query(pool, caller, &["SM.COMPACT", &before.to_string()]).await?;
     let fields = Fields::of_info(&persistence);
@@ -101,7 +98,8 @@ pub(super) async fn compact(
 }
 
 pub(super) async fn flush_all(pool: &Pool, caller: &Caller) -> Result<Json, PoolError> {
-    let (mut instances, mut machines) = (0, 0);
+    let mut instances = 0;
+    let mut machines = 0;
     loop {
         let slice = query(pool, &caller.renewed(TIMEOUT), &["SM.FLUSH"]).await?;
         instances += slice["instances_removed"].as_u64().ok_or(PoolError::Odd)?;
@@ -122,15 +120,11 @@ pub(super) async fn replication_status(pool: &Pool, caller: &Caller) -> Result<J
         return Ok(json!({"role": "standalone"}));
     }
     let fields = Fields::of_info(&replication);
-    let (is_primary, sequence) = (
-        fields.text("role") == "master",
-        fields.number::<u64>("master_repl_offset"),
-    );
+    let is_primary = fields.text("role") == "master";
+    let sequence = fields.number::<u64>("master_repl_offset");
     let describe = |(_, replica): (u16, Fields<'_>)| {
-        let (id, acknowledged) = (
-            format!("{}:{}", replica.text("ip"), replica.text("port")),
-            replica.number::<u64>("offset"),
-        );
+        let id = format!("{}:{}", replica.text("ip"), replica.text("port"));
+        let acknowledged = replica.number::<u64>("offset");
         json!({
             "replica_id": id,
             "last_acked_sequence": acknowledged,

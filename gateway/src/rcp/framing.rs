@@ -77,7 +77,8 @@ impl Decoder {
         let Some((payload, length)) = message else {
             return Ok(None);
         };
-        (self.consumed, self.searched) = (self.consumed + length, 0);
+        self.consumed += length;
+        self.searched = 0;
         Ok(Some(payload))
     }
 }
@@ -187,7 +188,8 @@ mod tests {
 
     /// The IDs of the valid requests, and whether the input broke the framing.
     fn decode(input: &[u8], chunk_bytes: usize) -> (Vec<String>, bool) {
-        let (mut decoder, mut ids) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut ids = Vec::new();
         for chunk in input.chunks(chunk_bytes) {
             decoder.buffer().extend_from_slice(chunk);
             loop {
@@ -220,7 +222,8 @@ mod tests {
         );
         for seed in 0..5000_u32 {
             let [at, mask, chunk, ..] = XxHash3_64::oneshot(&seed.to_le_bytes()).to_le_bytes();
-            let (mut input, at) = (valid.clone(), usize::from(at) % valid.len());
+            let mut input = valid.clone();
+            let at = usize::from(at) % valid.len();
             input[at] ^= mask.max(1);
             let whole = decode(&input, input.len());
             assert_eq!(

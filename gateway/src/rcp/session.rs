@@ -70,7 +70,8 @@ impl Session {
         &mut self,
         operations: Vec<Result<MachineOperation, PoolError>>,
     ) -> Vec<Outcome> {
-        let (mut outcomes, mut commands) = (Vec::new(), Vec::new());
+        let mut outcomes = Vec::new();
+        let mut commands = Vec::new();
         for operation in operations {
             let other = match operation {
                 Ok(MachineOperation { op, params }) if machines::is_command(&op) => {
@@ -122,7 +123,8 @@ impl Session {
         &mut self,
         MachineOperation { op, mut params }: MachineOperation,
     ) -> Outcome {
-        let (pool, caller) = (&self.pool, &self.caller.renewed(TIMEOUT));
+        let pool = &self.pool;
+        let caller = &self.caller.renewed(TIMEOUT);
         let result = match op.as_str() {
             "BATCH" => return self.batch(params).await,
             "HELLO" => self.hello(params)?,
@@ -240,7 +242,8 @@ impl Session {
         }
         self.check_login().await?;
         self.batch_depth += 1;
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut bytes = 0;
         while !operations.is_empty() {
             let commands = operations
                 .iter()

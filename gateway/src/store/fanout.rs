@@ -122,7 +122,9 @@ impl Fanout {
     /// Continues at revision `from` after a gap. Watchers before it turn to the server's history.
     pub(super) fn skip_to(&mut self, from: i64) {
         self.events.clear();
-        (self.start, self.end, self.bytes) = (from, from, 0);
+        self.start = from;
+        self.end = from;
+        self.bytes = 0;
         self.cursors.values_mut().for_each(Cursor::notify);
     }
 
@@ -193,7 +195,9 @@ mod tests {
     fn watchers_of_any_speed_get_each_event_once_from_a_bounded_buffer() {
         const KEYS: [&str; 5] = ["a", "ab", "b", "c", "ca"];
         let value = Bytes::from(vec![0; 50_000]);
-        let (mut fanout, mut history, mut evictions) = (Fanout::new(1), Vec::new(), 0);
+        let mut fanout = Fanout::new(1);
+        let mut history = Vec::new();
+        let mut evictions = 0;
         let mut watchers =
             [("a", 1), ("", 3), ("c", 40), ("", 100), ("quiet", 1)].map(|(prefix, period)| {
                 let (sender, ready) = unbounded_channel();

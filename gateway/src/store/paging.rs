@@ -80,11 +80,9 @@ impl Store {
             .await?;
         let mut cursors = Vec::new();
         let mut response = reply::txn(&request, reply, &mut cursors)?;
-        let (mut cursors, mut allowance, mut deleted) = (
-            cursors.into_iter(),
-            Allowance(RESULT_BYTES_MAX),
-            Vec::<KeyRange>::new(),
-        );
+        let mut cursors = cursors.into_iter();
+        let mut allowance = Allowance(RESULT_BYTES_MAX);
+        let mut deleted = Vec::<KeyRange>::new();
         for operation in executed(&request, &mut response) {
             match operation {
                 (Request::RequestRange(range), Response::ResponseRange(response)) => {
@@ -146,7 +144,8 @@ impl Store {
                 .finish_sorted(request, response, cursor, allowance)
                 .await;
         }
-        let (limit, mut cursor) = (request.limit, Some(cursor));
+        let limit = request.limit;
+        let mut cursor = Some(cursor);
         while let Some(key) = cursor {
             let is_backward = request.sort_order() == SortOrder::Descend && !request.count_only;
             if is_backward {
@@ -158,10 +157,8 @@ impl Store {
             let is_full = limit > 0 && remaining == 0;
             // Once the limit is reached, look for one further match to set `more`, and then only
             // count.
-            (request.limit, request.count_only) = (
-                if is_full { 1 } else { remaining },
-                request.count_only || response.more,
-            );
+            request.limit = if is_full { 1 } else { remaining };
+            request.count_only |= response.more;
             let page = self.next_page(&request, is_backward).await?;
             allowance.spend(page.response.encoded_len())?;
             response.count += page.response.count;
@@ -189,7 +186,8 @@ impl Store {
                 header: response.header,
                 ..Default::default()
             };
-            (request.keys_only, cursor) = (false, request.key.clone());
+            request.keys_only = false;
+            cursor = request.key.clone();
         }
         let limit = usize::try_from(request.limit)
             .ok()
@@ -236,19 +234,15 @@ impl Store {
         response: &mut pb::DeleteRangeResponse,
         allowance: &mut Allowance,
     ) -> Result<(), PoolError> {
-        let (key, range_end, revision) = (
-            request.key.clone(),
-            request.range_end.clone(),
-            pb::revision(response.header) - 1,
-        );
-        let (request, mut before) = (
-            pb::RangeRequest {
-                range_end,
-                revision,
-                ..Default::default()
-            },
-            pb::RangeResponse::default(),
-        );
+        let key = request.key.clone();
+        let range_end = request.range_end.clone();
+        let revision = pb::revision(response.header) - 1;
+        let request = pb::RangeRequest {
+            range_end,
+            revision,
+            ..Default::default()
+        };
+        let mut before = pb::RangeResponse::default();
         self.finish_range(request, &mut before, key, allowance)
             .await?;
         response.prev_kvs = before.kvs;
@@ -267,8 +261,9 @@ impl Store {
             return Err(error);
         };
         let next = i64::try_from(next).map_err(|_| PoolError::Odd)?;
-        let (mut events, mut cursor, mut allowance) =
-            (Vec::new(), Bytes::new(), Allowance(RESULT_BYTES_MAX));
+        let mut events = Vec::new();
+        let mut cursor = Bytes::new();
+        let mut allowance = Allowance(RESULT_BYTES_MAX);
         loop {
             let command = watch
                 .clone()
@@ -302,14 +297,12 @@ fn executed<'a>(
     request: &'a pb::TxnRequest,
     response: &'a mut pb::TxnResponse,
 ) -> Vec<(&'a Request, &'a mut Response)> {
-    let (branch, mut operations) = (
-        if response.succeeded {
-            &request.success
-        } else {
-            &request.failure
-        },
-        Vec::new(),
-    );
+    let branch = if response.succeeded {
+        &request.success
+    } else {
+        &request.failure
+    };
+    let mut operations = Vec::new();
     for (request, response) in branch.iter().zip(&mut response.responses) {
         match request.request.as_ref().zip(response.response.as_mut()) {
             Some((Request::RequestTxn(request), Response::ResponseTxn(response))) => {
@@ -323,10 +316,8 @@ fn executed<'a>(
 
 /// The sort is stable, so equal entries stay in key order.
 fn sort(entries: &mut [pb::KeyValue], request: &pb::RangeRequest) {
-    let (target, is_descending) = (
-        request.sort_target(),
-        request.sort_order() == SortOrder::Descend,
-    );
+    let target = request.sort_target();
+    let is_descending = request.sort_order() == SortOrder::Descend;
     entries.sort_by(|a, b| {
         let order = match target {
             SortTarget::Key => a.key.cmp(&b.key),

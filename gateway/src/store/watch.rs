@@ -128,7 +128,8 @@ impl Store {
         if longest == 0 || !self.may_watch(&prefix(longest)).await {
             return range.clone();
         }
-        let (mut denied, mut allowed) = (0_usize, longest);
+        let mut denied = 0_usize;
+        let mut allowed = longest;
         while allowed - denied > 1 {
             let middle = denied.midpoint(allowed);
             if self.may_watch(&prefix(middle)).await {

@@ -152,10 +152,8 @@ mod tests {
     fn consumes_exactly_one_reply_at_any_buffer_size() {
         let bytes = b"*2\r\n$4\r\n\x15\r\nb\r\n%1\r\n+a\r\n_\r\n:7\r\nREDIS0011\n";
         for size in 1..=bytes.len() {
-            let (mut input, mut reader) = (
-                BufReader::with_capacity(size, &bytes[..]),
-                ReplyReader::new(25),
-            );
+            let mut input = BufReader::with_capacity(size, &bytes[..]);
+            let mut reader = ReplyReader::new(25);
             assert_eq!(
                 reader.read(&mut input).unwrap().to_string(),
                 r#"["\x15\r\nb" {+a null}]"#

@@ -63,7 +63,8 @@ pub fn decode(input: &[u8]) -> Result<Option<(&[u8], usize)>, FrameError> {
         [4, 6, 8].map(|at| u16::from_be_bytes([header[at], header[at + 1]]));
     let [length, crc] =
         [10, 14].map(|at| u32::from_be_bytes(std::array::from_fn(|index| header[at + index])));
-    let (start, length) = (HEADER_BYTES + usize::from(extension), length as usize);
+    let start = HEADER_BYTES + usize::from(extension);
+    let length = length as usize;
     match input.get(start..start + length) {
         _ if version != VERSION => Err(FrameError::Version(version.into())),
         _ if flags & !SUPPORTED_FLAGS != 0 => Err(FrameError::Flags(flags)),

@@ -10,13 +10,12 @@ use memchr::memchr2;
 
 /// The headers of short bulk strings. The last byte of each is its length.
 static BULK_HEADERS: [[u8; 8]; 256] = {
-    let (mut headers, mut len) = ([[0; 8]; 256], 0);
+    let mut headers = [[0; 8]; 256];
+    let mut len = 0;
     while len < headers.len() {
-        let [hundreds, tens, ones] = [
-            b'0' + (len / 100) as u8,
-            b'0' + (len / 10 % 10) as u8,
-            b'0' + (len % 10) as u8,
-        ];
+        let hundreds = b'0' + (len / 100) as u8;
+        let tens = b'0' + (len / 10 % 10) as u8;
+        let ones = b'0' + (len % 10) as u8;
         headers[len] = match len {
             0..10 => [b'$', ones, b'\r', b'\n', 0, 0, 0, 4],
             10..100 => [b'$', tens, ones, b'\r', b'\n', 0, 0, 5],

@@ -234,7 +234,8 @@ pub fn parse_rest(
     limits: &Limits,
     spans: &mut Vec<Span>,
 ) -> Parsed {
-    let (mut at, appended_from) = (begun_bytes, spans.len());
+    let mut at = begun_bytes;
+    let appended_from = spans.len();
     let parsed = arguments(bytes, limits, &mut at, &mut missing, spans);
     if !matches!(parsed, Parsed::Request { .. }) {
         spans.truncate(appended_from);
@@ -291,7 +292,10 @@ impl Partial {
         const SPANS_KEPT_MAX: usize = 1024;
         self.spans.clear();
         self.spans.shrink_to(SPANS_KEPT_MAX);
-        (self.at, self.missing, self.searched, self.arrived) = (0, 0, 0, 0);
+        self.at = 0;
+        self.missing = 0;
+        self.searched = 0;
+        self.arrived = 0;
     }
 
     /// A lower bound on the bytes still needed, based on the declared length of the current
@@ -363,7 +367,8 @@ fn arguments(
     spans: &mut Vec<Span>,
 ) -> Parsed {
     // Kept in registers; written back once.
-    let (mut here, mut left) = (*at, *missing);
+    let mut here = *at;
+    let mut left = *missing;
     let bound = bytes.len().min(REQUEST_BYTES_MAX);
     let parsed = loop {
         if left == 0 {
@@ -396,7 +401,8 @@ fn arguments(
         here = end + 2;
         left -= 1;
     };
-    (*at, *missing) = (here, left);
+    *at = here;
+    *missing = left;
     parsed
 }
 

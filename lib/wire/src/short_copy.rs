@@ -31,7 +31,8 @@ pub(crate) fn append_line(out: &mut Vec<u8>, head: [u8; 8], head_len: usize, bod
 /// `target` is valid for writing as many bytes as `source` has, and does not overlap it.
 #[inline(always)]
 unsafe fn copy_to(target: *mut u8, source: &[u8]) {
-    let (from, len) = (source.as_ptr(), source.len());
+    let from = source.as_ptr();
+    let len = source.len();
     // SAFETY: by this function's contract; each pair of copies lies within the first `len` bytes.
     unsafe {
         let copy_ends = |bytes: usize| {

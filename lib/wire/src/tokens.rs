@@ -19,7 +19,9 @@ const JWT_HEADER_BYTES_MIN: usize = 20;
 
 /// `text` with its tokens redacted. O(n).
 pub fn redact_tokens(text: &[u8]) -> Cow<'_, [u8]> {
-    let (mut output, mut copied, mut offset) = (Vec::new(), 0, 0);
+    let mut output = Vec::new();
+    let mut copied = 0;
+    let mut offset = 0;
     for word in text.split(|byte| !(byte.is_ascii_alphanumeric() || b"-_.".contains(byte))) {
         if let Some(start) = token_start(word) {
             output.extend_from_slice(&text[copied..offset + start]);

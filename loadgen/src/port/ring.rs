@@ -207,10 +207,8 @@ impl RingPort {
 
     fn enter(&mut self, wait: Wait) -> io::Result<()> {
         let submission = self.ring.submission();
-        let (pending, has_kernel_work) = (
-            !submission.is_empty(),
-            submission.taskrun() || submission.cq_overflow(),
-        );
+        let pending = !submission.is_empty();
+        let has_kernel_work = submission.taskrun() || submission.cq_overflow();
         drop(submission);
         let ready = !self.ring.completion().is_empty();
         let outcome = match wait {

@@ -65,10 +65,8 @@ fn open_loop_shows_stall_that_closed_loop_hides() {
         closed.json["total"]["response"]["latency_us"],
         closed.json["total"]["service"]["latency_us"]
     );
-    let (p99, max) = (
-        closed.number("/total/response/latency_us/p99"),
-        closed.number("/total/response/latency_us/max"),
-    );
+    let p99 = closed.number("/total/response/latency_us/p99");
+    let max = closed.number("/total/response/latency_us/max");
     assert!(max >= 95_000.0, "the stall occurred");
     assert!(
         p99 < max,

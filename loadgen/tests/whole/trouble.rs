@@ -154,9 +154,11 @@ fn non_resp_server_fails() {
 #[test]
 fn cluster_mode_follows_redirections() {
     let store = Arc::new(Mutex::new(fake::Store::default()));
-    let (moved, asked) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let moved = Arc::new(AtomicU64::new(0));
+    let asked = Arc::new(AtomicU64::new(0));
     let second = {
-        let (store, asked) = (store.clone(), asked.clone());
+        let store = store.clone();
+        let asked = asked.clone();
         fake::resp(move |args| {
             if args[0] == b"ASKING" {
                 asked.fetch_add(1, Ordering::Relaxed);
@@ -166,11 +168,13 @@ fn cluster_mode_follows_redirections() {
         })
     };
     let first = {
-        let (store, moved) = (store.clone(), moved.clone());
+        let store = store.clone();
+        let moved = moved.clone();
         let mut count = 0;
         fake::resp(move |args| {
             if args[0] == b"CLUSTER" {
-                let (host, port) = ("127.0.0.1", PORT.load(Ordering::Relaxed));
+                let host = "127.0.0.1";
+                let port = PORT.load(Ordering::Relaxed);
                 return Some(
                     format!(
                         "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n${}\r\n{host}\r\n:{port}\r\n",

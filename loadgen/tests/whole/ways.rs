@@ -14,10 +14,8 @@ fn loaded_keys_are_read_and_verified() {
         ));
         assert_eq!(run.status, 0);
         assert_eq!(run.number("/total/ops"), 2_000.0);
-        let (gets, sets) = (
-            run.number("/operations/get/ops"),
-            run.number("/operations/set/ops"),
-        );
+        let gets = run.number("/operations/get/ops");
+        let sets = run.number("/operations/set/ops");
         assert_eq!(gets + sets, 2_000.0);
         assert!((1_350.0..1_650.0).contains(&gets), "{gets} of 2000 at 3:1");
         assert_eq!(run.number("/reads/hits"), gets, "every key was loaded");
@@ -149,10 +147,8 @@ fn ycsb_workloads_send_expected_operations() {
             "{name}: inserts are new keys"
         );
         if name == "f" {
-            let (reads, cycles) = (
-                run.number("/operations/read/ops"),
-                run.number("/operations/read_modify_write/ops"),
-            );
+            let reads = run.number("/operations/read/ops");
+            let cycles = run.number("/operations/read_modify_write/ops");
             assert_eq!(store.verbs["GET"] as f64, reads + cycles);
             assert_eq!(store.verbs["SET"] as f64, 300.0 + cycles);
         }

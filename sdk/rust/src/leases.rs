@@ -202,10 +202,8 @@ pub(crate) fn keep_alive(
     supervise(lost, async move {
         loop {
             sleep((ttl / 4).saturating_sub(renewed_at.elapsed())).await;
-            let (sent_at, remaining) = (
-                Instant::now(),
-                (ttl - ttl / 10).saturating_sub(renewed_at.elapsed()),
-            );
+            let sent_at = Instant::now();
+            let remaining = (ttl - ttl / 10).saturating_sub(renewed_at.elapsed());
             let reply = timeout(remaining, transport.poll::<()>(&renewal, None)).await;
             reply.map_err(|_| Error::new("UNAVAILABLE", "the lease was not renewed in time"))??;
             renewed_at = sent_at;

@@ -27,10 +27,8 @@ impl Store {
                 }
             })
         };
-        let (name, first) = (
-            arguments().next().unwrap_or_default(),
-            arguments().nth(1).unwrap_or_default(),
-        );
+        let name = arguments().next().unwrap_or_default();
+        let first = arguments().nth(1).unwrap_or_default();
         Store(
             match name
                 .iter()

@@ -32,7 +32,8 @@ impl Signal {
 
     /// Runs `work`, or drops it and returns `None` once the signal is set.
     pub async fn unless_set<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let (mut set, mut work) = (pin!(self.wait()), pin!(work));
+        let mut set = pin!(self.wait());
+        let mut work = pin!(work);
         poll_fn(|context| {
             if set.as_mut().poll(context).is_ready() {
                 Poll::Ready(None)

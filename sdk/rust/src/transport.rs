@@ -117,8 +117,10 @@ impl Transport {
         idempotent: bool,
         stop: Option<&Signal>,
     ) -> Result<T> {
-        let (started, store) = (Instant::now(), Store::of(command));
-        let (mut backoff, mut uncertain) = (Duration::from_millis(5), false);
+        let started = Instant::now();
+        let store = Store::of(command);
+        let mut backoff = Duration::from_millis(5);
+        let mut uncertain = false;
         loop {
             let (target, idle) = self.pick(&store);
             let error = match self.connect(&target, idle).await {

@@ -89,7 +89,8 @@ impl Watch {
                 .transport
                 .poll(cmd("KV.WATCH").arg(arguments), None)
                 .await?;
-            (self.next, self.pending) = (next, changes.into());
+            self.next = next;
+            self.pending = changes.into();
         }
         let revision = self.pending[0].entry().mod_revision;
         let count = self

@@ -79,7 +79,9 @@ impl Queue {
         let handler = Arc::new(handler);
         let mut workers = JoinSet::new();
         for _ in 0..options.concurrency {
-            let (queue, options, handler) = (self.clone(), options.clone(), handler.clone());
+            let queue = self.clone();
+            let options = options.clone();
+            let handler = handler.clone();
             workers.spawn(async move {
                 let _stop = SetOnDrop(options.stop.clone());
                 while !options.stop.is_set() {
@@ -141,7 +143,9 @@ impl Queue {
     where
         F: Future<Output = std::result::Result<Vec<u8>, String>> + Send + 'static,
     {
-        let (id, token, lost) = (attempt.id, attempt.token, SetOnDrop(attempt.lost.clone()));
+        let id = attempt.id;
+        let token = attempt.token;
+        let lost = SetOnDrop(attempt.lost.clone());
         // A task catches a panic, and the set aborts it if this future is dropped.
         let mut task = JoinSet::new();
         task.spawn(handler(attempt));

@@ -32,10 +32,9 @@ fn run(test: impl AsyncFnOnce(Client) -> Result<()>) {
 
 async fn control(action: &'static str) {
     let request = move || {
-        let (mut socket, mut reply) = (
-            std::net::TcpStream::connect(env("CONTROL_URL").trim_start_matches("http://"))?,
-            String::new(),
-        );
+        let mut socket =
+            std::net::TcpStream::connect(env("CONTROL_URL").trim_start_matches("http://"))?;
+        let mut reply = String::new();
         socket.write_all(format!("POST /{action} HTTP/1.0\r\n\r\n").as_bytes())?;
         socket.read_to_string(&mut reply).map(|_| reply)
     };
@@ -108,14 +107,12 @@ fn basic_keys() {
             (6, 7)
         );
 
-        let (counter, mut tasks) = (
-            Counter {
-                min: Some(0),
-                max: Some(400),
-                ttl: Some(LONG),
-            },
-            tokio::task::JoinSet::new(),
-        );
+        let counter = Counter {
+            min: Some(0),
+            max: Some(400),
+            ttl: Some(LONG),
+        };
+        let mut tasks = tokio::task::JoinSet::new();
         for keys in vec![keys.clone(); 200] {
             tasks.spawn(async move { keys.increment("n", 2, counter).await.unwrap() });
         }
@@ -128,7 +125,9 @@ fn basic_keys() {
 #[test]
 fn basic_machines() {
     run(async |client| {
-        let (machines, ctx, payload) = (client.machines(), json!({"n": 1}), json!({"m": 2}));
+        let machines = client.machines();
+        let ctx = json!({"n": 1});
+        let payload = json!({"m": 2});
         machines.define("door", 1, DOOR).await?;
         let id = machines
             .create(
@@ -207,7 +206,8 @@ fn basic_machines() {
 #[test]
 fn basic_worker() {
     run(async |client| {
-        let (queue, cancelled) = (client.queue("work"), Signal::default());
+        let queue = client.queue("work");
+        let cancelled = Signal::default();
         let shared = (queue.clone(), cancelled.clone());
         let handler = move |job: Attempt| {
             let (queue, cancelled) = shared.clone();
@@ -232,7 +232,8 @@ fn basic_worker() {
             lease: SHORT,
             ..Default::default()
         };
-        let (stop, worker_queue) = (options.stop.clone(), queue.clone());
+        let stop = options.stop.clone();
+        let worker_queue = queue.clone();
         let worker = tokio::spawn(async move { worker_queue.work(options, handler).await });
         let policy = Policy {
             max_attempts: Some(2),
@@ -303,11 +304,9 @@ fn basic_worker() {
 #[test]
 fn basic_lock_renews_and_reports_loss() {
     run(async |client| {
-        let (keys, lock, lease) = (
-            client.keys(),
-            client.lock("l", SHORT, None).await?,
-            client.lease(SHORT).await?,
-        );
+        let keys = client.keys();
+        let lock = client.lock("l", SHORT, None).await?;
+        let lease = client.lease(SHORT).await?;
         keys.put_leased("leased", "", lease.id()).await?;
         assert_eq!(keys.get("leased").await?.unwrap().lease, lease.id());
         client
@@ -393,7 +392,8 @@ fn connection_settings() {
 #[test]
 fn node_priorities() {
     run(async |_| {
-        let (keys, mut used) = (Client::new(&env("RANKED_URLS"))?.keys(), Vec::new());
+        let keys = Client::new(&env("RANKED_URLS"))?.keys();
+        let mut used = Vec::new();
         for down in ["00", "b0", "00", "c0", "bc"] {
             used.extend(keys.get(format!("via_{down}")).await?.unwrap().value);
         }
@@ -460,7 +460,8 @@ fn only_idempotent_requests_are_repeated() {
 fn compaction() {
     run(async |client| {
         let keys = client.keys();
-        let (mut watch, mut mirror) = (keys.watch("c/", None).await?, keys.mirror("c/"));
+        let mut watch = keys.watch("c/", None).await?;
+        let mut mirror = keys.mirror("c/");
         assert!(mirror.next().await?.is_empty());
         keys.transact(&[], &[Write::put("c/a", ""), Write::put("c/b", "")])
             .await?;
@@ -491,10 +492,8 @@ fn dropping_leaves_no_reply_or_lock() {
             "fresh"
         );
 
-        let (holder, mut contenders) = (
-            client.lock("d", LONG * 2, None).await?,
-            client.keys().mirror("d/"),
-        );
+        let holder = client.lock("d", LONG * 2, None).await?;
+        let mut contenders = client.keys().mirror("d/");
         let waiter = tokio::spawn(async move { client.lock("d", LONG * 2, None).await.map(drop) });
         while contenders.next().await?.len() != 2 {}
         waiter.abort();
@@ -531,7 +530,9 @@ fn loss_is_reported_while_a_renewal_hangs() {
 #[test]
 fn failover() {
     run(async |client| {
-        let (keys, machines, queue) = (client.keys(), client.machines(), client.queue("f"));
+        let keys = client.keys();
+        let machines = client.machines();
+        let queue = client.queue("f");
         machines.define("f", 1, DOOR).await?;
         let id = machines.create("f", NewInstance::default()).await?;
         let mut events = machines
@@ -543,11 +544,9 @@ fn failover() {
                 None,
             )
             .await?;
-        let (mut watch, lock, worker) = (
-            keys.watch("f/", None).await?,
-            client.lock("f-lock", LONG, None).await?,
-            queue.clone(),
-        );
+        let mut watch = keys.watch("f/", None).await?;
+        let lock = client.lock("f-lock", LONG, None).await?;
+        let worker = queue.clone();
         tokio::spawn(async move {
             worker
                 .work(WorkOptions::default(), |job| async {

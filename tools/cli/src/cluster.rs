@@ -378,7 +378,8 @@ fn changed(report: &Value, outcome: &str) -> (String, bool) {
 }
 
 fn digests(report: &Value) -> (String, bool) {
-    let (members, is_consistent) = (items(&report["members"]), report["consistent"] == true);
+    let members = items(&report["members"]);
+    let is_consistent = report["consistent"] == true;
     let answers: Vec<&str> = members
         .iter()
         .filter_map(|member| member["digest"].as_str())
@@ -404,7 +405,8 @@ fn digests(report: &Value) -> (String, bool) {
 }
 
 fn recovery(report: &Value) -> (String, bool) {
-    let (id, is_started) = (cell(&report["id"]), report["started"] == true);
+    let id = cell(&report["id"]);
+    let is_started = report["started"] == true;
     let (mut text, outcome) = match report["group"].as_str() {
         Some(group) => (
             format!(

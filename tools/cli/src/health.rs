@@ -362,10 +362,8 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
         }
     }
     for member in members() {
-        let (peer, lag) = (
-            member.get("peer").unwrap_or("?"),
-            member.number("lag_entries").unwrap_or(0.0),
-        );
+        let peer = member.get("peer").unwrap_or("?");
+        let lag = member.number("lag_entries").unwrap_or(0.0);
         if let Some(health) = member.get("health").filter(|health| *health != "alive") {
             report(
                 format!("the member at {peer} is {health}"),

@@ -108,10 +108,8 @@ mod tests {
 
     #[test]
     fn subtracts_earlier_counts() {
-        let (earlier, later) = (
-            &get_histogram(&[(1, 50)])["get"],
-            &get_histogram(&[(1, 50), (8, 60)])["get"],
-        );
+        let earlier = &get_histogram(&[(1, 50)])["get"];
+        let later = &get_histogram(&[(1, 50), (8, 60)])["get"];
         assert_eq!(later.since(earlier).quantile(0.01), Some(8));
         assert_eq!(earlier.since(later), *earlier, "after a reset");
     }

@@ -103,13 +103,11 @@ pub fn run(options: RegionOptions) -> ExitCode {
 impl Common {
     /// Also returns the number of the namespace, if the user chose one.
     fn connect(&self) -> Result<(FailoverLink, Option<u32>), ToolError> {
-        let ((endpoint, mut login), policy) = (
-            self.target.resolve()?,
-            WaitPolicy {
-                timeout: Some(TIMEOUT),
-                ..WaitPolicy::default()
-            },
-        );
+        let (endpoint, mut login) = self.target.resolve()?;
+        let policy = WaitPolicy {
+            timeout: Some(TIMEOUT),
+            ..WaitPolicy::default()
+        };
         if let Some(name) = &self.namespace {
             let info = FailoverLink::open(endpoint.clone(), login.clone(), policy.clone())?
                 .call(&[b"NAMESPACE", b"INFO", name.as_bytes()])?;
@@ -166,11 +164,9 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         ask(&mut server, &["COUNTER", prefix])?;
     }
     addresses.extend(items(&other["addresses"]).iter().map(cell));
-    let (region, addresses, seconds) = (
-        cell(&other["region"]),
-        addresses.join(","),
-        options.expel_after.map(|seconds| seconds.to_string()),
-    );
+    let region = cell(&other["region"]);
+    let addresses = addresses.join(",");
+    let seconds = options.expel_after.map(|seconds| seconds.to_string());
     let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
     ask(
         &mut server,

@@ -166,7 +166,8 @@ impl Status {
         let problems = problems(info);
         let get = |name: &str| info.get(name).unwrap_or("unknown").to_owned();
         let counted = |name: &str| info.count(name).unwrap_or(0);
-        let (hits, misses) = (counted("keyspace_hits"), counted("keyspace_misses"));
+        let hits = counted("keyspace_hits");
+        let misses = counted("keyspace_misses");
         let row_count =
             |row: crate::info::Row<'_>, name: &str| row.number(name).unwrap_or(0.0) as u64;
         Status {
@@ -211,11 +212,9 @@ impl Status {
             },
             durability: Durability::read(info),
             replica_set: info.get("replica_set_role").map(|role| {
-                let (term, alive, voters) = (
-                    get("replica_set_term"),
-                    get("replica_set_voters_alive"),
-                    get("replica_set_voters"),
-                );
+                let term = get("replica_set_term");
+                let alive = get("replica_set_voters_alive");
+                let voters = get("replica_set_voters");
                 format!("{role} in term {term}; {alive} of {voters} voters alive")
             }),
             replicas: info

@@ -191,7 +191,8 @@ fn operation(operation: TransactionOp) -> Result<pb::RequestOp, ApiError> {
             })
         }
         TransactionOp::Put { key, value, lease } => {
-            let (key, value) = (key.into_bytes()?.into(), value.into_bytes()?.into());
+            let key = key.into_bytes()?.into();
+            let value = value.into_bytes()?.into();
             Request::RequestPut(pb::PutRequest {
                 key,
                 value,

@@ -220,7 +220,8 @@ async fn send_snapshot(
     loop {
         let page = store.renewed().page(&request).await?;
         let entries: Vec<VersionedEntry> = page.entries.into_iter().map(Into::into).collect();
-        let (first, last) = (request.key == range.key, page.next.is_none());
+        let first = request.key == range.key;
+        let last = page.next.is_none();
         out.send_event(
             "snapshot",
             None,

@@ -183,7 +183,8 @@ pub(super) fn remaining(arguments: &[Argument], words: &[String]) -> Vec<Argumen
         };
         at += left[index].width(word).max(1);
         if left[index].is_multiple {
-            (left[index].is_optional, left[index].is_started) = (true, true);
+            left[index].is_optional = true;
+            left[index].is_started = true;
             left.drain(..index);
         } else if found.is_some() {
             left.remove(index);

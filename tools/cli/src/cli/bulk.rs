@@ -18,7 +18,8 @@ const READ_BYTES: usize = 32 * 1024;
 /// Sends standard input to the server and prints a summary. Returns whether every command
 /// succeeded.
 pub(super) fn load(link: &mut Link, is_confirmed: bool) -> Result<bool, ToolError> {
-    let (mut replies, mut errors) = (0u64, 0u64);
+    let mut replies = 0u64;
+    let mut errors = 0u64;
     let result = for_each_batch(
         BufReader::with_capacity(READ_BYTES, io::stdin()),
         is_confirmed,
@@ -49,7 +50,9 @@ fn for_each_batch(
     is_confirmed: bool,
     mut send: impl FnMut(&Batch) -> Result<(), ToolError>,
 ) -> Result<(), ToolError> {
-    let (mut pending, mut parser, mut sent) = (Vec::new(), Partial::default(), 0);
+    let mut pending = Vec::new();
+    let mut parser = Partial::default();
+    let mut sent = 0;
     loop {
         let chunk = input
             .fill_buf()
@@ -157,7 +160,8 @@ mod tests {
     #[track_caller]
     fn check(input: &str, error: Option<&str>) {
         for size in 3..=input.len() {
-            let (mut sent, mut count) = (Vec::new(), 0);
+            let mut sent = Vec::new();
+            let mut count = 0;
             let result = for_each_batch(
                 BufReader::with_capacity(size, input.as_bytes()),
                 false,

@@ -51,8 +51,9 @@ impl Catalog {
                 .commands
                 .entry(name.replace('|', " ").to_lowercase())
                 .or_default();
-            (entry.summary, entry.complexity, entry.since) =
-                (get("summary"), get("complexity"), get("since"));
+            entry.summary = get("summary");
+            entry.complexity = get("complexity");
+            entry.since = get("since");
             entry.arguments = Argument::read_all(spec);
             if let Some(subcommands) = field(spec, "subcommands") {
                 self.read_docs(subcommands);
@@ -139,7 +140,8 @@ impl Catalog {
 impl Entry {
     /// Whether the argument at `index` of a request is a key.
     pub(super) fn is_key_at(&self, index: usize) -> bool {
-        let (KeyPositions { first, last, step }, index) = (self.keys, index as i64);
+        let KeyPositions { first, last, step } = self.keys;
+        let index = index as i64;
         first > 0
             && index >= first
             && (last < 0 || index <= last)

@@ -69,7 +69,8 @@ impl Scan<'_> {
             },
         ) in &types
         {
-            let (name, mean) = (name.escape_debug(), *total as f64 / *keys as f64);
+            let name = name.escape_debug();
+            let mean = *total as f64 / *keys as f64;
             println!(
                 "Biggest {name} found \"{biggest_key}\" has {biggest_size} {unit} ({keys} keys, \
                  total {total}, average {mean:.2})"
@@ -83,7 +84,8 @@ impl Scan<'_> {
         link: &mut Link,
         mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>,
     ) -> Result<(), ToolError> {
-        let (mut cursor, count) = (b"0".to_vec(), self.count.to_string());
+        let mut cursor = b"0".to_vec();
+        let count = self.count.to_string();
         loop {
             let page = reply::checked(link.call(&[
                 &b"SCAN"[..],
@@ -160,7 +162,8 @@ fn measure(
             ..TypeSizes::default()
         });
         if sizes.keys == 0 || size > sizes.biggest_size {
-            (sizes.biggest_size, sizes.biggest_key) = (size, key.escape_ascii().to_string());
+            sizes.biggest_size = size;
+            sizes.biggest_key = key.escape_ascii().to_string();
         }
         sizes.keys += 1;
         sizes.total = sizes.total.saturating_add(size);

@@ -99,7 +99,8 @@ pub(super) fn confirm() -> Result<(), ToolError> {
 
 /// Prints progress until the plan has ended, and returns the last report.
 fn follow(fetch: impl Fn() -> Result<Value, ToolError>) -> Result<Value, ToolError> {
-    let (mut shown, mut answered) = (String::new(), Instant::now());
+    let mut shown = String::new();
+    let mut answered = Instant::now();
     loop {
         let line = match fetch() {
             Ok(report) => {

@@ -39,7 +39,8 @@ impl UpgradeOptions {
 
 /// A line for `cluster status` while an upgrade has not been finalized.
 pub(super) fn notice(status: &Value) -> String {
-    let (level, highest) = (&status["feature_level"], &status["highest_feature_level"]);
+    let level = &status["feature_level"];
+    let highest = &status["highest_feature_level"];
     // A new cluster without `disk-limit` starts at level 4, and has no use for level 5.
     if level.as_u64() >= highest.as_u64()
         || (*level == 4 && *highest == 5)
@@ -58,11 +59,9 @@ fn is_final(report: &Value) -> bool {
 }
 
 fn render(report: &Value) -> (String, bool) {
-    let (level, target, obstacles) = (
-        &report["level"],
-        &report["target"],
-        items(&report["obstacles"]),
-    );
+    let level = &report["level"];
+    let target = &report["target"];
+    let obstacles = items(&report["obstacles"]);
     if report["raised"] == true {
         return (
             format!("The cluster is now at feature level {level}.\n"),

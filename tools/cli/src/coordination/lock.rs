@@ -171,12 +171,10 @@ impl Session {
         options: &LockOptions,
         link: &mut FailoverLink,
     ) -> Result<Option<Value>, ToolError> {
-        let (started, wait) = (
-            Instant::now(),
-            options
-                .wait
-                .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into())),
-        );
+        let started = Instant::now();
+        let wait = options
+            .wait
+            .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));
         loop {
             let block_ms = (wait
                 .saturating_sub(started.elapsed())
@@ -206,7 +204,8 @@ impl Session {
         mut renewed_at: Instant,
         policy: &WaitPolicy,
     ) -> Result<u8, ToolError> {
-        let (mut kill_at, mut is_terminating) = (None, false);
+        let mut kill_at = None;
+        let mut is_terminating = false;
         loop {
             renewed_at = self.renewals.try_iter().fold(renewed_at, Instant::max);
             let is_lost = self

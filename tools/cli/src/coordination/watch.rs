@@ -152,11 +152,9 @@ fn print_snapshot(
 }
 
 fn print(kind: &str, entry: &Value, output: Output) -> Result<(), ToolError> {
-    let (key, value, revision) = (
-        bytes(entry, 0)?,
-        Some(bytes(entry, 1)?).filter(|_| kind != "delete"),
-        integer(entry, 3)?,
-    );
+    let key = bytes(entry, 0)?;
+    let value = Some(bytes(entry, 1)?).filter(|_| kind != "delete");
+    let revision = integer(entry, 3)?;
     let line = match output {
         Output::Text => {
             let quoted = |data: &[u8]| {

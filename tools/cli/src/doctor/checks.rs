@@ -168,14 +168,11 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
     /// Fewer reads are not representative of the disk or the workload.
     const READS_MIN: u64 = 1000;
     const CHECK: &str = "cold data";
-    let (status, count) = (facts.info.get("spill_status")?, |name| {
-        facts.info.count(name).unwrap_or(0)
-    });
-    let (live, capacity, reads) = (
-        count("spill_live_bytes"),
-        count("spill_capacity_bytes"),
-        count("spill_reads"),
-    );
+    let status = facts.info.get("spill_status")?;
+    let count = |name| facts.info.count(name).unwrap_or(0);
+    let live = count("spill_live_bytes");
+    let capacity = count("spill_capacity_bytes");
+    let reads = count("spill_reads");
     let measured = format!(
         "{} of {} on disk, {} in memory; read p50 {} µs, p99 {} µs; write amplification {}",
         bytes(live),
@@ -291,10 +288,8 @@ fn access(facts: &Facts) -> Option<Finding> {
                 "password required on {listening}, except for {}",
                 facts.open_users.join(", ")
             );
-            let (reason, fix) = (
-                "Anyone who can connect can log in as a `nopass` user.",
-                "run `ACL SETUSER NAME >PASSWORD`",
-            );
+            let reason = "Anyone who can connect can log in as a `nopass` user.";
+            let fix = "run `ACL SETUSER NAME >PASSWORD`";
             if is_open {
                 finding(CHECK, Verdict::Bad, found, reason, fix)
             } else {
@@ -401,7 +396,8 @@ fn files(facts: &Facts) -> Option<Finding> {
         files_open,
         ..
     } = facts.machine.as_ref()?;
-    let (max, clients) = ((*files_max)?, facts.info.count("maxclients")?);
+    let max = (*files_max)?;
+    let clients = facts.info.count("maxclients")?;
     let reserved = RESERVED_PER_CORE * (facts.info.count("cores").unwrap_or(1) + 1);
     let measured = format!(
         "limit {max}{}, maxclients {clients}",

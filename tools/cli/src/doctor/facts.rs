@@ -262,7 +262,8 @@ fn mount_of<'a>(mounts: &'a str, path: &str) -> Option<(&'a str, &'a str)> {
         .lines()
         .filter_map(|line| {
             let mut fields = line.split(' ');
-            let (device, point) = (fields.nth(2)?, fields.nth(1)?);
+            let device = fields.nth(2)?;
+            let point = fields.nth(1)?;
             let filesystem = line.split_once(" - ")?.1.split(' ').next()?;
             contains_path(point).then_some((point.len(), device, filesystem))
         })

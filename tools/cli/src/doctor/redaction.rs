@@ -54,10 +54,8 @@ pub(super) fn slow_log(value: &Value) -> String {
 /// an authorized user can look them up.
 pub(super) fn keys(hot: &Value, big: &Value) -> String {
     let line = |value: &Value, kind: &str, fields: [&str; 2]| {
-        let (db, name_bytes) = (
-            field(value, "db").and_then(text)?,
-            field(value, "key").and_then(text)?.len(),
-        );
+        let db = field(value, "db").and_then(text)?;
+        let name_bytes = field(value, "key").and_then(text)?.len();
         let figures = fields
             .map(|name| {
                 format!(

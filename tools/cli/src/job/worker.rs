@@ -98,12 +98,10 @@ impl Worker<'_> {
     }
 
     fn process(&mut self, job: &Value) -> Result<(), ToolError> {
-        let (options, id, token, payload) = (
-            self.options,
-            integer(job, 0)?.to_string(),
-            integer(job, 1)?.to_string(),
-            bytes(job, 2)?,
-        );
+        let options = self.options;
+        let id = integer(job, 0)?.to_string();
+        let token = integer(job, 1)?.to_string();
+        let payload = bytes(job, 2)?;
         let request = |command| options.queue.request(command).arg(&id).arg(&token);
         let spawned = Command::new(&options.command[0])
             .args(&options.command[1..])

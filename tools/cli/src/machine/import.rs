@@ -263,7 +263,8 @@ impl Importer<'_> {
 
     /// Returns whether the pages covered every instance.
     fn copy_instances(&mut self) -> Result<bool, ToolError> {
-        let (mut offset, mut seen) = (0, HashSet::new());
+        let mut offset = 0;
+        let mut seen = HashSet::new();
         loop {
             let Page { items, total } = self.read(
                 "LIST_INSTANCES",

@@ -202,7 +202,8 @@ impl BigKey {
 
 /// A key's name, prefixed with its namespace unless that is 0.
 fn name_of(entry: &Value) -> Option<String> {
-    let (key, db) = (text(field(entry, "key")?)?, number(field(entry, "db")?)?);
+    let key = text(field(entry, "key")?)?;
+    let db = number(field(entry, "db")?)?;
     Some(if db == 0 { key } else { format!("{db}/{key}") })
 }
 
@@ -236,7 +237,8 @@ impl Sample {
             // Counters reset on CONFIG RESETSTAT and on restart.
             if now < before { now } else { now - before }
         };
-        let (hits, misses) = (delta("keyspace_hits"), delta("keyspace_misses"));
+        let hits = delta("keyspace_hits");
+        let misses = delta("keyspace_misses");
         let mut cores: Vec<f64> = now
             .info
             .numbered("core")

@@ -59,7 +59,8 @@ impl Screen {
                 .spacing(2)
                 .areas::<2>(area)
         };
-        let ([commands, clients], [slow, memory]) = (halves(upper), halves(lower));
+        let [commands, clients] = halves(upper);
+        let [slow, memory] = halves(lower);
         frame.render_widget(self.head(), head);
         frame.render_widget(self.cores(width), cores);
         self.draw_commands(frame, commands);

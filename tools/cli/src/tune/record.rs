@@ -79,8 +79,10 @@ impl Record {
             {
                 Some(change) => change.after.clone_from(wanted),
                 None => {
-                    let (matter, path, before, after) =
-                        (matter.to_owned(), path.clone(), now.clone(), wanted.clone());
+                    let matter = matter.to_owned();
+                    let path = path.clone();
+                    let before = now.clone();
+                    let after = wanted.clone();
                     self.saved.changes.push(Change {
                         matter,
                         path,

@@ -288,7 +288,8 @@ fn interrupts(host: &Host, _: ServerProfile) -> Assessment {
             .unwrap_or("")
             .to_owned()
     };
-    let (mut settings, mut count) = (Vec::new(), 0);
+    let mut settings = Vec::new();
+    let mut count = 0;
     for nic in nics(host) {
         // On a virtual bus, the interrupts belong to the parent of the NIC's device.
         let folders = ["device/msi_irqs", "device/../msi_irqs"]
@@ -340,7 +341,8 @@ fn packets(host: &Host, _: ServerProfile) -> Assessment {
     const FLOWS_PATH: &str = "/proc/sys/net/core/rps_sock_flow_entries";
     let processors = host.processors();
     let all_cpus = mask_of(&processors);
-    let (mut settings, mut found) = (Vec::new(), Vec::new());
+    let mut settings = Vec::new();
+    let mut found = Vec::new();
     for nic in nics(host) {
         let folder = format!("/sys/class/net/{nic}/queues");
         let queues: Vec<String> = host

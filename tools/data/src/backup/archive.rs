@@ -407,7 +407,8 @@ mod tests {
     #[test]
     fn every_time_is_restorable_despite_compaction_between_uploads() {
         let mut case = Case::new("archive");
-        let (data, store) = (case.data(), case.store());
+        let data = case.data();
+        let store = case.store();
         let mut worker = worker(&data, &store, 1 << 30);
         write_segment(&data, B, 0, 1, &[(10, false, None), (20, false, None)], &[]);
         write_segment(&data, A, 0, 1, &[(10, false, None)], &[]);
@@ -421,7 +422,8 @@ mod tests {
         worker.upload().unwrap();
         let second = objects(&store);
         for file in &outdated.files {
-            let (mut bytes, mut bar) = (Vec::new(), Progress::hidden());
+            let mut bytes = Vec::new();
+            let mut bar = Progress::hidden();
             super::super::object::unpack(
                 &opened,
                 &outdated.place(file),
@@ -485,7 +487,8 @@ mod tests {
     #[test]
     fn retained_segments_are_bounded_while_the_store_is_unavailable() {
         let case = Case::new("away");
-        let (data, away) = (case.data(), case.folder.path().join("file"));
+        let data = case.data();
+        let away = case.folder.path().join("file");
         fs::write(&away, b"no directory").unwrap();
         write_segment(&data, A, 0, 1, &[(10, false, None)], &[]);
         write_segment(&data, A, 1, 2, &[(20, false, None)], &[]);

@@ -189,10 +189,8 @@ impl Catalog {
     /// Writes the catalog, which completes the backup.
     pub(crate) fn commit(&self, store: &Store) -> Result<(), ToolError> {
         let name = self.object();
-        let (step, text) = (
-            format!("cannot write {}", store.place(&name)),
-            self.to_text(),
-        );
+        let step = format!("cannot write {}", store.place(&name));
+        let text = self.to_text();
         store.write(&name, text.len() as u64, |into| {
             into.write_all(text.as_bytes())
                 .map_err(ToolError::step(step))

@@ -236,10 +236,8 @@ impl Manifest {
     }
 
     pub(super) fn put(&self, store: &Store, id: &str) -> Result<(), ToolError> {
-        let (name, json) = (
-            format!("cluster/{id}.json"),
-            serde_json::to_vec(self).expect("plain data"),
-        );
+        let name = format!("cluster/{id}.json");
+        let json = serde_json::to_vec(self).expect("plain data");
         let failed = ToolError::step(format!("cannot write {}", store.place(&name)));
         store.write(&name, json.len() as u64, |into| {
             into.write_all(&json).map_err(failed)

@@ -180,7 +180,8 @@ impl Capture {
                 return Ok(newest_manifest(directory)?.is_none());
             }
         };
-        (self.snapshot, self.snapshot_ms) = (Some(manifest.id), Some(manifest.created_ms));
+        self.snapshot = Some(manifest.id);
+        self.snapshot_ms = Some(manifest.created_ms);
         self.clock_ms = self
             .clock_ms
             .max(manifest.clock_ms)
@@ -245,7 +246,8 @@ impl Capture {
 
     /// Hard-links `from` as `name`. Returns false if the file does not exist.
     fn add(&mut self, directory: &DataDir, from: &str, name: &str) -> Result<bool, ToolError> {
-        let (from, path) = (directory.root().join(from), self.links.join(name));
+        let from = directory.root().join(from);
+        let path = self.links.join(name);
         let folder = path.parent().expect("a file is in a directory");
         create_private_dir(folder).map_err(ToolError::step(format!(
             "cannot create {}",

@@ -29,9 +29,11 @@ pub(super) fn copy(from: &str, to: &str) -> Result<(), ToolError> {
     if from.trim_end_matches('/') == to.trim_end_matches('/') {
         return Err(ToolError::usage("--from and --to name the same store"));
     }
-    let (source, mut totals) = (Store::open(from)?, Totals::default());
+    let source = Store::open(from)?;
+    let mut totals = Totals::default();
     // Listed first, so that their parts are among the backups that are copied.
-    let (manifests, groups) = (ids(&source)?, group_names(&source)?);
+    let manifests = ids(&source)?;
+    let groups = group_names(&source)?;
     if groups.is_empty() && catalog_names(&source)?.is_empty() {
         return Err(ToolError::new(format!("there are no backups in {from}")));
     }
@@ -84,7 +86,8 @@ fn copy_store(source: &Store, target: &Store, totals: &mut Totals) -> Result<(),
         .into_iter()
         .map(|object| (object.name, object.bytes))
         .collect();
-    let (mut bar, errors_before) = (Progress::new("copy", None, false), totals.errors.len());
+    let mut bar = Progress::new("copy", None, false);
+    let errors_before = totals.errors.len();
     for name in catalog_names(source)? {
         for attempt in 1..=ATTEMPTS {
             let (catalog, copied) = match Catalog::read(source, &name) {

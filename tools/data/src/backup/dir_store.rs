@@ -53,7 +53,8 @@ impl DirStore {
 
     /// Lists all complete objects.
     pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
-        let (mut objects, mut folders) = (Vec::new(), vec![String::new()]);
+        let mut objects = Vec::new();
+        let mut folders = vec![String::new()];
         while let Some(folder) = folders.pop() {
             for entry in self.list(&folder)? {
                 match entry {

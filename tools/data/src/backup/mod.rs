@@ -208,7 +208,8 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
         stored_files(&known, &node)
     };
     catalog.full = full || stored_files.is_empty();
-    let (mut packed, mut packed_bytes) = (0, 0);
+    let mut packed = 0;
+    let mut packed_bytes = 0;
     let mut bar = Progress::of_bytes(
         "backup",
         capture.files.iter().map(|file| 2 * file.bytes).sum(),
@@ -226,7 +227,8 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
             }
             None => {
                 let kept = put(&store, &catalog, file, crc32c, &mut bar)?;
-                (packed, packed_bytes) = (packed + 1, packed_bytes + kept.stored_bytes);
+                packed += 1;
+                packed_bytes += kept.stored_bytes;
                 kept
             }
         };

@@ -86,7 +86,8 @@ pub(crate) fn unpack(
         Err(error) => (read_grown(store, name, kept).ok_or(error)?, true),
     };
     let mut stored = Measured::new(object);
-    let (mut crc, mut bytes) = (0, 0);
+    let mut crc = 0;
+    let mut bytes = 0;
     let mut decode = || -> Result<(), ToolError> {
         let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
         let mut decoder = zstd::Decoder::new(&mut stored)

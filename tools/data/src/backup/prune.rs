@@ -27,7 +27,8 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
         eprintln!("{} backups kept", prune_store(&store, keep, &parts)?.len());
         return Ok(());
     }
-    let (manifests, mut kept) = (manifests(&store)?, BTreeSet::new());
+    let manifests = manifests(&store)?;
+    let mut kept = BTreeSet::new();
     for group in groups {
         let catalogs = prune_store(
             &Store::open(&group_store(from, &group))?,
@@ -82,7 +83,9 @@ fn prune_store(
     parts: &BTreeMap<String, u64>,
 ) -> Result<Vec<Catalog>, ToolError> {
     let lock = store.wait_for_lock()?;
-    let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
+    let now = now_ms();
+    let mut kept = Vec::new();
+    let mut old = Vec::new();
     let mut later_by_node = BTreeMap::<String, usize>::new();
     let mut later_by_cluster = BTreeMap::<u64, usize>::new();
     let mut all = catalogs(store)?;

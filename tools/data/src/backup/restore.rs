@@ -428,7 +428,8 @@ impl Target<'_> {
             .get(&Generation(1))
             .map_or(0, |manifest| manifest.created_ms);
         if point.clock_ms < begun_ms {
-            let (wanted, begun) = (timestamp::show(point.clock_ms), timestamp::show(begun_ms));
+            let wanted = timestamp::show(point.clock_ms);
+            let begun = timestamp::show(begun_ms);
             return Err(ToolError::new(format!(
                 "{wanted} is too early: the data directory was created at {begun}"
             )));
@@ -609,7 +610,9 @@ impl Target<'_> {
         let next = picked
             .generation_manifests
             .get(&Generation(picked.generation.0 + 1));
-        let (mut last, mut starts, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut last = Vec::new();
+        let mut starts = Vec::new();
+        let mut count = 0;
         let is_segment = |file: &&&Kept| matches!(file.file_kind(), Some(FileKind::Segment(..)));
         let mut bar = Progress::of_bytes(
             "read",

@@ -21,7 +21,9 @@ impl EntryName {
                 .next()
                 .filter(|part| part.bytes().all(|byte| byte.is_ascii_digit()))
         };
-        let (generation, core, lsn) = (next(), next(), next());
+        let generation = next();
+        let core = next();
+        let lsn = next();
         let (Some(generation), Some(core), Some(lsn)) = (generation, core, lsn) else {
             return Err(unusable());
         };

@@ -119,7 +119,8 @@ impl WalScan<'_> {
             Some(from) => from,
             None => self.first_lsn(self.segments[0])?.unwrap_or(Lsn(1)),
         };
-        let (mut scanner, mut found) = (WalScanner::new(from), ScanState::of(self));
+        let mut scanner = WalScanner::new(from);
+        let mut found = ScanState::of(self);
         let refused = |seq: u64, error: LogError| {
             ToolError::new(format!("{} {error}", self.path(seq).display()))
         };
@@ -140,7 +141,8 @@ impl WalScan<'_> {
                 )));
             }
             found.segments.push((seq, SEGMENT_HEADER_BYTES as u64));
-            (found.align_bytes, found.is_locked) = (header.align_bytes, is_locked);
+            found.align_bytes = header.align_bytes;
+            found.is_locked = is_locked;
             let fed = each_chunk(file, 0, &mut |bytes| scanner.feed(bytes, &mut found));
             fed.map_err(ToolError::step(format!("cannot read {}", path.display())))?
                 .map_err(|error| refused(seq, error))?;

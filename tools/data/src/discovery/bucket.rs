@@ -61,7 +61,8 @@ impl PeerBucket {
     }
 
     fn refresh(&self) {
-        let (mut publish_at, mut published) = (Instant::now(), Ok(()));
+        let mut publish_at = Instant::now();
+        let mut published = Ok(());
         loop {
             let is_wanted = std::mem::take(&mut self.listing().is_wanted);
             if Instant::now() >= publish_at || (is_wanted && published.is_err()) {

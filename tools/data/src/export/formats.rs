@@ -229,7 +229,8 @@ impl<'a> Record<'a> {
     ) -> io::Result<()> {
         let mut cells = self.cells(key)?;
         if cells.iter().any(|cell| is_formula(cell)) {
-            (self.encoding, self.value.encoding) = (Encoding::Base64, Encoding::Base64);
+            self.encoding = Encoding::Base64;
+            self.value.encoding = Encoding::Base64;
             // Base64 itself starts with a plus sign when the first byte is 0xF8 to 0xFB.
             cells = self.cells(key)?.map(|cell| {
                 if cell.starts_with('+') {
@@ -239,11 +240,10 @@ impl<'a> Record<'a> {
                 }
             });
         }
-        let (db, expiry) = (
-            self.db.to_string(),
-            self.expires_at_ms
-                .map_or(String::new(), |at_ms| at_ms.to_string()),
-        );
+        let db = self.db.to_string();
+        let expiry = self
+            .expires_at_ms
+            .map_or(String::new(), |at_ms| at_ms.to_string());
         let row = [
             &*db,
             &cells[0],

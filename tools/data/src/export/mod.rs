@@ -422,7 +422,8 @@ impl Export {
     fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
         let mut rest = &keys[..];
         while !rest.is_empty() {
-            let (mut bytes, mut group) = (0, Vec::new());
+            let mut bytes = 0;
+            let mut group = Vec::new();
             for key in rest.iter().take(GROUP_KEYS) {
                 bytes += 2 * (key.len() + REQUEST_OVERHEAD_BYTES);
                 // A key that exceeds the batch size is sent alone, without pipelining.

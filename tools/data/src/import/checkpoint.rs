@@ -76,7 +76,8 @@ impl Position {
 
     /// Records a position between two items of an RDB file.
     pub(crate) fn set_keys(&mut self, position: rdb::Position) {
-        (self.at, self.db) = (position.at, position.db);
+        self.at = position.at;
+        self.db = position.db;
         self.keys = Some(Keys {
             crc: format!("{:016x}", position.crc),
             version: position.version,

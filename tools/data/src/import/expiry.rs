@@ -138,7 +138,8 @@ impl Import {
 
     /// The expiry time to send in place of `at_ms`.
     fn suspend(&mut self, db: u32, at_ms: u64) -> u64 {
-        let (state, tally) = (&mut self.position.suspension, &mut self.position.tally);
+        let state = &mut self.position.suspension;
+        let tally = &mut self.position.tally;
         if state.horizon_ms == 0 {
             return at_ms;
         }
@@ -237,7 +238,8 @@ impl Import {
             args[3] = &payload;
         }
         if let Some(time) = TimeArgument::find(&name, &args) {
-            let (at_ms, is_hash) = (time.absolute_ms(), name[0] == b'H');
+            let at_ms = time.absolute_ms();
+            let is_hash = name[0] == b'H';
             self.position.suspension.has_fields |= is_hash;
             if !self.rules.denies_scan && (name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT"))
             {
@@ -261,12 +263,10 @@ impl Import {
     fn replay_script(&mut self, db: u32, script: Args<'_>) -> Result<(), ToolError> {
         let args: Vec<&[u8]> = script.iter_from(0).collect();
         self.pipeline.command(db, &args, &mut self.position.tally)?;
-        let (keys, soon_ms) = (
-            count_at(&args, 2)
-                .and_then(|count| args.get(3..3 + count))
-                .unwrap_or_default(),
-            now_ms() + 60_000,
-        );
+        let keys = count_at(&args, 2)
+            .and_then(|count| args.get(3..3 + count))
+            .unwrap_or_default();
+        let soon_ms = now_ms() + 60_000;
         if keys.is_empty() || self.suspend(db, soon_ms) == soon_ms {
             return Ok(());
         }
@@ -336,7 +336,8 @@ impl Import {
                 self.horizon_scan = Some(Scan::new(self.pipeline.peer(&mut self.position.tally)?)?);
             }
         }
-        let (horizon_ms, started) = (self.position.suspension.horizon_ms, Instant::now());
+        let horizon_ms = self.position.suspension.horizon_ms;
+        let started = Instant::now();
         while started.elapsed() < SCAN_SLICE
             && let Some(mut scan) = self.horizon_scan.take()
         {
@@ -499,9 +500,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
-            let (mut requests, mut db) = (Requests::new(listener.accept().unwrap().0, 0), 0);
+            let mut requests = Requests::new(listener.accept().unwrap().0, 0);
+            let mut db = 0;
             while let Ok(Next::Command) = requests.read_next() {
-                let (args, mut times) = (requests.args(), times.lock().unwrap());
+                let args = requests.args();
+                let mut times = times.lock().unwrap();
                 let number = |index| parse_i64(args.get(index)).unwrap_or(0);
                 let reply = match args.get(0) {
                     b"INFO" => "$21\r\ndb0:keys=3\ndb1:keys=3".to_owned(),
@@ -547,9 +550,12 @@ mod tests {
 
     #[test]
     fn the_periodic_scan_suspends_times_that_enter_the_window() {
-        let (now, offset) = (now_ms() as i64, OFFSET_MS as i64);
+        let now = now_ms() as i64;
+        let offset = OFFSET_MS as i64;
         let minutes = |count: i64| now + count * 60_000;
-        let (soon, near, far) = (minutes(5), minutes(55), minutes(600));
+        let soon = minutes(5);
+        let near = minutes(55);
+        let far = minutes(600);
         let initial = [[soon + offset, far, near], [near, -1, far]];
         let times = Arc::new(Mutex::new(initial));
         let mut import = import_into(times.clone());

@@ -36,7 +36,8 @@ impl Parts {
         } else {
             vec![path.to_owned()]
         };
-        let (mut bytes, mut identity) = (0, String::new());
+        let mut bytes = 0;
+        let mut identity = String::new();
         for file in &files {
             let about = fs::metadata(file).map_err(ToolError::step(format_args!(
                 "cannot read {}",
@@ -174,7 +175,8 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
 
 /// The last bytes of a file: in an RDB file, the EOF opcode and the checksum.
 fn tail(path: &Path) -> Option<[u8; 9]> {
-    let (file, mut tail) = (File::open(path).ok()?, [0; 9]);
+    let file = File::open(path).ok()?;
+    let mut tail = [0; 9];
     file.read_exact_at(&mut tail, file.metadata().ok()?.len().checked_sub(9)?)
         .ok()?;
     Some(tail)

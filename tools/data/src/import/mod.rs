@@ -409,7 +409,8 @@ impl Import {
             .get_ref()
             .try_clone()
             .map_err(ToolError::step("cannot read the source"))?;
-        let (mut number, mut at) = (0u64, 0);
+        let mut number = 0u64;
+        let mut at = 0;
         let read = text::read(format, input, &mut |entry| {
             number += 1;
             if number.is_multiple_of(ITEMS_PER_CHECK.into()) {
@@ -480,7 +481,9 @@ impl Import {
                 if !read {
                     return Ok(false);
                 }
-                (self.position.part, self.position.at, self.position.db) = (index + 1, 0, 0);
+                self.position.part = index + 1;
+                self.position.at = 0;
+                self.position.db = 0;
             }
             self.bytes_before += bytes;
         }
@@ -500,7 +503,9 @@ impl Import {
             return Ok(false);
         }
         let at = reader.position().at;
-        (self.position.at, self.position.db, self.position.keys) = (at, 0, None);
+        self.position.at = at;
+        self.position.db = 0;
+        self.position.keys = None;
         self.commands(reader.into_input(), last)
     }
 
@@ -578,7 +583,8 @@ impl Import {
                         .map(|()| true);
                 }
                 let counts = tally.db(db);
-                (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
+                counts.read += 1;
+                counts.skipped += 1;
                 if self.is_startup {
                     tally.skip(reader.type_name(kind), kind.reason());
                 } else {
@@ -608,7 +614,8 @@ impl Import {
                     }
                     commands.take(requests.raw(), requests.args(), self)?;
                     if !commands.in_transaction() {
-                        (self.position.at, self.position.db) = (requests.at(), commands.db);
+                        self.position.at = requests.at();
+                        self.position.db = commands.db;
                     }
                 }
                 Next::Quiet => {}

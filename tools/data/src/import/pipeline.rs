@@ -82,10 +82,8 @@ impl Pipeline {
         replace: bool,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
-        let (anew, once): ([&[u8]; 4], [&[u8]; 3]) = (
-            [b"FUNCTION", b"LOAD", b"REPLACE", code],
-            [b"FUNCTION", b"LOAD", code],
-        );
+        let anew: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", code];
+        let once: [&[u8]; 3] = [b"FUNCTION", b"LOAD", code];
         put_request(&mut self.buffer, if replace { &anew } else { &once });
         self.sent(Sent::Library, tally)
     }

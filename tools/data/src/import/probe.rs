@@ -23,7 +23,8 @@ pub(super) fn query<T>(
     keys: &[Vec<u8>],
     mut map: impl FnMut(Answer) -> T,
 ) -> Result<Vec<T>, ToolError> {
-    let (mut results, mut requests) = (Vec::with_capacity(keys.len()), Vec::new());
+    let mut results = Vec::with_capacity(keys.len());
+    let mut requests = Vec::new();
     for (index, key) in keys.iter().enumerate() {
         put_request(&mut requests, &[command, key]);
         if keys

@@ -70,7 +70,8 @@ pub(crate) fn run(
         let Some(requests) = requests else {
             return import.resume_expiry().map(|()| stopped(&import));
         };
-        let (commands, now) = (Commands::new(import.position.db), Instant::now());
+        let commands = Commands::new(import.position.db);
+        let now = Instant::now();
         Live {
             import: &mut import,
             control,
@@ -141,7 +142,8 @@ fn begin(
             if !read_keys(import, &mut master)? {
                 return Ok(None);
             }
-            (import.position.at, import.position.keys) = (offset, None);
+            import.position.at = offset;
+            import.position.keys = None;
             import.position.source = format!("{place} {id}");
         }
         _ => return Err(master.refused(answer.trim_start_matches('-')).into()),
@@ -263,8 +265,8 @@ impl Live<'_> {
                     }
                 }
                 if !self.commands.in_transaction() {
-                    (import.position.at, import.position.db) =
-                        (self.requests.at(), self.commands.db);
+                    import.position.at = self.requests.at();
+                    import.position.db = self.commands.db;
                 }
                 import.check_progress(import.position.at);
                 if wants_ack {
@@ -369,7 +371,8 @@ impl Live<'_> {
                 return Ok(false);
             }
             let found = KeyState::fetch(self.target()?, db, &keys)?;
-            let (unchanged, mut differs) = (std::mem::take(&mut self.unchanged), false);
+            let unchanged = std::mem::take(&mut self.unchanged);
+            let mut differs = false;
             for ((key, expected), found) in std::mem::take(&mut keys)
                 .into_iter()
                 .zip(expected)

@@ -66,7 +66,8 @@ impl Reference {
 
     /// The sampled keys of a database, including overdue ones.
     pub(super) fn keys(&self, db: u32) -> Vec<Vec<u8>> {
-        let (mut keys, mut cursor) = (Vec::new(), Cursor(0));
+        let mut keys = Vec::new();
+        let mut cursor = Cursor(0);
         while let Some(db) = self.db(db) {
             cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| {
                 keys.push(found.key.to_vec())
@@ -215,7 +216,9 @@ mod tests {
         let (sampled, other): (Vec<_>, Vec<_>) = (0..64)
             .map(|n| format!("k{n}"))
             .partition(|key| empty.samples(key.as_bytes()));
-        let (a, b, x) = (&sampled[0], &sampled[1], &other[0]);
+        let a = &sampled[0];
+        let b = &sampled[1];
+        let x = &other[0];
         let start = format!("SET {a} 1; SET {b} 2; SET {x} 3;");
         let before = replayed(0, &start).state(0, a.as_bytes());
         for (commands, is_known) in [
@@ -232,7 +235,8 @@ mod tests {
             ),
         ] {
             let script = format!("{start}{commands}");
-            let (mut full, mut sample) = (replayed(0, &script), replayed(SAMPLE_BYTES, &script));
+            let mut full = replayed(0, &script);
+            let mut sample = replayed(SAMPLE_BYTES, &script);
             assert_ne!(full.state(0, a.as_bytes()), before, "{commands}");
             for db in 0..2 {
                 let expected = full.state(db, a.as_bytes()).unwrap();

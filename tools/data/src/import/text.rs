@@ -132,7 +132,8 @@ pub(super) fn read(
     if format == Format::Csv {
         return read_csv(input, visit);
     }
-    let (mut line, mut number) = (Vec::new(), 0);
+    let mut line = Vec::new();
+    let mut number = 0;
     while input
         .by_ref()
         .take(RECORD_BYTES_MAX)
@@ -161,7 +162,8 @@ fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, Text
     let is_lf = head[offset..].iter().find(|byte| b"\r\n".contains(byte)) != Some(&b'\r');
     input.consume(offset);
     let mut reader = csv_reader(delimiter, input.chain(END_ROW).take(RECORD_BYTES_MAX));
-    let (mut header, mut row) = (csv::ByteRecord::new(), csv::ByteRecord::new());
+    let mut header = csv::ByteRecord::new();
+    let mut row = csv::ByteRecord::new();
     reader.read_byte_record(&mut header)?;
     let columns: Vec<_> = header.iter().map(column_index).collect();
     if header.iter().skip(1).all(|name| name.starts_with(b" ")) {
@@ -293,7 +295,8 @@ fn json_cells(line: &[u8]) -> Result<Cells, String> {
             error.column()
         )
     })?;
-    let (mut cells, mut is_nested) = (Cells::default(), false);
+    let mut cells = Cells::default();
+    let mut is_nested = false;
     let mut raw_value = None;
     for (name, value) in members {
         let column = column_index(name.as_bytes());

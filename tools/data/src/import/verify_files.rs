@@ -64,7 +64,8 @@ impl Import {
             let Some(reference) = &mut reference else {
                 continue;
             };
-            let (mut requests, mut commands) = (Requests::new(input, 0), Commands::new(0));
+            let mut requests = Requests::new(input, 0);
+            let mut commands = Commands::new(0);
             while requests.read_next()? == Next::Command {
                 if self.check_progress(requests.at()) == Go::Stop {
                     return Ok(false);

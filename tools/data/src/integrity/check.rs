@@ -103,7 +103,8 @@ impl View {
 /// Scans every WAL that a valid snapshot or recovery needs.
 pub(super) fn examine(inventory: &Inventory) -> Examined<'_> {
     let view = View::of(inventory, inventory.snapshots.first());
-    let (mut older, mut older_faults) = (Vec::new(), Vec::new());
+    let mut older = Vec::new();
+    let mut older_faults = Vec::new();
     for base in inventory.snapshots.iter().skip(1) {
         let (needed, faults) = inventory.needed(Some(base));
         let is_known = |scan: &LogScan, id, from| scan.id() == id && scan.needed.from <= from;

@@ -141,10 +141,8 @@ impl Inventory {
                 .iter()
                 .any(|name| name == MANIFEST_NAME)
             {
-                let (read, folder) = (
-                    super::log_scan::read_snapshot(&inventory, id),
-                    inventory.directory.snapshot(id),
-                );
+                let read = super::log_scan::read_snapshot(&inventory, id);
+                let folder = inventory.directory.snapshot(id);
                 match read.and_then(|(manifest, links)| {
                     inventory
                         .segments
@@ -203,7 +201,8 @@ impl Inventory {
 
     /// The WALs that recovery reads after the snapshot `base`, and the faults that prevent it.
     pub(super) fn needed(&self, base: Option<&Manifest>) -> (Vec<RequiredStream>, Vec<Fault>) {
-        let (mut all, mut faults) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut faults = Vec::new();
         for needed in self.history.needed(base, self.generation_next()) {
             match needed {
                 Ok(needed) => all.push(needed),

@@ -105,10 +105,8 @@ pub(super) fn repair(
         })
     };
     done.map_err(|error: Fault| stopped(error.to_string()))?;
-    let (root, keys) = (
-        inventory.directory.root().to_owned(),
-        inventory.keys.clone(),
-    );
+    let root = inventory.directory.root().to_owned();
+    let keys = inventory.keys.clone();
     // This releases the lock until it is taken again below. A server that starts in between finds
     // the repair complete.
     drop(inventory);
@@ -361,7 +359,9 @@ fn report_losses(inventory: &Inventory, view: &View, plan: &Plan, report: &mut S
 
 /// Reports the readable entries from `end` on, and their keys.
 fn report_discarded(inventory: &Inventory, scan: &LogScan, end: Lsn, report: &mut String) {
-    let (mut count, mut last, mut keys) = (0u64, end, BTreeSet::new());
+    let mut count = 0u64;
+    let mut last = end;
+    let mut keys = BTreeSet::new();
     for seq in inventory
         .history
         .streams
@@ -386,7 +386,8 @@ fn report_discarded(inventory: &Inventory, scan: &LogScan, end: Lsn, report: &mu
                 .filter_map(Result::ok)
                 .filter(|(lsn, _)| *lsn >= end)
             {
-                (count, last) = (count + 1, lsn);
+                count += 1;
+                last = lsn;
                 each_key(&entry, &mut |key| {
                     if keys.len() <= KEYS_NAMED_MAX {
                         keys.insert(key.escape_ascii().to_string());

@@ -91,7 +91,8 @@ pub(super) fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
             "  corewheel server --dir {} --peer-listen IP:PORT{join}",
             dir.display()
         ));
-        let (from, backup) = (group_store(&options.from, name), backup.clone());
+        let from = group_store(&options.from, name);
+        let backup = backup.clone();
         let restored = super::restore_to(
             &RestoreOptions {
                 from,
@@ -147,7 +148,8 @@ fn parts_at(
     keys: &Keyring,
     time_ms: u64,
 ) -> Result<Vec<Part>, ToolError> {
-    let (store, scratch) = (Store::open(&options.from)?, options.dir.join(SCRATCH));
+    let store = Store::open(&options.from)?;
+    let scratch = options.dir.join(SCRATCH);
     let candidates = match ids(&store)?.is_empty() {
         true => group_names(&store)?,
         false => Manifest::read_unchecked(&store, None)?

@@ -104,7 +104,8 @@ impl Target<'_> {
             if appended.is_err() || (!until.includes(&batch) && index >= consistent_at) {
                 return ControlFlow::Break(());
             }
-            (appended, index) = (wal.append(&batch), batch.index);
+            appended = wal.append(&batch);
+            index = batch.index;
             ControlFlow::Continue(())
         });
         replayed.map_err(|error| {

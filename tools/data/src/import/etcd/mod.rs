@@ -70,13 +70,13 @@ pub(super) fn run(
         password,
         namespace: options.namespace.clone(),
     };
-    let (mut discards, mut has_connected, mut retries) = (options.restart, false, 0);
+    let mut discards = options.restart;
+    let mut has_connected = false;
+    let mut retries = 0;
     loop {
         let session = Session::open(options, &source, &mut target, discards, stop);
-        (discards, has_connected) = (
-            discards && session.is_err(),
-            has_connected || session.is_ok(),
-        );
+        discards &= session.is_err();
+        has_connected |= session.is_ok();
         let why = match session.and_then(Session::run) {
             Ok(()) => return Ok(Outcome::Whole),
             Err(Failure::Fatal(error)) => return Err(error),
@@ -180,11 +180,11 @@ impl<'a> Session<'a> {
 
     /// Returns the revision that it copied.
     fn copy(&mut self) -> Result<i64, Failure> {
-        let (revision, mut progress) = (
-            self.source.status()?.revision,
-            Progress::new("import", None, self.options.quiet),
-        );
-        let (mut pages, mut keys, mut bytes) = (self.source.pages(revision), 0, 0);
+        let revision = self.source.status()?.revision;
+        let mut progress = Progress::new("import", None, self.options.quiet);
+        let mut pages = self.source.pages(revision);
+        let mut keys = 0;
+        let mut bytes = 0;
         while let Some(page) = self.source.next_page(&mut pages)? {
             self.check_stop()?;
             self.add_leases(page.iter().map(|entry| entry.lease))?;
@@ -212,7 +212,8 @@ impl<'a> Session<'a> {
                 "the source has gone back from revision {revision} to {goal}"
             )));
         }
-        let (mut watch, mut report_at) = (self.source.watch(revision + 1)?, Instant::now());
+        let mut watch = self.source.watch(revision + 1)?;
+        let mut report_at = Instant::now();
         while self.options.follow || revision < goal {
             self.check_stop()?;
             let events = self.source.next_events(&mut watch)?;
@@ -263,8 +264,10 @@ impl<'a> Session<'a> {
 
     /// Compares every key with its value, revisions, version and lease. Returns their number.
     fn verify(&mut self, revision: i64) -> Result<usize, Failure> {
-        let (mut pages, mut count) = (self.source.pages(revision), 0);
-        let (mut found, mut cursor) = (Vec::<KeyValue>::new().into_iter(), Some(vec![0]));
+        let mut pages = self.source.pages(revision);
+        let mut count = 0;
+        let mut found = Vec::<KeyValue>::new().into_iter();
+        let mut cursor = Some(vec![0]);
         let mut next_found = |target: &mut Target| {
             while let Some(start) = cursor.take_if(|_| found.len() == 0) {
                 let page;

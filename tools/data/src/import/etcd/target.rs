@@ -99,7 +99,8 @@ impl Target {
     /// `LEASE.RENEW` of no lease changes nothing, and only the leader of the versioned keys answers
     /// it.
     fn find_leader(address: &mut TargetAddress) -> Result<Target, Failure> {
-        let (mut candidates, mut failure) = (address.addresses.clone(), None);
+        let mut candidates = address.addresses.clone();
+        let mut failure = None;
         for _ in 0..address.addresses.len() + REDIRECTS_MAX {
             let Some(node) = candidates.pop() else { break };
             let probe = || {
@@ -214,7 +215,8 @@ impl Target {
     }
 
     pub(super) fn leases(&mut self) -> Result<BTreeSet<i64>, Failure> {
-        let (mut all, mut after) = (BTreeSet::new(), 0);
+        let mut all = BTreeSet::new();
+        let mut after = 0;
         while let Answer::Array(reply) =
             self.call(&[b"LEASE.LIST", b"AFTER", after.to_string().as_bytes()])?
         {
@@ -278,10 +280,8 @@ impl Target {
             .map(|number| number.to_string()),
             Change::Delete(_) => Default::default(),
         };
-        let (revision, numbers) = (
-            revision.to_string(),
-            changes.iter().map(numbers).collect::<Vec<_>>(),
-        );
+        let revision = revision.to_string();
+        let numbers = changes.iter().map(numbers).collect::<Vec<_>>();
         let mut words: Vec<&[u8]> = vec![b"KV.INGEST", kind.as_bytes(), revision.as_bytes()];
         for (change, numbers) in changes.iter().zip(&numbers) {
             match change {

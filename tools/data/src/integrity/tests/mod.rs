@@ -82,7 +82,8 @@ type Write<'a> = &'a [(&'a str, Option<(u64, &'a [u16])>)];
 /// Writes a WAL as a core would, with each write synced before the next. A `None` starts a new
 /// segment.
 fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Write<'_>>]) {
-    let (mut seq, mut next) = (0, 1);
+    let mut seq = 0;
+    let mut next = 1;
     let mut file = header(SegmentKind::Log, id, 0).to_bytes().to_vec();
     let save = |seq: u64, file: &[u8]| {
         fs::write(root.join("log").join(segment_name(id, seq)), file).unwrap()
@@ -98,7 +99,8 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
         for (key, part) in *write {
             let command = if *key == FAILING { "INCRBY" } else { "SET" };
             let bytes = format!("{command}{key}{}", "v".repeat(200));
-            let (name, len) = (command.len() as u32, key.len() as u32);
+            let name = command.len() as u32;
+            let len = key.len() as u32;
             let spans = [
                 Span {
                     start: 0,
@@ -110,7 +112,8 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
                     len: 200,
                 },
             ];
-            let (mut words, mut cores) = (Vec::new(), Vec::new());
+            let mut words = Vec::new();
+            let mut cores = Vec::new();
             let part = part.map(|(number, all)| Part {
                 origin: 0,
                 number,
@@ -641,9 +644,11 @@ fn a_system_record_that_a_start_refuses_fails_check_repair_and_verify() {
 /// Asserts that `check`, `repair` and `backup verify` reject a WAL with this entry. Returns the
 /// error of `check`.
 fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
-    let (scratch, store) = (Scratch::new(), Scratch::new());
+    let scratch = Scratch::new();
+    let store = Scratch::new();
     write_directory(scratch.path());
-    let (header, mut payload) = (header(SegmentKind::Log, stream(1, 1), 0), Vec::new());
+    let header = header(SegmentKind::Log, stream(1, 1), 0);
+    let mut payload = Vec::new();
     encode(
         &Entry {
             partition,

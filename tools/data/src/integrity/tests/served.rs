@@ -106,7 +106,8 @@ const KEYS: u64 = 120;
 
 /// Every file, relative to the directory, in order.
 fn files_of(root: &Path) -> Vec<PathBuf> {
-    let (mut folders, mut files) = (vec![PathBuf::new()], Vec::new());
+    let mut folders = vec![PathBuf::new()];
+    let mut files = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root.join(&folder)).unwrap() {
             let entry = entry.unwrap();
@@ -139,7 +140,9 @@ fn write_by_server(image: &Path, saves: &[u64], more: ServerOptions) {
             Some("+OK")
         );
         if key % 3 == 0 {
-            let (one, two, three) = (key * 100, key * 100 + 1, key * 100 + 2);
+            let one = key * 100;
+            let two = key * 100 + 1;
+            let three = key * 100 + 2;
             assert_eq!(
                 client
                     .ask(&format!("MSET m{one} 1 m{two} 2 m{three} 3"))
@@ -220,10 +223,8 @@ fn try_every_fault(saves: &[u64]) -> Counted {
         let what = format!("{} at {places:?}", file.display());
         let inventory = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
         let examined = examine(&inventory).replayed().unwrap();
-        let (predicted, verdict) = (
-            examined.fatal_faults().first().map(ToString::to_string),
-            examined.verdict(),
-        );
+        let predicted = examined.fatal_faults().first().map(ToString::to_string);
+        let verdict = examined.verdict();
         let is_unrepairable = !inventory.faults.is_empty() || !examined.view.faults.is_empty();
         drop(inventory);
         match (&predicted, served(scratch.path())) {
@@ -339,7 +340,8 @@ fn a_namespace_without_its_base_snapshot_needs_repair() {
 /// Checksums cover the stored bytes, so `check` needs no key. `repair` must decrypt the entries.
 #[test]
 fn an_encrypted_wal_is_checked_without_its_key_and_repaired_with_it() {
-    let (image, secret) = (Scratch::new(), Scratch::new());
+    let image = Scratch::new();
+    let secret = Scratch::new();
     let text = format!("1 {}", "5a".repeat(32));
     let keys = Keyring::parse(&text).unwrap();
     let file = secret.path().join("keys");
