@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn names_without_a_value_are_odd() {
+    fn a_name_without_a_value_is_unexpected() {
         let word = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         assert_eq!(
             pairs(Value::Array(vec![word("a"), Value::Integer(1)])),

@@ -111,7 +111,7 @@ impl Backups {
     /// Lists readable backups, oldest first, with an error message if some are unreadable.
     pub(crate) async fn list(&self) -> Report {
         let source = self.source.as_ref().ok_or(BackupError::NoStore)?;
-        let _turn = self.lists.acquire().await;
+        let _permit = self.lists.acquire().await;
         run(&["list", "--from", &source.store], LIST_WITHIN).await
     }
 
@@ -199,7 +199,7 @@ impl Backups {
             done
         });
         match timeout(ANSWER_WITHIN, work).await {
-            Ok(Ok(done)) => done.map(|(mut told, _)| told.pop()),
+            Ok(Ok(done)) => done.map(|(mut backups, _)| backups.pop()),
             Ok(Err(_)) => Err(BackupError::Failed(
                 "the backup task was interrupted".to_owned(),
             )),
@@ -232,12 +232,12 @@ async fn back_up_cluster(pool: &Pool, caller: &Caller) -> Result<String, BackupE
 
 /// Runs `corewheel backup` and returns its results and last error. A failure without results is an
 /// error.
-async fn run(words: &[&str], within: Duration) -> Report {
+async fn run(args: &[&str], within: Duration) -> Report {
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("corewheel")
         .arg("backup")
-        .args(words)
+        .args(args)
         .arg("--json")
         .stdin(Stdio::null())
         .kill_on_drop(true);
@@ -258,8 +258,8 @@ async fn run(words: &[&str], within: Duration) -> Report {
     read(&output.stdout, &output.stderr, output.status.success())
 }
 
-fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Report {
-    let lines = told
+fn read(stdout: &[u8], stderr: &[u8], has_succeeded: bool) -> Report {
+    let lines = stdout
         .split(|byte| *byte == b'\n')
         .filter(|line| !line.is_empty());
     let backups = lines
@@ -268,11 +268,11 @@ fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Report {
     let backups = backups.map_err(|error| {
         BackupError::Failed(format!("invalid output from the backup process: {error}"))
     })?;
-    if is_well {
+    if has_succeeded {
         return Ok((backups, None));
     }
-    let complaints = String::from_utf8_lossy(complaints);
-    let last = complaints
+    let stderr = String::from_utf8_lossy(stderr);
+    let last = stderr
         .lines()
         .last()
         .unwrap_or("the backup process was killed")
@@ -292,7 +292,7 @@ mod tests {
     const LINE: &[u8] = br#"{"id":"a","node":"b","is_full":true,"created_ms":1,"until_ms":2,"files":3,"bytes":4,"stored_bytes":5}"#;
 
     #[test]
-    fn what_was_told_counts_also_when_something_is_wrong() {
+    fn results_are_kept_when_the_process_fails() {
         let [one] = &read(LINE, b"", true).unwrap().0[..] else {
             panic!("one line is one backup")
         };

@@ -122,14 +122,14 @@ mod tests {
             }
         });
         let begun = Instant::now();
-        let is_whole = to_bytes(request.into_body(), usize::MAX)
+        let is_complete = to_bytes(request.into_body(), usize::MAX)
             .await
             .is_ok_and(|all| all.len() == pieces * bytes);
-        (is_whole, late.is_set(), begun.elapsed().as_secs())
+        (is_complete, late.is_set(), begun.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_must_keep_up_a_pace() {
+    async fn a_body_must_arrive_at_the_minimum_rate() {
         assert_eq!(send(1000, 1, 0).await, (true, false, 0), "small pieces");
         assert_eq!(
             send(60, 32 * 1024, 2).await,

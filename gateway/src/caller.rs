@@ -101,14 +101,13 @@ impl Caller {
 
     /// Appends the `GATEWAY AS` command that identifies this caller. With an empty `namespace`, it
     /// only asks for the user's name.
-    pub(crate) fn introduce(&self, namespace: &str, out: &mut Vec<u8>) {
+    pub(crate) fn put_identity(&self, namespace: &str, out: &mut Vec<u8>) {
         let origin = self.origin.to_string();
-        let mut words: Vec<&[u8]> =
-            vec![b"GATEWAY", b"AS", namespace.as_bytes(), origin.as_bytes()];
+        let mut args: Vec<&[u8]> = vec![b"GATEWAY", b"AS", namespace.as_bytes(), origin.as_bytes()];
         match &self.proof {
             Proof::None => {}
             Proof::Password { user, password } => {
-                words.extend([
+                args.extend([
                     if user.is_empty() {
                         b"default"
                     } else {
@@ -117,11 +116,11 @@ impl Caller {
                     password.as_bytes(),
                 ]);
             }
-            Proof::Certificate(user) => words.push(user.as_bytes()),
+            Proof::Certificate(user) => args.push(user.as_bytes()),
             // An empty username marks a token.
-            Proof::Token(token) => words.extend([&b""[..], token.as_bytes()]),
+            Proof::Token(token) => args.extend([&b""[..], token.as_bytes()]),
         }
-        put_request(out, &words);
+        put_request(out, &args);
     }
 }
 
@@ -130,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_it_is_is_read_from_credentials_that_are_understood() {
+    fn only_supported_credentials_are_parsed() {
         let read = |header: &str| match Proof::read(header) {
             Some(Proof::Password { user, password }) => format!("{user}/{}", *password),
             Some(Proof::Token(token)) => format!("token {}", *token),

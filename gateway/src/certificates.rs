@@ -60,7 +60,7 @@ impl Certificates {
                 .ask_as_gateway(&["GATEWAY", "TLS", &known.reading]),
         )
         .await;
-        match asked.map_or(Err(PoolError::Late), |told| told.and_then(read)) {
+        match asked.map_or(Err(PoolError::Late), |reply| reply.and_then(read)) {
             Ok(None) => {}
             Ok(Some((reading, settings))) => match (self.certify)(&settings) {
                 Ok(tls) => {
@@ -86,11 +86,11 @@ impl Certificates {
 type Reading = (String, Vec<(String, String)>);
 
 /// Returns `None` if the cached version is current.
-fn read(told: Value) -> Result<Option<Reading>, PoolError> {
-    if matches!(told, Value::NullBulk | Value::NullArray | Value::Null) {
+fn read(reply: Value) -> Result<Option<Reading>, PoolError> {
+    if matches!(reply, Value::NullBulk | Value::NullArray | Value::Null) {
         return Ok(None);
     }
-    let mut parts = answer::parts(told)?;
+    let mut parts = answer::parts(reply)?;
     if parts.is_empty() {
         return Err(PoolError::Odd);
     }

@@ -111,8 +111,8 @@ fn read_caller(metadata: &HeaderMap, extensions: &Extensions) -> Result<Caller, 
     let Some(ConnectInfo(origin)) = extensions.get::<ConnectInfo<SocketAddr>>() else {
         return Err(PoolError::Odd.into());
     };
-    let said = |name| said(metadata, name);
-    let proof = match said("authorization")? {
+    let header = |name| header(metadata, name);
+    let proof = match header("authorization")? {
         None => extensions
             .get::<TlsInfo>()
             .map_or(Proof::None, TlsInfo::proof),
@@ -122,14 +122,14 @@ fn read_caller(metadata: &HeaderMap, extensions: &Extensions) -> Result<Caller, 
             )
         })?,
     };
-    let namespace = said("namespace")?.unwrap_or("0").to_owned();
-    let time_limit = match said("grpc-timeout")? {
+    let namespace = header("namespace")?.unwrap_or("0").to_owned();
+    let time_limit = match header("grpc-timeout")? {
         None => TIMEOUT,
         Some(word) => parse_timeout(word).ok_or_else(|| {
             Status::invalid_argument("grpc-timeout: expected up to 8 digits and a unit")
         })?,
     };
-    let trace = said("traceparent").ok().flatten().and_then(parent_of);
+    let trace = header("traceparent").ok().flatten().and_then(parent_of);
     Ok(Caller {
         origin: *origin,
         namespace,
@@ -139,7 +139,7 @@ fn read_caller(metadata: &HeaderMap, extensions: &Extensions) -> Result<Caller, 
     })
 }
 
-fn said<'a>(metadata: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, Status> {
+fn header<'a>(metadata: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, Status> {
     metadata
         .get(name)
         .map(|value| {

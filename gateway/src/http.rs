@@ -137,7 +137,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
         .chain(jobs::routes())
         .map(strict::enforce)
         .fold(
-            OpenApiRouter::with_openapi(openapi::opening()),
+            OpenApiRouter::with_openapi(openapi::metadata()),
             OpenApiRouter::routes,
         )
 }

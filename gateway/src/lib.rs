@@ -91,7 +91,7 @@ impl std::fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 /// Serves until `until_orphaned`, which runs on its own thread and waits for the parent to exit,
-/// returns. `certify` loads certificates, and `tell` receives the bound addresses.
+/// returns. `certify` loads certificates, and `on_listening` receives the bound addresses.
 ///
 /// # Errors
 /// If startup fails.
@@ -99,10 +99,10 @@ pub fn run(
     config: Config,
     until_orphaned: impl FnOnce() + Send + 'static,
     certify: Certify,
-    tell: impl FnOnce(&Listening),
+    on_listening: impl FnOnce(&Listening),
 ) -> Result<(), Failure> {
     serve(&config.into(), until_orphaned, certify, |bound| {
-        tell(&bound.standard)
+        on_listening(&bound.standard)
     })
 }
 

@@ -112,9 +112,9 @@ impl Endpoint {
         admission: Admission,
     ) -> Option<Client> {
         let mut first = [0];
-        let has_spoken = stream.peek(&mut first).await.ok()? > 0;
-        if !has_spoken || first[0] != HANDSHAKE {
-            return (has_spoken && !self.only_tls).then(|| Client {
+        let has_data = stream.peek(&mut first).await.ok()? > 0;
+        if !has_data || first[0] != HANDSHAKE {
+            return (has_data && !self.only_tls).then(|| Client {
                 stream: Box::new(stream),
                 peer,
                 tls: TlsInfo::default(),

@@ -318,9 +318,9 @@ impl Pool {
     pub async fn ask<W: AsRef<[u8]>>(
         &self,
         caller: &Caller,
-        words: &[W],
+        args: &[W],
     ) -> Result<Value, PoolError> {
-        only(self.ask_all(caller, &[words]).await?)
+        only(self.ask_all(caller, &[args]).await?)
     }
 
     /// Pipelines commands and returns one reply each, including error replies. Other clients'
@@ -405,7 +405,7 @@ impl Pool {
             address => address,
         };
         let mut bytes = Vec::new();
-        caller.introduce("", &mut bytes);
+        caller.put_identity("", &mut bytes);
         match Box::pin(queue.send(Some(&tenant), bytes, 1, caller.until))
             .await
             .and_then(only)
@@ -430,7 +430,7 @@ impl Pool {
     pub(crate) async fn user_name(&self, caller: &Caller) -> Result<Vec<u8>, PoolError> {
         let tenant = self.identify(self.local_queue(), caller).await?;
         let mut bytes = Vec::new();
-        caller.introduce("", &mut bytes);
+        caller.put_identity("", &mut bytes);
         match only(
             self.local_queue()
                 .send(tenant.as_ref(), bytes, 1, caller.until)
@@ -610,7 +610,7 @@ impl Pool {
     /// Encodes `requests` after a preamble that identifies the caller.
     fn encode<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Encoded {
         let mut bytes = Vec::with_capacity(512);
-        caller.introduce(&caller.namespace, &mut bytes);
+        caller.put_identity(&caller.namespace, &mut bytes);
         let trace = caller
             .trace
             .as_ref()
@@ -619,10 +619,10 @@ impl Pool {
             put_request(&mut bytes, &[b"GATEWAY", b"TRACE", parent.as_bytes()]);
         }
         let preamble_bytes = bytes.len();
-        for words in requests {
+        for args in requests {
             put_request(
                 &mut bytes,
-                &words.as_ref().iter().map(AsRef::as_ref).collect::<Vec<_>>(),
+                &args.as_ref().iter().map(AsRef::as_ref).collect::<Vec<_>>(),
             );
         }
         Encoded {
@@ -682,11 +682,11 @@ impl Pool {
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, PoolError> {
+    pub async fn ask_as_gateway(&self, args: &[&str]) -> Result<Value, PoolError> {
         let mut bytes = Vec::new();
         put_request(
             &mut bytes,
-            &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
+            &args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
         );
         if self.node != Route::Local {
             let target = self.node_target(self.node);

@@ -101,7 +101,7 @@ impl Queue {
 
     fn sender_of(&self, tenant: &Tenant) -> Option<flume::Sender<Call>> {
         let mut queues = lock(&self.by_tenant);
-        if !queues.contains_key(tenant) && !make_room(&mut queues, tenant) {
+        if !queues.contains_key(tenant) && !free_queue(&mut queues, tenant) {
             return None;
         }
         let queue = queues.entry(tenant.clone()).or_insert_with(|| {
@@ -121,7 +121,7 @@ impl Queue {
 }
 
 /// Whether `tenant` can get a queue, if need be in place of an unused one.
-fn make_room(queues: &mut HashMap<Tenant, TenantQueue>, tenant: &Tenant) -> bool {
+fn free_queue(queues: &mut HashMap<Tenant, TenantQueue>, tenant: &Tenant) -> bool {
     let is_user = |tenant: &Tenant| matches!(tenant, Tenant::User(_));
     let same_kind = || {
         queues

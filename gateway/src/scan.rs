@@ -52,14 +52,14 @@ pub(crate) fn start_of(next: &str) -> Option<Start> {
             cursor: Some(0),
         });
     }
-    let mut words = next.split('.');
-    let cursor = words
+    let mut fields = next.split('.');
+    let cursor = fields
         .next()
         .filter(|cursor| !cursor.is_empty())
         .map(str::parse)
         .transpose()
         .ok()?;
-    let rest = words
+    let rest = fields
         .map(|word| BASE64_URL_SAFE_NO_PAD.decode(word))
         .collect::<Result<_, _>>()
         .ok()?;
@@ -68,15 +68,15 @@ pub(crate) fn start_of(next: &str) -> Option<Start> {
 
 impl Start {
     /// `None` if nothing is left.
-    fn told(&self) -> Option<String> {
+    fn encode(&self) -> Option<String> {
         if self.rest.is_empty() && self.cursor.is_none() {
             return None;
         }
         let cursor = self
             .cursor
             .map_or_else(String::new, |cursor| cursor.to_string());
-        Some(self.rest.iter().fold(cursor, |told, key| {
-            format!("{told}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))
+        Some(self.rest.iter().fold(cursor, |text, key| {
+            format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))
         }))
     }
 }
@@ -87,22 +87,22 @@ impl Pool {
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub(crate) async fn walk(
+    pub(crate) async fn scan_page(
         &self,
         caller: &Caller,
-        walk: &KeyScan<'_>,
+        scan: &KeyScan<'_>,
         start: Start,
     ) -> Result<Page, PoolError> {
         let Start {
             rest: mut keys,
             mut cursor,
         } = start;
-        let mut look_at = walk.keys_max.min(STEP_KEYS_MAX);
+        let mut look_at = scan.keys_max.min(STEP_KEYS_MAX);
         for _ in 0..STEPS_MAX {
-            let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else {
+            let Some(at) = cursor.filter(|_| keys.len() < scan.keys_max) else {
                 break;
             };
-            let missing = walk.keys_max - keys.len();
+            let missing = scan.keys_max - keys.len();
             let map = self.partition_map(Duration::ZERO).await;
             let pools: Vec<Pool> = map
                 .groups()
@@ -114,8 +114,8 @@ impl Pool {
                 .map(|pool| {
                     pool.step(
                         caller,
-                        walk.kind,
-                        walk.pattern,
+                        scan.kind,
+                        scan.pattern,
                         at,
                         look_at.div_ceil(pools.len()),
                     )
@@ -133,13 +133,13 @@ impl Pool {
             keys.extend(found);
             cursor = (next != 0).then_some(next);
         }
-        let mut rest = keys.split_off(walk.keys_max.min(keys.len()));
+        let mut rest = keys.split_off(scan.keys_max.min(keys.len()));
         if rest.iter().map(Vec::len).sum::<usize>() > REST_BYTES_MAX {
             keys.append(&mut rest);
         }
         Ok(Page {
             keys,
-            next: Start { rest, cursor }.told(),
+            next: Start { rest, cursor }.encode(),
         })
     }
 
@@ -167,7 +167,7 @@ impl Pool {
     ) -> Result<(u64, Vec<Vec<u8>>), PoolError> {
         let at = at.to_string();
         let look_at = look_at.to_string();
-        let mut words: Vec<&[u8]> = vec![
+        let mut args: Vec<&[u8]> = vec![
             b"SCAN",
             at.as_bytes(),
             b"MATCH",
@@ -176,9 +176,9 @@ impl Pool {
             look_at.as_bytes(),
         ];
         if let Some(kind) = kind {
-            words.extend([b"TYPE", kind.as_bytes()]);
+            args.extend([b"TYPE", kind.as_bytes()]);
         }
-        let mut parts = answer::parts(self.ask(caller, &words).await?)?.into_iter();
+        let mut parts = answer::parts(self.ask(caller, &args).await?)?.into_iter();
         let (Some(next), Some(keys)) = (parts.next(), parts.next()) else {
             return Err(PoolError::Odd);
         };
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_begins_where_the_one_before_said() {
+    fn a_page_begins_at_the_previous_cursor() {
         for (rest, cursor) in [
             (vec![], Some(7)),
             (vec![b"a.b".to_vec(), vec![0xff]], Some(u64::MAX)),
@@ -236,7 +236,7 @@ mod tests {
         ] {
             let start = Start { rest, cursor };
             assert_eq!(
-                start_of(&start.told().expect("something is left")),
+                start_of(&start.encode().expect("something is left")),
                 Some(start)
             );
         }
@@ -245,7 +245,7 @@ mod tests {
                 rest: vec![],
                 cursor: None
             }
-            .told(),
+            .encode(),
             None
         );
         assert_eq!(start_of("").and_then(|start| start.cursor), Some(0));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_special_in_a_pattern_is_not_in_a_prefix() {
+    fn a_prefix_is_escaped_for_a_pattern() {
         assert_eq!(pattern_of(b"a*[\\?]"), b"a\\*\\[\\\\\\?\\]*");
     }
 }

@@ -142,7 +142,7 @@ impl Resource {
         Ok(self.shares.try_take(self.limit, tenant, amount)?)
     }
 
-    /// Waits until the tenant's share has room.
+    /// Waits until the amount fits in the tenant's share.
     pub(crate) async fn take(&self, tenant: &Tenant, amount: usize) -> Permit {
         self.shares.take(self.limit, tenant, amount).await
     }

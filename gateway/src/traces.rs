@@ -41,14 +41,15 @@ pub(crate) fn parent_of(header: &str) -> Option<String> {
 /// The trace, the span and the flags of a `traceparent`.
 fn split(header: &str) -> Option<(&str, &str, &str)> {
     let (head, rest) = header.split_at_checked(55)?;
-    let mut words = head.split('-');
-    let version = words.next()?;
-    let trace = words.next()?;
-    let span = words.next()?;
-    let flags = words.next()?;
-    let is_whole = version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
+    let mut fields = head.split('-');
+    let version = fields.next()?;
+    let trace = fields.next()?;
+    let span = fields.next()?;
+    let flags = fields.next()?;
+    let has_valid_lengths =
+        version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
     // Only later versions may have extra fields.
-    (is_whole && (rest.is_empty() || (version != "00" && rest.starts_with('-'))))
+    (has_valid_lengths && (rest.is_empty() || (version != "00" && rest.starts_with('-'))))
         .then_some((trace, span, flags))
 }
 
@@ -63,7 +64,7 @@ pub(crate) async fn export(pool: Pool, collector: Collector, resource: Json) {
         let Ok(Ok(spans)) = pool
             .ask_as_gateway(&["GATEWAY", "TRACES"])
             .await
-            .map(|told| writer.spans(told))
+            .map(|reply| writer.spans(reply))
         else {
             continue;
         };
@@ -102,9 +103,9 @@ impl Writer {
         format!("{:016x}", self.id_hasher.hash_one(self.drawn.get()).max(1))
     }
 
-    fn spans(&self, told: Value) -> Result<Vec<Json>, PoolError> {
+    fn spans(&self, reply: Value) -> Result<Vec<Json>, PoolError> {
         let mut spans = Vec::new();
-        for trace in parts(told)? {
+        for trace in parts(reply)? {
             self.put(parts(trace)?, &mut spans)?;
         }
         Ok(spans)
@@ -112,9 +113,9 @@ impl Writer {
 
     /// Appends a request span and consecutive child spans for its nonzero phases. `hop` covers both
     /// directions.
-    fn put(&self, told: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), PoolError> {
-        let Ok([parent, command, db, error, core, came, times @ ..]) =
-            <[Value; 12]>::try_from(told)
+    fn put(&self, reply: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), PoolError> {
+        let Ok([parent, command, db, error, core, received_ns, times @ ..]) =
+            <[Value; 12]>::try_from(reply)
         else {
             return Err(PoolError::Odd);
         };
@@ -126,9 +127,9 @@ impl Writer {
         };
         let command = text(command)?.replace('|', " ").to_uppercase();
         let own = self.id();
-        let came = integer(came)?;
+        let received_ns = integer(received_ns)?;
         let mut children = Vec::new();
-        let mut at = came;
+        let mut at = received_ns;
         for (name, ns) in PARTS.iter().zip(times) {
             let ns = integer(ns)?;
             if ns > 0 {
@@ -169,7 +170,7 @@ impl Writer {
             "parentSpanId": above,
             "name": command,
             "kind": KIND_SERVER,
-            "startTimeUnixNano": came.to_string(),
+            "startTimeUnixNano": received_ns.to_string(),
             "endTimeUnixNano": at.to_string(),
             "attributes": attributes,
             "status": status,
@@ -191,7 +192,7 @@ mod tests {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[test]
-    fn only_a_sampled_parent_that_makes_sense_is_followed() {
+    fn only_a_valid_sampled_parent_is_followed() {
         assert_eq!(parent_of(PARENT).as_deref(), Some(PARENT));
         assert_eq!(
             parent_of(&format!("01{}-more", &PARENT[2..])).map(|parent| parent.len()),
@@ -213,9 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_a_span_with_its_parts_below() {
+    fn a_request_has_a_child_span_for_each_stage() {
         let word = |text: &str| Value::Bulk(text.into());
-        let mut told = vec![
+        let mut reply = vec![
             word(PARENT),
             word("config|get"),
             Value::Integer(3),
@@ -223,13 +224,13 @@ mod tests {
             Value::Integer(1),
             Value::Integer(1000),
         ];
-        told.extend([10, 0, 20, 5, 0, 7].map(Value::Integer));
+        reply.extend([10, 0, 20, 5, 0, 7].map(Value::Integer));
         let writer = Writer::new(&Collector {
             endpoint: String::new(),
             server: "127.0.0.1:6379".parse().ok(),
         });
         let spans = writer
-            .spans(Value::Array(vec![Value::Array(told)]))
+            .spans(Value::Array(vec![Value::Array(reply)]))
             .unwrap();
         let shown: Vec<String> = spans
             .iter()

@@ -137,10 +137,10 @@ mod tests {
     use super::*;
     use wire::{Limits, Parsed, parse, put_request};
 
-    fn classify(words: &[&[u8]]) -> String {
+    fn classify(args: &[&[u8]]) -> String {
         let mut bytes = Vec::new();
         let mut spans = Vec::new();
-        put_request(&mut bytes, words);
+        put_request(&mut bytes, args);
         assert!(matches!(
             parse(&bytes, &Limits::OPEN, &mut spans),
             Parsed::Request { .. }
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn classifies_stream_commands() {
-        for (words, wanted) in [
+        for (args, wanted) in [
             (&[&b"select"[..], b"9"][..], "Select(9)"),
             (&[b"Multi"], "Begin"),
             (&[b"EXEC"], "End"),
@@ -174,7 +174,7 @@ mod tests {
             (&[b"BF.ADD", b"k"], "Unusable(\"unsupported command\")"),
             (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),
         ] {
-            assert_eq!(classify(words), wanted);
+            assert_eq!(classify(args), wanted);
         }
     }
 }

@@ -191,16 +191,16 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// Sends a request and returns its reply, including error replies.
-    pub fn call(&mut self, words: &[&[u8]]) -> Result<Answer, UpstreamError> {
+    pub fn call(&mut self, args: &[&[u8]]) -> Result<Answer, UpstreamError> {
         let mut request = Vec::new();
-        put_request(&mut request, words);
+        put_request(&mut request, args);
         self.send(&request)?;
         self.answer()
     }
 
     /// Like [`Peer::call`], but fails on an error reply.
-    pub fn demand(&mut self, words: &[&[u8]]) -> Result<Answer, UpstreamError> {
-        match self.call(words)? {
+    pub fn demand(&mut self, args: &[&[u8]]) -> Result<Answer, UpstreamError> {
+        match self.call(args)? {
             Answer::Error(text) => Err(self.refused(&text)),
             answer => Ok(answer),
         }

@@ -17,7 +17,7 @@ pub fn put_store(
             out,
             key,
             value,
-            deadline(expires_at_ms).as_deref(),
+            expiry_time(expires_at_ms).as_deref(),
             replaces,
         ),
         Value::Collection(value) => {
@@ -30,22 +30,22 @@ pub fn put_store(
 }
 
 /// `RESTORE` reads 0 as "never expires".
-fn deadline(expires_at_ms: Option<u64>) -> Option<String> {
+fn expiry_time(expires_at_ms: Option<u64>) -> Option<String> {
     expires_at_ms.map(|at_ms| at_ms.max(1).to_string())
 }
 
-fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, replaces: bool) {
-    let mut words = [&b"SET"[..], key, value, b"", b"", b""];
+fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], expiry_time: Option<&str>, replaces: bool) {
+    let mut args = [&b"SET"[..], key, value, b"", b"", b""];
     let mut count = 3;
-    if let Some(deadline) = deadline {
-        words[3..5].copy_from_slice(&[b"PXAT", deadline.as_bytes()]);
+    if let Some(expiry_time) = expiry_time {
+        args[3..5].copy_from_slice(&[b"PXAT", expiry_time.as_bytes()]);
         count = 5;
     }
     if !replaces {
-        words[count] = b"NX";
+        args[count] = b"NX";
         count += 1;
     }
-    put_request(out, &words[..count]);
+    put_request(out, &args[..count]);
 }
 
 /// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an
@@ -57,14 +57,14 @@ pub fn put_restore(
     expires_at_ms: Option<u64>,
     replaces: bool,
 ) {
-    let deadline = deadline(expires_at_ms);
-    let words: [&[u8]; 6] = [
+    let expiry_time = expiry_time(expires_at_ms);
+    let args: [&[u8]; 6] = [
         b"RESTORE",
         key,
-        deadline.as_deref().unwrap_or("0").as_bytes(),
+        expiry_time.as_deref().unwrap_or("0").as_bytes(),
         payload,
         b"ABSTTL",
         b"REPLACE",
     ];
-    put_request(out, if replaces { &words } else { &words[..5] });
+    put_request(out, if replaces { &args } else { &args[..5] });
 }

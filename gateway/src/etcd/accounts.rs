@@ -325,12 +325,12 @@ impl Accounts {
     }
 
     async fn change<W: AsRef<[u8]>>(&self, subcommand: &str, name: &str, rules: &[W]) -> Changed {
-        let words: Vec<&[u8]> = ["ACL", subcommand, name]
+        let args: Vec<&[u8]> = ["ACL", subcommand, name]
             .map(str::as_bytes)
             .into_iter()
             .chain(rules.iter().map(W::as_ref))
             .collect();
-        self.pool.ask(&self.caller, &words).await?;
+        self.pool.ask(&self.caller, &args).await?;
         Ok(pb::EmptyResponse::default())
     }
 }

@@ -56,12 +56,12 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (tell, told) = mpsc::channel(1);
+        let (sender, receiver) = mpsc::channel(1);
         let pool = self.0.clone();
         let is_known = is_known(&request);
         tokio::spawn(async move {
             let mut last = None;
-            while !tell.is_closed() {
+            while !sender.is_closed() {
                 let now = if is_known {
                     look(&pool).await
                 } else {
@@ -69,13 +69,13 @@ impl Health for HealthService {
                         status: ServingStatus::ServiceUnknown as i32,
                     }
                 };
-                if last.as_ref() != Some(&now) && tell.send(Ok(now)).await.is_err() {
+                if last.as_ref() != Some(&now) && sender.send(Ok(now)).await.is_err() {
                     return;
                 }
                 last = Some(now);
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         });
-        Ok(Response::new(ReceiverStream::new(told)))
+        Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }

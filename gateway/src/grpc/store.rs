@@ -45,7 +45,7 @@ impl KvStore for Store {
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
         let caller = caller_of(&request)?;
         self.0
-            .ask(&caller, &set_words(request.into_inner())?)
+            .ask(&caller, &set_args(request.into_inner())?)
             .await?;
         Ok(Response::new(SetResponse { success: true }))
     }
@@ -82,12 +82,12 @@ impl KvStore for Store {
             let start = start_of(&next_page_token).ok_or_else(|| {
                 Status::invalid_argument("page_token: expected a token from a previous response")
             })?;
-            let walk = KeyScan {
+            let scan = KeyScan {
                 pattern: &pattern_of(prefix.as_bytes()),
                 kind: Some("string"),
                 keys_max: PAGE_KEYS.min(limit - pairs.len()),
             };
-            let page = self.0.walk(&caller, &walk, start).await?;
+            let page = self.0.scan_page(&caller, &scan, start).await?;
             let some = self.with_values(&caller, page.keys).await?;
             bytes += some
                 .iter()
@@ -141,7 +141,7 @@ impl KvStore for Store {
         check_count(items.len())?;
         let requests = items
             .into_iter()
-            .map(set_words)
+            .map(set_args)
             .collect::<Result<Vec<_>, _>>()?;
         for reply in self.0.ask_as_one(&caller, requests).await? {
             refused(&reply)?;
@@ -160,18 +160,18 @@ impl KvStore for Store {
             value,
             ttl_seconds,
         } = request.into_inner();
-        let mut words = set_words(SetRequest {
+        let mut args = set_args(SetRequest {
             key,
             value,
             ttl_seconds,
         })?;
-        words.push(b"GET".to_vec());
+        args.push(b"GET".to_vec());
         match &expected {
-            Some(expected) => words.extend([b"IFEQ".to_vec(), expected.clone().into_bytes()]),
-            None => words.push(b"NX".to_vec()),
+            Some(expected) => args.extend([b"IFEQ".to_vec(), expected.clone().into_bytes()]),
+            None => args.push(b"NX".to_vec()),
         }
         // `SET ... GET` returns the old value whether or not the condition held.
-        let GetResponse { value, found } = found_of(self.0.ask(&caller, &words).await?)?;
+        let GetResponse { value, found } = found_of(self.0.ask(&caller, &args).await?)?;
         let before = found.then_some(value);
         let success = before == expected;
         Ok(Response::new(CompareAndSwapResponse {
@@ -231,22 +231,22 @@ fn check_count(count: usize) -> Result<(), Status> {
     }
 }
 
-fn set_words(
+fn set_args(
     SetRequest {
         key,
         value,
         ttl_seconds,
     }: SetRequest,
 ) -> Result<Vec<Vec<u8>>, Status> {
-    let mut words = vec![
+    let mut args = vec![
         b"SET".to_vec(),
         named(key)?.into_bytes(),
         value.into_bytes(),
     ];
     if let Some(seconds) = ttl_seconds.filter(|seconds| *seconds > 0) {
-        words.extend([b"EX".to_vec(), seconds.to_string().into_bytes()]);
+        args.extend([b"EX".to_vec(), seconds.to_string().into_bytes()]);
     }
-    Ok(words)
+    Ok(args)
 }
 
 fn refused(reply: &Value) -> Result<(), Status> {

@@ -86,20 +86,20 @@ impl Operation {
                 ttl,
                 condition,
             } => {
-                let mut words = vec![b"SET".to_vec(), key.into_bytes()?, value.into_bytes()?];
-                words.extend(condition.map(|condition| {
+                let mut args = vec![b"SET".to_vec(), key.into_bytes()?, value.into_bytes()?];
+                args.extend(condition.map(|condition| {
                     if matches!(condition, Condition::Absent) {
                         b"NX".to_vec()
                     } else {
                         b"XX".to_vec()
                     }
                 }));
-                words.extend(
+                args.extend(
                     seconds(ttl)?
                         .into_iter()
                         .flat_map(|ttl| [b"EX".to_vec(), ttl.into_bytes()]),
                 );
-                words
+                args
             }
             Operation::Delete { key } => vec![b"DEL".to_vec(), key.into_bytes()?],
             Operation::Increment { key, by } => vec![
@@ -189,7 +189,7 @@ pub(super) async fn run(
         .into_iter()
         .map(Operation::into_request)
         .collect::<Result<Vec<_>, _>>()?;
-    let commands: Vec<Vec<u8>> = requests.iter().map(|words| words[0].clone()).collect();
+    let commands: Vec<Vec<u8>> = requests.iter().map(|args| args[0].clone()).collect();
     let replies = if batch.atomic {
         pool.ask_as_one(&caller, requests).await?
     } else {

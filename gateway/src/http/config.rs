@@ -59,11 +59,11 @@ pub(super) async fn change(
     if changes.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }
-    let words = ["CONFIG", "SET"].into_iter().chain(
+    let args = ["CONFIG", "SET"].into_iter().chain(
         changes
             .iter()
             .flat_map(|(name, value)| [name.as_str(), value]),
     );
-    session.ask(&words.collect::<Vec<&str>>()).await?;
+    session.ask(&args.collect::<Vec<&str>>()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

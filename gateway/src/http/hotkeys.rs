@@ -104,8 +104,8 @@ async fn list<T>(
             .ask_blocking(&[command, "COUNT", &wanted.limit.to_string()])
             .await?,
     )?;
-    let values = |told| {
-        answer::pairs(told).map(|pairs| {
+    let values = |reply| {
+        answer::pairs(reply).map(|pairs| {
             pairs
                 .into_iter()
                 .map(|(_, value)| value)
@@ -114,6 +114,6 @@ async fn list<T>(
     };
     let each = found
         .into_iter()
-        .map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
+        .map(|reply| read(values(reply)?.try_into().map_err(|_| PoolError::Odd)?));
     Ok(each.collect::<Result<_, PoolError>>()?)
 }

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_may_be_any_bytes() {
+    fn a_requested_name_may_be_any_bytes() {
         assert_eq!(
             query_bytes("a=1&prefix=x%ff+y%2B&b", "prefix").as_deref(),
             Some(&b"x\xff y+"[..])

@@ -145,18 +145,18 @@ pub(super) async fn write(
 ) -> Result<impl IntoResponse, ApiError> {
     let ttl = seconds(terms.ttl)?;
     let condition = condition_of(&headers)?;
-    let mut words: Vec<&[u8]> = vec![b"SET", &key, &value];
+    let mut args: Vec<&[u8]> = vec![b"SET", &key, &value];
     match &condition {
-        Some(Condition::Absent) => words.push(b"NX"),
-        Some(Condition::Present) => words.push(b"XX"),
-        Some(Condition::Is(digest)) => words.extend([&b"IFDEQ"[..], digest.as_bytes()]),
-        Some(Condition::IsNot(digest)) => words.extend([&b"IFDNE"[..], digest.as_bytes()]),
+        Some(Condition::Absent) => args.push(b"NX"),
+        Some(Condition::Present) => args.push(b"XX"),
+        Some(Condition::Is(digest)) => args.extend([&b"IFDEQ"[..], digest.as_bytes()]),
+        Some(Condition::IsNot(digest)) => args.extend([&b"IFDNE"[..], digest.as_bytes()]),
         None => {}
     }
     if let Some(ttl) = &ttl {
-        words.extend([&b"EX"[..], ttl.as_bytes()]);
+        args.extend([&b"EX"[..], ttl.as_bytes()]);
     }
-    match session.ask(&words).await? {
+    match session.ask(&args).await? {
         Value::Status(_) => Ok((StatusCode::NO_CONTENT, [(ETAG, tag_of(&value))])),
         _ => Err(unmet()),
     }
@@ -266,7 +266,7 @@ impl KeyFilter {
         }
         Ok(session
             .pool
-            .walk(
+            .scan_page(
                 &session.caller,
                 &KeyScan {
                     pattern: &pattern,

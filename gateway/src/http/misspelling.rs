@@ -35,9 +35,9 @@ pub(super) fn find<'a>(
         .iter()
         .filter(|(name, _)| !name.starts_with('_') && !declared.contains(&name.as_str()));
     undeclared.find_map(|(name, value)| {
-        let meant = *missing.iter().find(|known| resembles(name, known))?;
-        let is_default = meant == "namespace" && value == "0";
-        (!is_default).then_some((name.as_str(), meant))
+        let intended = *missing.iter().find(|known| resembles(name, known))?;
+        let is_default = intended == "namespace" && value == "0";
+        (!is_default).then_some((name.as_str(), intended))
     })
 }
 

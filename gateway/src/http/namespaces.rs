@@ -38,9 +38,9 @@ pub(super) struct Namespace {
 }
 
 impl Namespace {
-    fn of(told: Value) -> Result<Namespace, ApiError> {
+    fn of(reply: Value) -> Result<Namespace, ApiError> {
         let mut namespace = Namespace::default();
-        for (name, value) in answer::pairs(told)? {
+        for (name, value) in answer::pairs(reply)? {
             let count = if let Value::Integer(count) = value {
                 u64::try_from(count).unwrap_or(0)
             } else {
@@ -74,9 +74,10 @@ impl Namespace {
     responses((status = 200, description = "Namespaces in numeric order.", body = Vec<Namespace>))
 )]
 pub(super) async fn list(session: Session) -> Reply<Vec<Namespace>> {
-    let told = answer::parts(session.ask(&["NAMESPACE", "LIST"]).await?)?;
+    let reply = answer::parts(session.ask(&["NAMESPACE", "LIST"]).await?)?;
     Ok(Json(
-        told.into_iter()
+        reply
+            .into_iter()
             .map(Namespace::of)
             .collect::<Result<_, _>>()?,
     ))
@@ -110,12 +111,12 @@ pub(super) async fn create(
         .settings
         .iter()
         .flat_map(|(name, value)| [name.as_str(), value]);
-    let words: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name]
+    let args: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name]
         .into_iter()
         .chain(place)
         .chain(settings)
         .collect();
-    let number = answer::integer(session.ask(&words).await?)?.to_string();
+    let number = answer::integer(session.ask(&args).await?)?.to_string();
     let made = Namespace::of(session.ask(&["NAMESPACE", "INFO", &number]).await?)?;
     Ok((StatusCode::CREATED, Json(made)))
 }
@@ -129,11 +130,11 @@ pub(super) async fn create(
     responses((status = 200, description = "The namespace.", body = Namespace))
 )]
 pub(super) async fn read(session: Session, Name(name): Name) -> Reply<Namespace> {
-    let told = session
+    let reply = session
         .ask(&[&b"NAMESPACE"[..], b"INFO", &name])
         .await
         .map_err(missing)?;
-    Ok(Json(Namespace::of(told)?))
+    Ok(Json(Namespace::of(reply)?))
 }
 
 /// Change namespace settings atomically.
@@ -154,11 +155,11 @@ pub(super) async fn change(
         let changes = changes
             .iter()
             .flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
-        let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name]
+        let args: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name]
             .into_iter()
             .chain(changes)
             .collect();
-        session.ask(&words).await?;
+        session.ask(&args).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -225,7 +226,7 @@ pub(super) struct Erased {
     ))
 )]
 pub(super) async fn erase(session: Session, JsonBody(wanted): JsonBody<Erasure>) -> Reply<Erased> {
-    let told = session
+    let reply = session
         .ask_blocking(&[
             "NAMESPACE",
             "ERASE",
@@ -234,7 +235,7 @@ pub(super) async fn erase(session: Session, JsonBody(wanted): JsonBody<Erasure>)
         ])
         .await?;
     let mut erased = Erased::default();
-    for (name, value) in answer::pairs(told)? {
+    for (name, value) in answer::pairs(reply)? {
         let Value::Integer(count) = value else {
             continue;
         };

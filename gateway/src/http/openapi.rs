@@ -10,10 +10,10 @@ use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, Secur
 use utoipa::openapi::{ContentBuilder, OpenApi, PathItem, Ref, RefOr, ResponseBuilder};
 use utoipa::{OpenApi as _, PartialSchema};
 
-const REFUSAL: &str = "Refusal";
+const ERROR_RESPONSE: &str = "Refusal";
 
 /// The document's metadata. The router adds the paths.
-pub(super) fn opening() -> OpenApi {
+pub(super) fn metadata() -> OpenApi {
     #[derive(utoipa::OpenApi)]
     #[openapi(
         info(
@@ -36,8 +36,8 @@ pub(super) fn opening() -> OpenApi {
             (name = "health", description = "Health probes and metrics"),
         )
     )]
-    struct Opening;
-    Opening::openapi()
+    struct Metadata;
+    Metadata::openapi()
 }
 
 /// Adds the error response and the authentication schemes that all routes share.
@@ -55,7 +55,7 @@ fn finish(mut api: OpenApi) -> OpenApi {
         .insert("Problem".to_owned(), Problem::schema());
     components
         .responses
-        .insert(REFUSAL.to_owned(), RefOr::T(rejection));
+        .insert(ERROR_RESPONSE.to_owned(), RefOr::T(rejection));
     components.add_security_scheme(
         "password",
         SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)),
@@ -83,7 +83,7 @@ fn finish(mut api: OpenApi) -> OpenApi {
             operation.summary = operation.summary.take().map(|text| text.replace('\n', " "));
             operation.responses.responses.insert(
                 "default".to_owned(),
-                RefOr::Ref(Ref::from_response_name(REFUSAL)),
+                RefOr::Ref(Ref::from_response_name(ERROR_RESPONSE)),
             );
         }
         // Axum's wildcard marker is not valid in OpenAPI.
@@ -131,7 +131,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_route_is_described_with_its_refusal() {
+    fn every_route_is_described_with_its_errors() {
         let api = finish(super::super::described_routes().to_openapi());
         let json = serde_json::to_value(&api).unwrap();
         assert!(

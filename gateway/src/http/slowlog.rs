@@ -90,8 +90,8 @@ pub(super) async fn list(
     ))
 }
 
-fn slow_of(told: Value) -> Result<Slow, PoolError> {
-    let mut fields: HashMap<String, Value> = answer::pairs(told)?.into_iter().collect();
+fn slow_of(reply: Value) -> Result<Slow, PoolError> {
+    let mut fields: HashMap<String, Value> = answer::pairs(reply)?.into_iter().collect();
     let mut take = |name: &str| fields.remove(name).ok_or(PoolError::Odd);
     let words = Vec::from_reply(take("command")?)?;
     let mut us = |name: &str| answer::integer(take(name)?);

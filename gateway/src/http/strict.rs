@@ -58,8 +58,8 @@ async fn check(
         .map_err(|error| ApiError::malformed(error.body_text()))?;
     if is_read {
         return match misspelling::find(&query, &declared) {
-            Some((name, meant)) => Err(ApiError::malformed(format!(
-                "unknown query parameter `{name}`; did you mean `{meant}`?"
+            Some((name, intended)) => Err(ApiError::malformed(format!(
+                "unknown query parameter `{name}`; did you mean `{intended}`?"
             ))),
             None => Ok(next.run(request).await),
         };
@@ -241,7 +241,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_reject_misspelled_parameters() {
-        for (uri, meant) in [
+        for (uri, intended) in [
             ("/v1/keys/k?namspace=3", "namespace"),
             ("/v1/keys/k?_=1&nmespce=3", "namespace"),
             ("/v1/keys/k?db=3", "namespace"),
@@ -257,7 +257,7 @@ mod tests {
             ("/v1/queues/q/jobs?status=dead", "state"),
             ("/v1/queues/q/jobs/1?wait=500", "wait_ms"),
         ] {
-            assert_rejects("get", uri, "", meant).await;
+            assert_rejects("get", uri, "", intended).await;
         }
         assert_eq!(send("head", "/v1/keys/k?namspace=3", "").await.0, 400);
     }

@@ -48,15 +48,15 @@ pub(super) async fn list(session: Session) -> Reply<Vec<String>> {
     responses((status = 200, description = "The user.", body = User))
 )]
 pub(super) async fn read(session: Session, Name(name): Name) -> Reply<User> {
-    let told = session.ask(&[&b"ACL"[..], b"GETUSER", &name]).await?;
-    if matches!(told, wire::Value::NullBulk | wire::Value::NullArray) {
+    let reply = session.ask(&[&b"ACL"[..], b"GETUSER", &name]).await?;
+    if matches!(reply, wire::Value::NullBulk | wire::Value::NullArray) {
         return Err(ApiError::not_found("user"));
     }
     let mut user = User {
         name: String::from_utf8_lossy(&name).into_owned(),
         ..User::default()
     };
-    for (field, value) in answer::pairs(told)? {
+    for (field, value) in answer::pairs(reply)? {
         match field.as_str() {
             "flags" => {
                 let flags = Vec::<String>::from_reply(value)?;
@@ -127,11 +127,11 @@ async fn set(
         .copied()
         .chain(rules.iter().map(String::as_str))
         .map(str::as_bytes);
-    let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name]
+    let args: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name]
         .into_iter()
         .chain(rules)
         .collect();
-    session.ask(&words).await?;
+    session.ask(&args).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -187,7 +187,7 @@ struct Page {
 
 impl Poller {
     async fn run(&self, mut from: Json) -> Result<Infallible, PoolError> {
-        let opening = format!(r#"{{"type":"event","subscription_id":"{}","#, self.id);
+        let prefix = format!(r#"{{"type":"event","subscription_id":"{}","#, self.id);
         loop {
             let offset = from
                 .as_str()
@@ -214,7 +214,7 @@ impl Poller {
             let messages = page
                 .events
                 .into_iter()
-                .map(|event| event.get().replacen('{', &opening, 1))
+                .map(|event| event.get().replacen('{', &prefix, 1))
                 .collect();
             self.sender
                 .send((self.id.clone(), Ok(messages)))

@@ -289,9 +289,9 @@ impl Partial {
     /// Resets the state for the next request. Keeps the allocation of `spans` unless it is
     /// unusually large.
     pub fn clear(&mut self) {
-        const SPANS_KEPT_MAX: usize = 1024;
+        const RETAINED_SPANS_MAX: usize = 1024;
         self.spans.clear();
-        self.spans.shrink_to(SPANS_KEPT_MAX);
+        self.spans.shrink_to(RETAINED_SPANS_MAX);
         self.at = 0;
         self.missing = 0;
         self.searched = 0;

@@ -1,14 +1,14 @@
 //! End-to-end tests: run the generator from a command line over real sockets and check its result
 //! file.
 
+/// Targets that return errors or wrong data, redirect or disconnect.
+mod errors;
 /// A scriptable RESP and memcached server that can store, stall, fail, redirect or disconnect.
 mod fake;
+/// Workload and pacing options, against a server that stores its data.
+mod options;
 /// Stalled targets, in open and closed loops.
 mod stall;
-/// Targets that return errors or wrong data, redirect or disconnect.
-mod trouble;
-/// Workload and pacing options, against a server that stores its data.
-mod ways;
 
 use clap::{Args, FromArgMatches};
 

@@ -368,9 +368,9 @@ fn connection_settings() {
         ] {
             fails(Client::new(&(env("URLS") + suffix)), "INVALID", detail);
         }
-        let stranger = Client::new(&env("URLS").replace("secret", "wrong"))?;
+        let unauthenticated = Client::new(&env("URLS").replace("secret", "wrong"))?;
         fails(
-            stranger
+            unauthenticated
                 .queue("q")
                 .work(WorkOptions::default(), |_| async { Err("unreachable") })
                 .await,
@@ -511,14 +511,14 @@ fn dropping_leaves_no_reply_or_lock() {
 #[test]
 fn loss_is_reported_while_a_renewal_hangs() {
     run(async |_| {
-        let patient = Client::with_options(
+        let long_retry = Client::with_options(
             &env("URLS"),
             Options {
                 timeout: LONG * 2,
                 ..Default::default()
             },
         )?;
-        let lock = patient.lock("cut", SHORT, None).await?;
+        let lock = long_retry.lock("cut", SHORT, None).await?;
         assert!(!lock.lost().is_set());
         control("freeze").await;
         lock.lost().wait().await;

@@ -9,7 +9,7 @@ use crate::health::{Problem, configuration_problems};
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
 use crate::target::{Login, TargetOptions};
-use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
+use crate::{EXIT_FAILED, Output, ToolError, ended, reply};
 use clap::{Args, Subcommand};
 use client::Endpoint;
 use serde_json::{Value, json};
@@ -189,7 +189,7 @@ impl Common {
         Ok(if self.print(&self.server()?.ask(&args)?, render) {
             0
         } else {
-            EXIT_WRONG
+            EXIT_FAILED
         })
     }
 
@@ -210,7 +210,7 @@ impl Common {
         Ok(if self.print(&report, status) {
             0
         } else {
-            EXIT_WRONG
+            EXIT_FAILED
         })
     }
 

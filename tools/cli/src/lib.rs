@@ -37,7 +37,7 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 /// The server returned an error or is unhealthy.
-const EXIT_WRONG: u8 = 1;
+const EXIT_FAILED: u8 = 1;
 /// Invalid command line.
 const EXIT_USAGE: u8 = 2;
 /// The connection failed.
@@ -87,7 +87,7 @@ impl ToolError {
         match self {
             ToolError::Usage(_) => EXIT_USAGE,
             ToolError::Unreachable(_) => EXIT_UNREACHABLE,
-            _ => EXIT_WRONG,
+            _ => EXIT_FAILED,
         }
     }
 }

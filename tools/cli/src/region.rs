@@ -4,7 +4,7 @@ use crate::cluster::{cell, items, table};
 use crate::coordination::failover::FailoverLink;
 use crate::link::WaitPolicy;
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
+use crate::{EXIT_FAILED, Output, ToolError, ended, reply};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use std::process::ExitCode;
@@ -287,7 +287,7 @@ fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
         .flat_map(|namespace| items(&namespace["links"]));
     let is_expelled = links.any(|link| link["state"] == "expelled");
     Ok(if is_expelled || is_suspended(&report) {
-        EXIT_WRONG
+        EXIT_FAILED
     } else {
         0
     })

@@ -7,7 +7,7 @@ use crate::histogram::Histogram;
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, ToolError, ended, reply, use_color};
+use crate::{EXIT_FAILED, Output, ToolError, ended, reply, use_color};
 use clap::Args;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -145,7 +145,7 @@ fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
         Output::Json => serde_json::to_string_pretty(&status).expect("plain fields") + "\n",
     };
     print!("{text}");
-    Ok(if status.healthy { 0 } else { EXIT_WRONG })
+    Ok(if status.healthy { 0 } else { EXIT_FAILED })
 }
 
 fn latency_of(reply: &wire::Value) -> Option<Latency> {

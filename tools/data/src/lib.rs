@@ -305,10 +305,10 @@ mod tests {
             bytes.extend_from_slice(&payload);
             bytes.resize(bytes.len().next_multiple_of(512), 0);
         }
-        let meant = bytes.len() as u64;
+        let intended = bytes.len() as u64;
         bytes.extend_from_slice(tail);
         put(&root.join("log").join(segment_name(id, seq)), &bytes);
-        meant
+        intended
     }
 
     /// Writes a two-core snapshot that contains everything before LSN `as_of` of generation 1. Its

@@ -21,7 +21,7 @@ mod text;
 
 use crate::link::WaitPolicy;
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, ToolError, ended, reply};
+use crate::{EXIT_FAILED, ToolError, ended, reply};
 use clap::{ArgGroup, Args};
 use confirm::{Danger, danger};
 use line::Request;
@@ -178,7 +178,7 @@ fn seconds(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn exit_code(succeeded: bool) -> u8 {
-    if succeeded { 0 } else { EXIT_WRONG }
+    if succeeded { 0 } else { EXIT_FAILED }
 }
 
 struct Client {

@@ -3,7 +3,7 @@
 
 use super::{Common, cell, items, table};
 use crate::format::bytes;
-use crate::{EXIT_WRONG, Output, ToolError, reply};
+use crate::{EXIT_FAILED, Output, ToolError, reply};
 use clap::Args;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl PlanOptions {
                 "corewheel: the plan was not completed: {}",
                 reply::harmless(error)
             );
-            Ok(EXIT_WRONG)
+            Ok(EXIT_FAILED)
         })
     }
 }

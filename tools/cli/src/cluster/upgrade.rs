@@ -2,7 +2,7 @@
 
 use super::sharding::confirm;
 use super::{Common, cell, items, table};
-use crate::{EXIT_WRONG, ToolError};
+use crate::{EXIT_FAILED, ToolError};
 use clap::Args;
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ impl UpgradeOptions {
         if self.dry_run || !self.yes {
             let preview = server.ask(&["FINALIZE-UPGRADE", "DRYRUN"])?;
             if !self.common.print(&preview, render) {
-                return Ok(EXIT_WRONG);
+                return Ok(EXIT_FAILED);
             }
             if self.dry_run || is_final(&preview) {
                 return Ok(0);

@@ -11,7 +11,7 @@ mod regions;
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, ToolError, ended, reply, use_color};
+use crate::{EXIT_FAILED, Output, ToolError, ended, reply, use_color};
 use checks::{Finding, Verdict, examine};
 use clap::Args;
 use facts::Facts;
@@ -97,7 +97,7 @@ fn execute(options: &DoctorOptions) -> Result<u8, ToolError> {
         .findings
         .iter()
         .any(|finding| finding.verdict == Verdict::Bad);
-    Ok(if is_bad { EXIT_WRONG } else { 0 })
+    Ok(if is_bad { EXIT_FAILED } else { 0 })
 }
 
 /// Collects the files of a support bundle.

@@ -9,7 +9,7 @@ use crate::coordination::{BLOCK_MAX, unexpected_reply};
 use crate::link::WaitPolicy;
 use crate::machine::Remote;
 use crate::request::Request;
-use crate::{EXIT_WRONG, ToolError, ended, reply};
+use crate::{EXIT_FAILED, ToolError, ended, reply};
 use clap::{Args, Subcommand};
 use options::{Add, Get, InState, JobId, Queue, Queues, Schedule, ScheduleName};
 use payload::{print, read_payload};
@@ -155,7 +155,7 @@ fn get(args: &Get, link: &mut FailoverLink) -> Outcome {
             .ok_or_else(|| ToolError::Refused("no such job".to_owned()))?;
         match state.as_str() {
             "delayed" | "ready" | "active" if args.wait => {}
-            "dead" | "cancelled" if args.wait => return print(&job).map(|()| EXIT_WRONG),
+            "dead" | "cancelled" if args.wait => return print(&job).map(|()| EXIT_FAILED),
             _ => return print(&job).map(|()| 0),
         }
     }

@@ -6,7 +6,7 @@ mod source;
 
 use crate::request::Request;
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, ToolError, ended};
+use crate::{EXIT_FAILED, ToolError, ended};
 use clap::{Args, Subcommand, ValueEnum};
 use server::Server;
 use source::Source;
@@ -343,7 +343,7 @@ pub fn run(options: MachineOptions) -> ExitCode {
 
 fn validate(file: &std::path::Path, is_strict: bool) -> Result<u8, ToolError> {
     if Source::load(file)?.has_warnings && is_strict {
-        return Ok(EXIT_WRONG);
+        return Ok(EXIT_FAILED);
     }
     println!("{}: valid", file.display());
     Ok(0)

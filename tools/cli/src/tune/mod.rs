@@ -9,7 +9,7 @@ mod tuners;
 pub(crate) use tuners::ServerProfile;
 
 use crate::host::Host;
-use crate::{EXIT_WRONG, Output, ToolError, ended};
+use crate::{EXIT_FAILED, Output, ToolError, ended};
 use clap::{Args, Subcommand};
 use record::{Change, Record};
 use serde::Serialize;
@@ -125,7 +125,7 @@ fn execute(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError>
                 );
                 code
             }
-            What::Verify if needs_changes => EXIT_WRONG,
+            What::Verify if needs_changes => EXIT_FAILED,
             _ => 0,
         };
         write_output(
@@ -144,7 +144,7 @@ fn execute(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError>
     )?;
     match what {
         What::Apply if needs_changes => apply(&host, &results, out),
-        What::Verify if needs_changes => Ok(EXIT_WRONG),
+        What::Verify if needs_changes => Ok(EXIT_FAILED),
         What::Plan if needs_changes => {
             write_output(
                 out,
@@ -269,7 +269,7 @@ fn apply(host: &Host, results: &[TunerResult], out: &mut impl Write) -> Result<u
              to undo.\n"
         ),
     )?;
-    Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
+    Ok(if failures.is_empty() { 0 } else { EXIT_FAILED })
 }
 
 /// Writes as many settings as possible. Returns the paths that failed.
@@ -300,7 +300,7 @@ fn set_all<'a>(
 fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, ToolError> {
     let mut record = Record::load(host)?;
     let is_chosen = |change: &Change| chosen.iter().any(|tuner| tuner.name == change.matter);
-    let (changes, mut kept): (Vec<Change>, Vec<Change>) =
+    let (changes, mut retained): (Vec<Change>, Vec<Change>) =
         record.changes().iter().cloned().partition(is_chosen);
     if changes.is_empty() {
         write_output(out, "Nothing was changed by `corewheel tune apply`.\n")?;
@@ -330,7 +330,7 @@ fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, To
             .map(|change| (change.path.as_str(), change.before.as_str())),
         out,
     )?;
-    kept.extend(
+    retained.extend(
         changes
             .iter()
             .filter(|change| failures.contains(&change.path.as_str()))
@@ -340,8 +340,8 @@ fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, To
         out,
         format!("{} settings restored.\n", ours.len() - failures.len()),
     )?;
-    record.retain(kept)?;
-    Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
+    record.retain(retained)?;
+    Ok(if failures.is_empty() { 0 } else { EXIT_FAILED })
 }
 
 #[cfg(test)]
@@ -485,7 +485,7 @@ mod tests {
                 && plan.contains("Nothing was changed."),
             "{plan}"
         );
-        assert_eq!(fake.run(What::Verify, &[]).0, EXIT_WRONG);
+        assert_eq!(fake.run(What::Verify, &[]).0, EXIT_FAILED);
         for (path, before, _) in changed {
             assert_eq!(
                 fake.read(path),
@@ -582,7 +582,7 @@ mod tests {
     fn json_output_shows_state_after_apply() {
         let fake = bare_metal("programs");
         for (what, code, state) in [
-            (What::Verify, EXIT_WRONG, "wanting"),
+            (What::Verify, EXIT_FAILED, "wanting"),
             (What::Apply, 0, "good"),
             (What::Verify, 0, "good"),
         ] {

@@ -12,7 +12,7 @@
 mod gap;
 mod retention;
 
-use super::catalog::{Catalog, FileKind, Kept, catalog_names, node_text};
+use super::catalog::{Catalog, FileKind, StoredFile, catalog_names, node_text};
 use super::collect::{Capture, Scope, Source};
 use super::history::{catalogs, unneeded};
 use super::object::checksum;
@@ -214,7 +214,7 @@ impl ArchiveBackup {
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
         let (mut capture, _) = retention.capture(&Scope {
-            kept: true,
+            includes_retained: true,
             ..Scope::default()
         })?;
         if let Some(warning) = watermark::separate_from_clones(&mut capture, &known)? {
@@ -236,14 +236,15 @@ impl ArchiveBackup {
         );
         for file in &capture.files {
             let crc32c = checksum_of(file)?;
-            let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
-                Some(kept) => Kept {
+            let stored_file = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c))
+            {
+                Some(stored_file) => StoredFile {
                     name: file.name.clone(),
-                    ..(*kept).clone()
+                    ..(*stored_file).clone()
                 },
                 None => store_file(store, &catalog, file, crc32c)?,
             };
-            catalog.files.push(kept);
+            catalog.files.push(stored_file);
         }
         watermark::advance(&capture, &catalog)?;
         lock.confirm()?;
@@ -258,7 +259,7 @@ impl ArchiveBackup {
 
     fn scope(&self) -> Scope {
         Scope {
-            kept: true,
+            includes_retained: true,
             known: self.known.clone(),
             snapshot: self.snapshot,
             ..Scope::default()
@@ -275,14 +276,19 @@ impl ArchiveBackup {
             .iter()
             .filter(|file| !file.name.starts_with("snap/"))
         {
-            let before = catalog.files.iter().position(|kept| kept.name == file.name);
+            let before = catalog
+                .files
+                .iter()
+                .position(|stored_file| stored_file.name == file.name);
             if before.is_some_and(|index| catalog.files[index].bytes == file.bytes) {
                 continue;
             }
-            let kept = store_file(store, &catalog, file, checksum(&file.path, file.bytes)?)?;
+            let stored_file = store_file(store, &catalog, file, checksum(&file.path, file.bytes)?)?;
             match before {
-                Some(index) => replaced.push(std::mem::replace(&mut catalog.files[index], kept)),
-                None => catalog.files.push(kept),
+                Some(index) => {
+                    replaced.push(std::mem::replace(&mut catalog.files[index], stored_file))
+                }
+                None => catalog.files.push(stored_file),
             }
         }
         catalog.clock_ms = catalog.clock_ms.max(capture.clock_ms);
@@ -290,11 +296,11 @@ impl ArchiveBackup {
         lock.confirm()?;
         catalog.commit(store)?;
         // Objects created by other backups are left to `unneeded`.
-        for kept in replaced
+        for stored_file in replaced
             .iter()
-            .filter(|kept| kept.object.starts_with(&catalog.id))
+            .filter(|stored_file| stored_file.object.starts_with(&catalog.id))
         {
-            store.delete(&catalog.place(kept))?;
+            store.delete(&catalog.place(stored_file))?;
         }
         self.known = finished(&catalog.files);
         self.catalog = catalog;
@@ -309,7 +315,7 @@ fn store_file(
     catalog: &Catalog,
     file: &Source,
     crc32c: u32,
-) -> Result<Kept, ToolError> {
+) -> Result<StoredFile, ToolError> {
     let object = format!("{}/{}-{}.zst", catalog.id, file.name, file.bytes);
     put_as(
         store,
@@ -323,7 +329,7 @@ fn store_file(
 
 /// The files that can no longer change: all except the last non-empty segment of each active WAL
 /// and those after it.
-fn finished(files: &[Kept]) -> BTreeSet<String> {
+fn finished(files: &[StoredFile]) -> BTreeSet<String> {
     let mut open: BTreeMap<StreamId, u64> = BTreeMap::new();
     for file in files {
         if let Some(FileKind::Segment(stream, seq)) = file.file_kind() {
@@ -334,7 +340,7 @@ fn finished(files: &[Kept]) -> BTreeSet<String> {
         }
     }
     let newest = open.keys().map(|stream| stream.generation).max();
-    let raft_segment = |file: &Kept| {
+    let raft_segment = |file: &StoredFile| {
         if let Some(FileKind::RaftSegment(number)) = file.file_kind() {
             Some(number)
         } else {
@@ -342,7 +348,7 @@ fn finished(files: &[Kept]) -> BTreeSet<String> {
         }
     };
     let last_raft_segment = files.iter().filter_map(raft_segment).max();
-    let is_open = |file: &&Kept| match file.file_kind() {
+    let is_open = |file: &&StoredFile| match file.file_kind() {
         Some(FileKind::Segment(stream, seq)) => {
             Some(stream.generation) == newest && seq >= open[&stream]
         }

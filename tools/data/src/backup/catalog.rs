@@ -31,12 +31,12 @@ pub(crate) struct Catalog {
     pub(crate) clock_ms: u64,
     /// Whether it needs no other backup's objects.
     pub(crate) full: bool,
-    pub(crate) files: Vec<Kept>,
+    pub(crate) files: Vec<StoredFile>,
 }
 
 /// A backed-up file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct StoredFile {
     /// The path relative to the data directory.
     pub(crate) name: String,
     /// The length of the valid prefix, which `crc32c` covers.
@@ -62,7 +62,7 @@ pub(crate) enum FileKind {
     InstalledSnapshot,
 }
 
-impl Kept {
+impl StoredFile {
     /// The file's type, or `None` if this version does not recognize it.
     pub(crate) fn file_kind(&self) -> Option<FileKind> {
         FileKind::of(&self.name)
@@ -121,8 +121,8 @@ impl Catalog {
     }
 
     /// The full name of a file's object in the store.
-    pub(crate) fn place(&self, kept: &Kept) -> String {
-        format!("{}/{}", self.node, kept.object)
+    pub(crate) fn place(&self, stored_file: &StoredFile) -> String {
+        format!("{}/{}", self.node, stored_file.object)
     }
 
     /// The total size of the files, and of their compressed objects.
@@ -248,8 +248,8 @@ pub(crate) fn node_text(node: NodeId) -> String {
 mod tests {
     use super::*;
 
-    fn kept(name: &str) -> Kept {
-        Kept {
+    fn stored_file(name: &str) -> StoredFile {
+        StoredFile {
             name: name.into(),
             bytes: 4096,
             crc32c: 7,
@@ -263,10 +263,10 @@ mod tests {
     fn catalog_round_trips_and_detects_any_corruption() {
         let mut catalog = Catalog::new(NodeId([0xAB; 16]), 1_795_280_112_123, 17, true);
         catalog.files = vec![
-            kept("node"),
-            kept("log/g00000001.open"),
-            kept("log/g00000001-c0002-00000003.log"),
-            kept("snap/00000004/manifest"),
+            stored_file("node"),
+            stored_file("log/g00000001.open"),
+            stored_file("log/g00000001-c0002-00000003.log"),
+            stored_file("snap/00000004/manifest"),
         ];
         let text = catalog.to_text();
         assert_eq!(Catalog::of_text(&text), Ok(catalog.clone()));
@@ -295,10 +295,10 @@ mod tests {
             "snap/00000001/other",
             "snap/1/manifest",
         ] {
-            catalog.files = vec![kept(name)];
+            catalog.files = vec![stored_file(name)];
             assert!(Catalog::of_text(&catalog.to_text()).is_err(), "{name}");
         }
-        let mut outside = kept("node");
+        let mut outside = stored_file("node");
         outside.object = "../../node".into();
         catalog.files = vec![outside];
         assert!(Catalog::of_text(&catalog.to_text()).is_err());
@@ -307,7 +307,7 @@ mod tests {
             core: 2,
         };
         assert_eq!(
-            kept("log/g00000001-c0002-00000003.log").file_kind(),
+            stored_file("log/g00000001-c0002-00000003.log").file_kind(),
             Some(FileKind::Segment(stream, 3))
         );
     }

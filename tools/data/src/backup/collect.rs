@@ -64,7 +64,7 @@ pub(crate) struct Capture {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scope {
     /// Include obsolete segments retained for the archive.
-    pub(crate) kept: bool,
+    pub(crate) includes_retained: bool,
     /// Files to omit, by relative path. Omitted segments must be a prefix of their WAL.
     pub(crate) known: BTreeSet<String>,
     /// The snapshot that the caller already has.
@@ -218,7 +218,7 @@ impl Capture {
         let plain: BTreeSet<&str> = listed
             .iter()
             .map(|name| {
-                if scope.kept {
+                if scope.includes_retained {
                     name.trim_end_matches(KEPT)
                 } else {
                     name
@@ -231,11 +231,11 @@ impl Capture {
             if (segment_of(name).is_some() || opening_generation(name).is_some()) && !is_known {
                 // A missing file was compacted and is not needed, unless it has just been renamed
                 // for the archive.
-                if !self.add(directory, &name_in, &name_in)? && scope.kept {
-                    let waits = kept(Path::new(&name_in));
+                if !self.add(directory, &name_in, &name_in)? && scope.includes_retained {
+                    let retained = kept(Path::new(&name_in));
                     self.add(
                         directory,
-                        waits.to_str().expect("the name is ASCII"),
+                        retained.to_str().expect("the name is ASCII"),
                         &name_in,
                     )?;
                 }

@@ -1,7 +1,7 @@
 //! Selects the backup for a restore point, combines it with earlier backups, and applies retention
 //! rules.
 
-use super::catalog::{Catalog, FileKind, Kept, catalog_names};
+use super::catalog::{Catalog, FileKind, StoredFile, catalog_names};
 use super::restore_point::Wanted;
 use super::store::{Store, is_in_backup};
 use crate::ToolError;
@@ -71,8 +71,8 @@ pub(crate) fn choose<'a>(
 }
 
 /// The files of `base`, plus the files since compacted from earlier backups of the same history.
-pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Kept> {
-    let mut files: BTreeMap<String, Kept> = base
+pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, StoredFile> {
+    let mut files: BTreeMap<String, StoredFile> = base
         .files
         .iter()
         .map(|file| (file.name.clone(), file.clone()))
@@ -103,7 +103,7 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
         return false;
     }
     let generation_manifests = |catalog: &Catalog| -> BTreeMap<Generation, u32> {
-        let manifest = |file: &Kept| match file.file_kind() {
+        let manifest = |file: &StoredFile| match file.file_kind() {
             Some(FileKind::Opening(generation)) => Some((generation, file.crc32c)),
             _ => None,
         };
@@ -116,8 +116,10 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
 }
 
 /// The segments of each WAL.
-pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTreeMap<u64, &Kept>> {
-    let mut streams: BTreeMap<StreamId, BTreeMap<u64, &Kept>> = BTreeMap::new();
+pub(crate) fn streams(
+    files: &BTreeMap<String, StoredFile>,
+) -> BTreeMap<StreamId, BTreeMap<u64, &StoredFile>> {
+    let mut streams: BTreeMap<StreamId, BTreeMap<u64, &StoredFile>> = BTreeMap::new();
     for file in files.values() {
         if let Some(FileKind::Segment(stream, seq)) = file.file_kind() {
             streams.entry(stream).or_default().insert(seq, file);
@@ -186,7 +188,7 @@ mod tests {
 
     fn catalog(created_ms: u64, files: &[(&str, u64, u32)]) -> Catalog {
         let mut catalog = Catalog::new(NodeId([7; 16]), created_ms, created_ms, false);
-        let kept = |(name, bytes, crc32c): &(&str, u64, u32)| Kept {
+        let stored_file = |(name, bytes, crc32c): &(&str, u64, u32)| StoredFile {
             name: (*name).into(),
             bytes: *bytes,
             crc32c: *crc32c,
@@ -194,7 +196,7 @@ mod tests {
             stored_bytes: 1,
             stored_crc32c: 1,
         };
-        let files = files.iter().map(kept).collect();
+        let files = files.iter().map(stored_file).collect();
         catalog.files = files;
         catalog
     }

@@ -22,7 +22,7 @@ use super::progress::Progress;
 use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use base::clock::timestamp;
-use catalog::{Catalog, Kept, linked_segment, node_text};
+use catalog::{Catalog, StoredFile, linked_segment, node_text};
 use clap::{Args, Subcommand};
 use collect::{Capture, Scope, Source};
 use config::args::{human_bytes, read_given_keys};
@@ -217,22 +217,22 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     for file in &capture.files {
         let crc32c = checksum_of(file)?;
         bar.add(file.bytes);
-        let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
-            Some(kept) => {
+        let stored_file = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
+            Some(stored_file) => {
                 bar.add(file.bytes);
-                Kept {
+                StoredFile {
                     name: file.name.clone(),
-                    ..(*kept).clone()
+                    ..(*stored_file).clone()
                 }
             }
             None => {
-                let kept = put(&store, &catalog, file, crc32c, &mut bar)?;
+                let stored_file = put(&store, &catalog, file, crc32c, &mut bar)?;
                 packed += 1;
-                packed_bytes += kept.stored_bytes;
-                kept
+                packed_bytes += stored_file.stored_bytes;
+                stored_file
             }
         };
-        catalog.files.push(kept);
+        catalog.files.push(stored_file);
     }
     watermark::advance(&capture, &catalog)?;
     lock.confirm()?;
@@ -268,7 +268,7 @@ fn put(
     file: &Source,
     crc32c: u32,
     bar: &mut Progress,
-) -> Result<Kept, ToolError> {
+) -> Result<StoredFile, ToolError> {
     let object = format!("{}/{}.zst", catalog.id, file.name);
     put_as(store, catalog, file, crc32c, object, bar)
 }
@@ -281,8 +281,8 @@ pub(super) fn put_as(
     crc32c: u32,
     object: String,
     bar: &mut Progress,
-) -> Result<Kept, ToolError> {
-    let mut kept = Kept {
+) -> Result<StoredFile, ToolError> {
+    let mut stored_file = StoredFile {
         name: file.name.clone(),
         bytes: file.bytes,
         crc32c,
@@ -290,8 +290,8 @@ pub(super) fn put_as(
         stored_bytes: 0,
         stored_crc32c: 0,
     };
-    pack(&file.path, store, &catalog.node, &mut kept, bar)?;
-    Ok(kept)
+    pack(&file.path, store, &catalog.node, &mut stored_file, bar)?;
+    Ok(stored_file)
 }
 
 /// A spill segment is not read, because its name has the checksum. Copying it verifies that.
@@ -315,7 +315,7 @@ fn shared_name(path: &str) -> &str {
 pub(super) fn stored_files<'a>(
     known: &'a [Catalog],
     node: &str,
-) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
+) -> BTreeMap<(&'a str, u64, u32), &'a StoredFile> {
     let files = known
         .iter()
         .filter(|catalog| catalog.node == node)

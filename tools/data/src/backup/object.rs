@@ -1,6 +1,6 @@
 //! Compresses files into store objects and back, verifying the sizes and checksums in the catalog.
 
-use super::catalog::{Kept, linked_segment};
+use super::catalog::{StoredFile, linked_segment};
 use super::store::Store;
 use super::wal_reader::read_full;
 use crate::ToolError;
@@ -31,18 +31,18 @@ pub(crate) fn pack(
     path: &Path,
     store: &Store,
     folder: &str,
-    kept: &mut Kept,
+    entry: &mut StoredFile,
     bar: &mut Progress,
 ) -> Result<(), ToolError> {
-    let name = format!("{folder}/{}", kept.object);
+    let name = format!("{folder}/{}", entry.object);
     let place = store.place(&name);
     let to_error = || ToolError::step(format!("cannot write {}", place));
     // Incompressible data grows slightly.
-    let bytes_max = kept.bytes + kept.bytes / 64 + CHUNK_BYTES as u64;
+    let bytes_max = entry.bytes + entry.bytes / 64 + CHUNK_BYTES as u64;
     let (crc, stored) = store.write(&name, bytes_max, |into| {
         let mut encoder = zstd::Encoder::new(Measured::new(into), LEVEL).map_err(to_error())?;
         let mut crc = 0;
-        each_chunk(path, kept.bytes, |chunk| {
+        each_chunk(path, entry.bytes, |chunk| {
             crc = crc32c::crc32c_append(crc, chunk);
             bar.add(chunk.len() as u64);
             encoder.write_all(chunk).map_err(to_error())
@@ -54,18 +54,18 @@ pub(crate) fn pack(
         } = encoder.finish().map_err(to_error())?;
         Ok((crc, (bytes, stored_crc)))
     })?;
-    if crc != kept.crc32c && linked_segment(&kept.name).is_some() {
+    if crc != entry.crc32c && linked_segment(&entry.name).is_some() {
         return Err(ToolError::new(format!(
             "{} is damaged: checksum mismatch; stop the server and run `corewheel check`",
-            kept.name
+            entry.name
         )));
-    } else if crc != kept.crc32c {
+    } else if crc != entry.crc32c {
         return Err(ToolError::new(format!(
             "{} was modified by another program during the backup",
             path.display()
         )));
     }
-    (kept.stored_bytes, kept.stored_crc32c) = stored;
+    (entry.stored_bytes, entry.stored_crc32c) = stored;
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn pack(
 pub(crate) fn unpack(
     store: &Store,
     name: &str,
-    kept: &Kept,
+    entry: &StoredFile,
     into: &mut dyn Write,
     target: &Path,
     bar: &mut Progress,
@@ -83,7 +83,7 @@ pub(crate) fn unpack(
     let refused = |why: &str| ToolError::new(format!("{} is damaged: {why}", place));
     let (object, has_grown) = match store.read(name) {
         Ok(object) => (object, false),
-        Err(error) => (read_grown(store, name, kept).ok_or(error)?, true),
+        Err(error) => (read_grown(store, name, entry).ok_or(error)?, true),
     };
     let mut stored = Measured::new(object);
     let mut crc = 0;
@@ -92,14 +92,14 @@ pub(crate) fn unpack(
         let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
         let mut decoder = zstd::Decoder::new(&mut stored)
             .map_err(to_error)?
-            .take(if has_grown { kept.bytes } else { u64::MAX });
+            .take(if has_grown { entry.bytes } else { u64::MAX });
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let count = read_full(&mut decoder, &mut chunk).map_err(to_error)?;
             crc = crc32c::crc32c_append(crc, &chunk[..count]);
             bytes += count as u64;
             bar.add(count as u64);
-            if bytes > kept.bytes {
+            if bytes > entry.bytes {
                 return Err(refused("it is larger than the catalog says"));
             }
             into.write_all(&chunk[..count])
@@ -115,25 +115,30 @@ pub(crate) fn unpack(
     decode()?;
     io::copy(&mut stored, &mut io::sink())
         .map_err(ToolError::step(format!("cannot read {}", place)))?;
-    if !has_grown && (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
+    if !has_grown && (stored.bytes, stored.crc) != (entry.stored_bytes, entry.stored_crc32c) {
         return Err(refused("checksum mismatch"));
     }
-    if (bytes, crc) != (kept.bytes, kept.crc32c) {
+    if (bytes, crc) != (entry.bytes, entry.crc32c) {
         return Err(refused("checksum mismatch after decompression"));
     }
     Ok(())
 }
 
 /// Copies an object to another store. A damaged one does not appear there.
-pub(crate) fn transfer(from: &Store, to: &Store, name: &str, kept: &Kept) -> Result<(), ToolError> {
-    let mut stored = Measured::new(from.read(name)?.take(kept.stored_bytes.saturating_add(1)));
-    to.write(name, kept.stored_bytes.saturating_add(1), |into| {
+pub(crate) fn transfer(
+    from: &Store,
+    to: &Store,
+    name: &str,
+    entry: &StoredFile,
+) -> Result<(), ToolError> {
+    let mut stored = Measured::new(from.read(name)?.take(entry.stored_bytes.saturating_add(1)));
+    to.write(name, entry.stored_bytes.saturating_add(1), |into| {
         io::copy(
             &mut io::BufReader::with_capacity(CHUNK_BYTES, &mut stored),
             into,
         )
         .map_err(ToolError::step(format!("cannot copy {name}")))?;
-        let is_intact = (stored.bytes, stored.crc) == (kept.stored_bytes, kept.stored_crc32c);
+        let is_intact = (stored.bytes, stored.crc) == (entry.stored_bytes, entry.stored_crc32c);
         if is_intact {
             Ok(())
         } else {
@@ -147,9 +152,9 @@ pub(crate) fn transfer(from: &Store, to: &Store, name: &str, kept: &Kept) -> Res
 
 /// Opens the longer copy, `FILE-BYTES.zst`, with which an archiving server has replaced an object
 /// since its catalog was read.
-fn read_grown(store: &Store, name: &str, kept: &Kept) -> Option<Box<dyn Read>> {
+fn read_grown(store: &Store, name: &str, entry: &StoredFile) -> Option<Box<dyn Read>> {
     let file = name
-        .strip_suffix(&format!("{}.zst", kept.bytes))
+        .strip_suffix(&format!("{}.zst", entry.bytes))
         .filter(|file| file.ends_with('-'))?;
     let is_longer = |name: &str| {
         Some(
@@ -157,7 +162,7 @@ fn read_grown(store: &Store, name: &str, kept: &Kept) -> Option<Box<dyn Read>> {
                 .strip_suffix(".zst")?
                 .parse::<u64>()
                 .ok()?
-                > kept.bytes,
+                > entry.bytes,
         )
     };
     let read = || {
@@ -257,7 +262,7 @@ mod tests {
             .collect();
         fs::write(&source, &data).unwrap();
         let bytes = data.len() as u64 - 1000;
-        let mut kept = Kept {
+        let mut entry = StoredFile {
             name: "node".into(),
             bytes,
             crc32c: checksum(&source, bytes).unwrap(),
@@ -266,12 +271,12 @@ mod tests {
             stored_crc32c: 0,
         };
         let mut bar = Progress::of_bytes("test", bytes);
-        pack(&source, &store, "n", &mut kept, &mut bar).unwrap();
+        pack(&source, &store, "n", &mut entry, &mut bar).unwrap();
         let mut unpacked = |into: &mut Vec<u8>| {
             unpack(
                 &store,
                 "n/id/node.zst",
-                &kept,
+                &entry,
                 into,
                 Path::new("memory"),
                 &mut bar,
@@ -282,7 +287,7 @@ mod tests {
         assert_eq!(whole, data[..bytes as usize]);
         let place = folder.path().join("n/id/node.zst");
         let stored = fs::read(&place).unwrap();
-        assert!(stored.len() as u64 == kept.stored_bytes && stored.len() < data.len());
+        assert!(stored.len() as u64 == entry.stored_bytes && stored.len() < data.len());
         for at in (0..stored.len()).step_by(97) {
             let mut changed = stored.clone();
             changed[at] ^= 0x10;

@@ -28,27 +28,27 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
         return Ok(());
     }
     let manifests = manifests(&store)?;
-    let mut kept = BTreeSet::new();
+    let mut retained = BTreeSet::new();
     for group in groups {
         let catalogs = prune_store(
             &Store::open(&group_store(from, &group))?,
             keep,
             &parts_in(&group, &manifests),
         )?;
-        kept.extend(
+        retained.extend(
             catalogs
                 .into_iter()
                 .map(|catalog| (group.clone(), catalog.id)),
         );
     }
-    let (whole, broken): (Vec<_>, Vec<_>) = manifests
+    let (complete, broken): (Vec<_>, Vec<_>) = manifests
         .iter()
-        .partition(|(_, each)| each.groups.iter().all(|part| kept.contains(part)));
+        .partition(|(_, each)| each.groups.iter().all(|part| retained.contains(part)));
     for (id, _) in broken {
         store.delete(&format!("cluster/{id}.json"))?;
         println!("{id:<20}deleted");
     }
-    eprintln!("{} cluster backups kept", whole.len());
+    eprintln!("{} cluster backups kept", complete.len());
     Ok(())
 }
 
@@ -84,7 +84,7 @@ fn prune_store(
 ) -> Result<Vec<Catalog>, ToolError> {
     let lock = store.wait_for_lock()?;
     let now = now_ms();
-    let mut kept = Vec::new();
+    let mut retained = Vec::new();
     let mut old = Vec::new();
     let mut later_by_node = BTreeMap::<String, usize>::new();
     let mut later_by_cluster = BTreeMap::<u64, usize>::new();
@@ -95,12 +95,12 @@ fn prune_store(
         let of_cluster = parts
             .get(&catalog.id)
             .map(|forked_ms| later_by_cluster.entry(*forked_ms).or_default());
-        let mut is_kept = false;
+        let mut is_retained = false;
         for later in [of_node].into_iter().chain(of_cluster) {
-            is_kept |= keep.keeps(&catalog, *later, now);
+            is_retained |= keep.keeps(&catalog, *later, now);
             *later += 1;
         }
-        if is_kept { &mut kept } else { &mut old }.push(catalog);
+        if is_retained { &mut retained } else { &mut old }.push(catalog);
     }
     lock.confirm()?;
     // Deleting its catalog removes a backup. Objects shared with other backups remain.
@@ -110,6 +110,6 @@ fn prune_store(
     }
     store.tidy()?;
     lock.confirm()?;
-    remove(store, &unneeded(store, &kept)?)?;
-    Ok(kept)
+    remove(store, &unneeded(store, &retained)?)?;
+    Ok(retained)
 }

@@ -6,7 +6,7 @@
 mod cluster;
 mod member;
 
-use super::catalog::{Catalog, FileKind, Kept};
+use super::catalog::{Catalog, FileKind, StoredFile};
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
 use super::object::unpack;
@@ -262,7 +262,7 @@ struct Target<'a> {
     store: &'a Store,
     keys: Keyring,
     base: &'a Catalog,
-    files: BTreeMap<String, Kept>,
+    files: BTreeMap<String, StoredFile>,
     directory: DataDir,
     counters: Counters,
 }
@@ -277,7 +277,7 @@ struct Picked<'a> {
     snapshot: Option<Manifest>,
     /// The first required LSN and the segments of each WAL.
     streams: BTreeMap<StreamId, (Lsn, Vec<u64>)>,
-    files: Vec<&'a Kept>,
+    files: Vec<&'a StoredFile>,
 }
 
 impl Target<'_> {
@@ -392,15 +392,15 @@ impl Target<'_> {
 
     /// Reads a small file into memory.
     fn load(&self, name: &str) -> Result<Vec<u8>, ToolError> {
-        let kept = self
+        let stored_file = self
             .files
             .get(name)
             .ok_or_else(|| ToolError::new(format!("backup {} has no {name}", self.base.id)))?;
         let mut bytes = Vec::new();
         unpack(
             self.store,
-            &self.base.place(kept),
-            kept,
+            &self.base.place(stored_file),
+            stored_file,
             &mut bytes,
             Path::new("memory"),
             &mut Progress::hidden(),
@@ -451,7 +451,7 @@ impl Target<'_> {
         let generation = generations.max().ok_or_else(nothing)?;
         generation_manifests.retain(|other, _| other.0 <= generation.0 + 1);
         let streams = self.needed(generation, snapshot.as_ref(), &generation_manifests)?;
-        let is_needed = |file: &&Kept| match file.file_kind() {
+        let is_needed = |file: &&StoredFile| match file.file_kind() {
             Some(FileKind::Segment(stream, seq)) => streams
                 .get(&stream)
                 .is_some_and(|(_, segments)| segments.contains(&seq)),
@@ -564,8 +564,8 @@ impl Target<'_> {
     }
 
     /// Fails if one of these fetched files is encrypted with a key that was not given.
-    fn check_keys(&self, files: &[&Kept]) -> Result<(), ToolError> {
-        let header = |file: &&Kept| {
+    fn check_keys(&self, files: &[&StoredFile]) -> Result<(), ToolError> {
+        let header = |file: &&StoredFile| {
             SegmentHeader::read(&read_front(&self.directory.root().join(&file.name)).ok()?).ok()
         };
         match files
@@ -582,16 +582,16 @@ impl Target<'_> {
     }
 
     /// Copies a file into the directory.
-    fn fetch(&self, kept: &Kept, bar: &mut Progress) -> Result<(), ToolError> {
-        let path = self.directory.root().join(&kept.name);
+    fn fetch(&self, stored_file: &StoredFile, bar: &mut Progress) -> Result<(), ToolError> {
+        let path = self.directory.root().join(&stored_file.name);
         let folder = path.parent().expect("a file is in a directory");
         let to_error = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
         create_private_dir(folder).map_err(to_error("create the directory for"))?;
         let mut file = create_private(&path).map_err(to_error("create"))?;
         unpack(
             self.store,
-            &self.base.place(kept),
-            kept,
+            &self.base.place(stored_file),
+            stored_file,
             &mut file,
             &path,
             bar,
@@ -613,7 +613,8 @@ impl Target<'_> {
         let mut last = Vec::new();
         let mut starts = Vec::new();
         let mut count = 0;
-        let is_segment = |file: &&&Kept| matches!(file.file_kind(), Some(FileKind::Segment(..)));
+        let is_segment =
+            |file: &&&StoredFile| matches!(file.file_kind(), Some(FileKind::Segment(..)));
         let mut bar = Progress::of_bytes(
             "read",
             picked
@@ -770,7 +771,7 @@ fn exceeds_plan(snapshot: &Manifest, plan: &Plan) -> bool {
 }
 
 /// The last run of consecutive segment numbers.
-fn contiguous(segments: &BTreeMap<u64, &Kept>) -> Vec<u64> {
+fn contiguous(segments: &BTreeMap<u64, &StoredFile>) -> Vec<u64> {
     let numbers: Vec<u64> = segments.keys().copied().collect();
     let gap = numbers.windows(2).rposition(|pair| pair[1] != pair[0] + 1);
     numbers[gap.map_or(0, |at| at + 1)..].to_vec()

@@ -1,6 +1,6 @@
 //! `corewheel backup verify`.
 
-use super::catalog::{Catalog, Kept, catalog_names};
+use super::catalog::{Catalog, StoredFile, catalog_names};
 use super::cluster::{self, Manifest};
 use super::list::{Parts, Summary};
 use super::object::unpack;
@@ -114,7 +114,7 @@ fn check(
     }
     // An object shared by several backups is read once for each distinct set of sizes and checksums
     // that they record.
-    let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
+    let mut objects: BTreeMap<(String, u64, u32, u64, u32), &StoredFile> = BTreeMap::new();
     for catalog in &catalogs {
         for file in &catalog.files {
             objects.insert(

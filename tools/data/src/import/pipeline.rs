@@ -82,9 +82,9 @@ impl Pipeline {
         replace: bool,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
-        let anew: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", code];
+        let replacing: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", code];
         let once: [&[u8]; 3] = [b"FUNCTION", b"LOAD", code];
-        put_request(&mut self.buffer, if replace { &anew } else { &once });
+        put_request(&mut self.buffer, if replace { &replacing } else { &once });
         self.sent(Sent::Library, tally)
     }
 

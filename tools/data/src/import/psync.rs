@@ -23,7 +23,7 @@ const WAIT: Duration = Duration::from_millis(100);
 /// The interval between `REPLCONF ACK`s. The source drops a replica after a minute of silence.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 /// How often a key that differs or keeps changing is compared.
-const ROUNDS: usize = 3;
+const ATTEMPTS: usize = 3;
 
 /// Imports from `address` until it is caught up, or with `--follow` until interrupted.
 pub(crate) fn run(
@@ -365,7 +365,7 @@ impl Live<'_> {
         mut keys: Vec<Vec<u8>>,
         repairs: bool,
     ) -> Result<bool, ToolError> {
-        for round in 1..=ROUNDS {
+        for attempt in 1..=ATTEMPTS {
             let expected = KeyState::fetch(&mut self.control, db, &keys)?;
             if !self.catch_up(&keys)? {
                 return Ok(false);
@@ -384,14 +384,14 @@ impl Live<'_> {
                     Verdict::Unchecked
                 };
                 match verdict {
-                    Verdict::Differs(_) if round < ROUNDS => {
+                    Verdict::Differs(_) if attempt < ATTEMPTS => {
                         differs = true;
                         if repairs {
                             self.copy_again(db, &key)?;
                         }
                         keys.push(key);
                     }
-                    Verdict::Unchecked if round < ROUNDS => keys.push(key),
+                    Verdict::Unchecked if attempt < ATTEMPTS => keys.push(key),
                     _ => self.import.verification.record(db, &key, verdict),
                 }
             }

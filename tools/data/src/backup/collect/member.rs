@@ -44,7 +44,7 @@ impl Capture {
             let from = format!("{LOG_DIR}/{file}");
             let name = from
                 .strip_suffix(KEPT)
-                .filter(|_| scope.kept)
+                .filter(|_| scope.includes_retained)
                 .unwrap_or(&from);
             if matches!(FileKind::of(name), Some(FileKind::RaftSegment(_)))
                 && !scope.known.contains(name)

@@ -3,7 +3,7 @@
 
 use super::{Target, TrialError};
 use crate::ToolError;
-use crate::backup::catalog::{FileKind, Kept};
+use crate::backup::catalog::{FileKind, StoredFile};
 use crate::progress::Progress;
 use config::compression::Compression;
 use persistence::data_dir::create_private_dir;
@@ -136,7 +136,7 @@ impl Target<'_> {
             .map_err(unusable)
     }
 
-    fn own_segments(&self) -> Vec<&Kept> {
+    fn own_segments(&self) -> Vec<&StoredFile> {
         self.base
             .files
             .iter()
@@ -145,7 +145,7 @@ impl Target<'_> {
     }
 
     /// Adds these segments to the directory, and opens its log.
-    fn open_log(&self, segments: &[&Kept]) -> Result<Log, TrialError> {
+    fn open_log(&self, segments: &[&StoredFile]) -> Result<Log, TrialError> {
         self.fetch_all(segments)?;
         Log::open(
             self.directory.root(),
@@ -157,7 +157,7 @@ impl Target<'_> {
     /// Fetches the log, and picks the newest snapshot before `until`. Earlier backups are read only
     /// if this one has none.
     fn fetch_log(&self, until: Until) -> Result<(Log, Option<(Snapshot, Manifest)>), TrialError> {
-        let number = |file: &Kept| {
+        let number = |file: &StoredFile| {
             if let Some(FileKind::RaftSegment(number)) = file.file_kind() {
                 Some(number)
             } else {
@@ -166,7 +166,7 @@ impl Target<'_> {
         };
         let own = self.own_segments();
         let first = own.iter().copied().filter_map(number).min().unwrap_or(0);
-        let earlier: Vec<&Kept> = (0..first)
+        let earlier: Vec<&StoredFile> = (0..first)
             .rev()
             .map_while(|wanted| {
                 self.files
@@ -174,7 +174,7 @@ impl Target<'_> {
                     .find(|file| number(file) == Some(wanted))
             })
             .collect();
-        let open = |segments: &[&Kept]| {
+        let open = |segments: &[&StoredFile]| {
             let log = self.open_log(segments)?;
             self.snapshot_before(&log, until).map(|base| (log, base))
         };
@@ -208,7 +208,7 @@ impl Target<'_> {
         Ok(None)
     }
 
-    fn fetch_all(&self, files: &[&Kept]) -> Result<(), TrialError> {
+    fn fetch_all(&self, files: &[&StoredFile]) -> Result<(), TrialError> {
         let mut bar = Progress::of_bytes("restore", files.iter().map(|file| file.bytes).sum());
         files
             .iter()

@@ -711,7 +711,7 @@ fn a_failing_entry_prevents_startup_until_repair_skips_it() {
             Some(&[]),
         ],
     );
-    let refusal = repair(
+    let error = repair(
         read(scratch.path()).unwrap(),
         Strategy::Truncate,
         Counters::Raise,
@@ -719,8 +719,8 @@ fn a_failing_entry_prevents_startup_until_repair_skips_it() {
     .unwrap_err()
     .0;
     assert!(
-        refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"),
-        "{refusal}"
+        error.contains("entry 1: incrby failed") && error.contains("repair --skip"),
+        "{error}"
     );
     let report = repair(
         read(scratch.path()).unwrap(),

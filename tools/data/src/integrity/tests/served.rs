@@ -79,7 +79,7 @@ fn served_by(server: Server) -> Result<u64, String> {
     server.shared.stop();
     match (keys, server.join()) {
         (Some(reply), Ok(())) => Ok(reply.trim_start_matches(':').parse().expect("a number")),
-        (_, Err(ServerError::Refused(refusal))) => Err(refusal.to_string()),
+        (_, Err(ServerError::Refused(error))) => Err(error.to_string()),
         (keys, ended) => panic!(
             "{keys:?}, {}",
             ended
@@ -313,8 +313,8 @@ fn a_namespace_without_its_base_snapshot_needs_repair() {
     assert_eq!(served_by(server), Ok(2));
     fs::remove_dir_all(scratch.path().join("snap")).unwrap();
     fs::create_dir(scratch.path().join("snap")).unwrap();
-    let refusal = served(scratch.path()).unwrap_err();
-    assert!(refusal.contains("depends on a snapshot"), "{refusal}");
+    let error = served(scratch.path()).unwrap_err();
+    assert!(error.contains("depends on a snapshot"), "{error}");
     let report = examine(&read(scratch.path()).unwrap()).report();
     assert!(
         report.contains("of namespace 1 from") && report.contains("the server cannot start"),

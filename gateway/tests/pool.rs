@@ -1,5 +1,5 @@
-//! The way to the cores, tried on a server that does what cores seldom do: breaks off, answers
-//! late, does not read, does not answer.
+//! Tests the connection pool against a fake server that disconnects, replies late, stops reading or
+//! never replies.
 
 use gateway::{Caller, Config, Pool, PoolError, Proof};
 use std::os::linux::net::SocketAddrExt;
@@ -10,22 +10,22 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
 use wire::Value;
 
-/// Requests that wait, and connections that each take one more.
+/// The capacity of a queue, and its connections, each of which takes one more call.
 const QUEUE: usize = 1024;
-const CARRIERS: usize = 8;
+const CONNECTIONS: usize = 8;
 
-/// Stands where the cores would.
+/// A fake of the engine's internal socket.
 struct Server {
     listener: UnixListener,
 }
 
-/// A connection of the gateway's.
+/// A connection from the gateway.
 struct Connection {
     stream: BufStream<UnixStream>,
 }
 
 impl Server {
-    /// A server by this name, which no other test may have, and the way to it.
+    /// A server and its pool. `name` must be unique among the tests.
     fn new(name: &str) -> (Server, Pool) {
         let name = format!("corewheel-test-{name}-{}", std::process::id());
         let listener =
@@ -33,7 +33,7 @@ impl Server {
         listener.set_nonblocking(true).unwrap();
         let door = format!("@{name}");
         let secret = "open".to_owned();
-        let plan = Config {
+        let config = Config {
             door,
             secret,
             http: Vec::new(),
@@ -47,11 +47,11 @@ impl Server {
             Server {
                 listener: UnixListener::from_std(listener).unwrap(),
             },
-            Pool::connect(&plan),
+            Pool::connect(&config),
         )
     }
 
-    /// The next connection, which has proven what it is.
+    /// Accepts and authenticates the next connection.
     async fn accept(&self) -> Connection {
         let mut connection = Connection {
             stream: BufStream::new(self.listener.accept().await.unwrap().0),
@@ -69,7 +69,7 @@ impl Connection {
         line.trim_end().to_owned()
     }
 
-    /// The next request, its words with spaces between them.
+    /// The next request, with its arguments joined by spaces.
     async fn request(&mut self) -> String {
         let count: usize = self
             .line()
@@ -78,7 +78,7 @@ impl Connection {
             .expect("a request")
             .parse()
             .unwrap();
-        let mut words = Vec::new();
+        let mut args = Vec::new();
         for _ in 0..count {
             let length: usize = self
                 .line()
@@ -89,9 +89,9 @@ impl Connection {
                 .unwrap();
             let mut word = vec![0; length + 2];
             self.stream.read_exact(&mut word).await.unwrap();
-            words.push(String::from_utf8(word[..length].to_vec()).unwrap());
+            args.push(String::from_utf8(word[..length].to_vec()).unwrap());
         }
-        words.join(" ")
+        args.join(" ")
     }
 
     async fn reply(&mut self, text: &str) {
@@ -102,7 +102,7 @@ impl Connection {
         self.stream.flush().await.unwrap();
     }
 
-    /// Answers a client's request with its own last word.
+    /// Answers a client's request with its last argument.
     async fn echo(&mut self) {
         assert!(self.request().await.starts_with("GATEWAY AS 0 127.0.0.1:1"));
         let mut word = self.request().await;
@@ -125,48 +125,47 @@ fn caller(until: Instant) -> Caller {
     }
 }
 
-/// Somebody who waits for as long as it takes.
-fn patient() -> Caller {
+/// A caller whose deadline is an hour away.
+fn long_timeout() -> Caller {
     caller(Instant::now() + Duration::from_secs(3600))
 }
 
-/// What such a one is answered.
-async fn get(shards: Pool, key: &str) -> Result<Value, PoolError> {
-    shards.ask(&patient(), &["GET", key]).await
+async fn get(pool: Pool, key: &str) -> Result<Value, PoolError> {
+    pool.ask(&long_timeout(), &["GET", key]).await
 }
 
-/// Somebody who cannot wait at all.
-fn hasty() -> Caller {
+/// A caller whose deadline has passed.
+fn timed_out() -> Caller {
     caller(Instant::now())
 }
 
-fn said(word: &str) -> Result<Value, PoolError> {
+fn status(word: &str) -> Result<Value, PoolError> {
     Ok(Value::Status(word.to_owned()))
 }
 
 #[tokio::test]
-async fn a_broken_connection_loses_what_was_under_way_and_nothing_after() {
-    let (server, shards) = Server::new("breaks");
-    let asking = tokio::spawn(get(shards.clone(), "a"));
+async fn a_broken_connection_loses_only_the_calls_in_flight() {
+    let (server, pool) = Server::new("breaks");
+    let asking = tokio::spawn(get(pool.clone(), "a"));
     let mut connection = server.accept().await;
     connection.request().await;
     connection.request().await;
     drop(connection);
     assert_eq!(asking.await.unwrap(), Err(PoolError::Lost));
-    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async {
+    let (answered, ()) = tokio::join!(get(pool.clone(), "b"), async {
         server.accept().await.echo().await
     });
-    assert_eq!(answered, said("b"));
+    assert_eq!(answered, status("b"));
 }
 
 #[tokio::test]
-async fn an_answer_that_comes_late_is_not_taken_for_another() {
-    let (server, shards) = Server::new("late");
-    let asking = tokio::spawn(get(shards.clone(), "a"));
+async fn a_late_reply_is_not_given_to_another_call() {
+    let (server, pool) = Server::new("late");
+    let asking = tokio::spawn(get(pool.clone(), "a"));
     let mut connection = server.accept().await;
     connection.request().await;
     assert_eq!(connection.request().await, "GET a");
-    // Whoever asked does not wait any more.
+    // The caller gives up.
     asking.abort();
     let _ = asking.await;
     let answering = async {
@@ -176,44 +175,44 @@ async fn an_answer_that_comes_late_is_not_taken_for_another() {
             mut other = server.accept() => other.echo().await,
         }
     };
-    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), answering);
-    assert_eq!(answered, said("b"));
+    let (answered, ()) = tokio::join!(get(pool.clone(), "b"), answering);
+    assert_eq!(answered, status("b"));
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_read_holds_up_one_connection() {
-    let (server, shards) = Server::new("stuck");
+async fn a_server_that_does_not_read_blocks_one_connection() {
+    let (server, pool) = Server::new("stuck");
     let large = "x".repeat(8 << 20);
     let stuck = tokio::spawn({
-        let shards = shards.clone();
+        let pool = pool.clone();
         let large = large.clone();
-        async move { shards.ask(&patient(), &["ECHO", &large]).await }
+        async move { pool.ask(&long_timeout(), &["ECHO", &large]).await }
     });
     let mut first = server.accept().await;
     first.request().await;
     assert_eq!(first.request().await, "GATEWAY RESERVE");
-    let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async {
+    let (answered, ()) = tokio::join!(get(pool.clone(), "b"), async {
         server.accept().await.echo().await
     });
-    assert_eq!(answered, said("b"));
+    assert_eq!(answered, status("b"));
     assert_eq!(first.request().await.len(), "ECHO ".len() + large.len());
     first.reply("+OK\r\n+OK\r\n+read").await;
-    assert_eq!(stuck.await.unwrap(), said("read"));
+    assert_eq!(stuck.await.unwrap(), status("read"));
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_and_loses_nobody_who_waits() {
-    let (server, shards) = Server::new("full");
-    let asking: Vec<_> = (0..QUEUE + CARRIERS)
-        .map(|_| tokio::spawn(get(shards.clone(), "a")))
+async fn a_full_queue_rejects_new_calls_and_keeps_queued_ones() {
+    let (server, pool) = Server::new("full");
+    let asking: Vec<_> = (0..QUEUE + CONNECTIONS)
+        .map(|_| tokio::spawn(get(pool.clone(), "a")))
         .collect();
-    // Nobody is let in yet: each connection holds a request, and the queue fills.
-    let mut refused = shards.ask(&hasty(), &["GET", "b"]).await;
+    // No connection is accepted yet: each connection holds a request, and the queue fills.
+    let mut refused = pool.ask(&timed_out(), &["GET", "b"]).await;
     for _ in 0..QUEUE {
         if refused == Err(PoolError::Busy) {
             break;
         }
-        refused = shards.ask(&hasty(), &["GET", "b"]).await;
+        refused = pool.ask(&timed_out(), &["GET", "b"]).await;
     }
     assert_eq!(refused, Err(PoolError::Busy));
     tokio::spawn(async move {
@@ -227,23 +226,23 @@ async fn a_full_queue_refuses_and_loses_nobody_who_waits() {
         }
     });
     for asked in asking {
-        assert_eq!(asked.await.unwrap(), said("a"));
+        assert_eq!(asked.await.unwrap(), status("a"));
     }
 }
 
-/// The clock goes on by itself while nothing else does.
+/// The paused clock advances whenever all tasks are idle.
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_longer_than_they_said() {
-    let (server, shards) = Server::new("silent");
+async fn a_call_fails_at_its_deadline() {
+    let (server, pool) = Server::new("silent");
     let begun = Instant::now();
-    let (answered, _connection) = tokio::join!(get(shards.clone(), "a"), server.accept());
+    let (answered, _connection) = tokio::join!(get(pool.clone(), "a"), server.accept());
     assert_eq!(answered, Err(PoolError::Late));
     assert_eq!(begun.elapsed().as_secs(), 3600);
 }
 
 #[tokio::test]
-async fn who_is_not_let_in_has_done_nothing() {
-    let (server, shards) = Server::new("refuses");
+async fn a_rejected_caller_runs_no_command() {
+    let (server, pool) = Server::new("refuses");
     let refusing = async {
         let mut connection = Connection {
             stream: BufStream::new(server.listener.accept().await.unwrap().0),
@@ -251,7 +250,7 @@ async fn who_is_not_let_in_has_done_nothing() {
         connection.request().await;
         connection.reply("-ERR no").await;
     };
-    let (answered, ()) = tokio::join!(get(shards.clone(), "a"), refusing);
+    let (answered, ()) = tokio::join!(get(pool.clone(), "a"), refusing);
     assert_eq!(answered, Err(PoolError::Away));
 }
 
@@ -260,12 +259,12 @@ async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
     let (server, pool) = Server::new("blocking");
     let block = |key: &'static str| {
         let pool = pool.clone();
-        tokio::spawn(async move { pool.ask_blocking(&patient(), &["BLPOP", key]).await })
+        tokio::spawn(async move { pool.ask_blocking(&long_timeout(), &["BLPOP", key]).await })
     };
     let first = block("a");
     let mut dedicated = server.accept().await;
     dedicated.echo().await;
-    assert_eq!(first.await.unwrap(), said("a"));
+    assert_eq!(first.await.unwrap(), status("a"));
 
     let second = block("b");
     dedicated.request().await;
@@ -278,7 +277,7 @@ async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
     let (answered, ()) = tokio::join!(get(pool.clone(), "c"), async {
         server.accept().await.echo().await
     });
-    assert_eq!(answered, said("c"));
+    assert_eq!(answered, status("c"));
     second.abort();
     assert_eq!(dedicated.stream.read(&mut [0]).await.unwrap(), 0);
 }
@@ -286,11 +285,11 @@ async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
 #[tokio::test]
 async fn an_idle_connection_that_the_server_closes_is_dropped() {
     let (server, pool) = Server::new("idle");
-    for _ in 0..=CARRIERS {
+    for _ in 0..=CONNECTIONS {
         let asking = tokio::spawn(get(pool.clone(), "a"));
         let mut connection = server.accept().await;
         connection.echo().await;
-        assert_eq!(asking.await.unwrap(), said("a"));
+        assert_eq!(asking.await.unwrap(), status("a"));
         connection.stream.shutdown().await.unwrap();
         assert_eq!(connection.stream.read(&mut [0]).await.unwrap(), 0);
     }
