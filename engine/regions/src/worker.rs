@@ -34,7 +34,7 @@ pub trait Host {
     fn is_locked(&self, db: Db, page: &Page<'_>) -> bool;
 
     /// Evicts keys if that is needed and allowed. Returns whether the page may be applied.
-    fn make_room(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool;
+    fn evict_for(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool;
 
     /// Logs what the change index has changed, as one atomic group.
     fn log_changes(&mut self, now: u64);
@@ -281,7 +281,7 @@ impl Context<'_> {
             if !(self.is_served)(page.partition) || self.host.is_locked(peer.db, &page) {
                 continue;
             }
-            if page.has_entries() && !self.host.make_room(peer.db, &page, self.now_ms) {
+            if page.has_entries() && !self.host.evict_for(peer.db, &page, self.now_ms) {
                 first_error.get_or_insert_with(|| {
                     "it has reached maxmemory or the namespace's quota, and cannot evict".into()
                 });

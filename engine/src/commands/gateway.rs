@@ -16,7 +16,7 @@ use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::number::parse_u64;
 use telemetry::prometheus::Format;
 use telemetry::request_trace::Trace;
-use wire::Reply;
+use wire::{Reply, ServerError};
 
 pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
 
@@ -147,7 +147,7 @@ fn select_namespace<K: Kernel>(ctx: &mut CommandContext<'_, K>, name: &[u8]) -> 
     // A restricted user cannot tell another tenant's name from an unused one. Numbers are no
     // secret, and commands that touch no database must work in the default one.
     if !is_permitted && by_number(name).is_none() {
-        return Err("NOPERM No permissions to access database".to_owned());
+        return Err(ServerError::DatabaseDenied.to_string());
     }
     let db = found.ok_or_else(|| {
         format!(
@@ -472,7 +472,7 @@ pub(super) fn metrics_text<K: Kernel>(
                     .as_bytes(),
             );
         }
-        _ => return Reply::new(out, request.proto).error("ERR syntax error"),
+        _ => return Reply::new(out, request.proto).error(errors::SYNTAX),
     };
     ctx.scatter(
         CoreQuery::Stats,

@@ -8,7 +8,7 @@ use base::request::{DbKey, Request};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
-use wire::Reply;
+use wire::{Redirect, Reply};
 
 /// `MULTI`
 pub(super) fn multi<K: Kernel>(
@@ -103,7 +103,7 @@ pub(super) fn watch<K: Kernel>(
     {
         let slot = Slot::of(key);
         let (host, port) = ctx.node_address(ctx.slot_map().core_of(slot));
-        return reply.error(&format!("MOVED {} {host}:{port}", slot.0));
+        return reply.error(&Redirect::moved(slot, &host, port).to_string());
     }
     if cores.is_empty() {
         return reply.ok();

@@ -10,7 +10,7 @@ use base::request::Request;
 use netio::Kernel;
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
-use wire::Reply;
+use wire::{Redirect, Reply};
 
 /// `EVAL script numkeys [key ...] [arg ...]`, `EVALSHA`, `FCALL` and their read-only variants.
 pub(super) fn eval<K: Kernel>(
@@ -41,7 +41,7 @@ pub(super) fn eval<K: Kernel>(
             .filter(|slot| ctx.slot_map().core_of(**slot) != ctx.core_id())
         {
             let (host, port) = ctx.node_address(ctx.slot_map().core_of(*slot));
-            return reply.error(&format!("MOVED {} {host}:{port}", slot.0));
+            return reply.error(&Redirect::moved(*slot, &host, port).to_string());
         }
     }
     let transaction = Transaction {

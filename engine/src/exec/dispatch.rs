@@ -23,7 +23,7 @@ use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use telemetry::metrics::Metrics;
-use wire::{Malformed, Proto, Reply};
+use wire::{Code, Malformed, Proto, Reply};
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply
@@ -123,7 +123,7 @@ impl<K: Kernel> Core<K> {
                 // Cluster clients look for these errors at the start of the reply.
                 Some(Action::Exec)
                     if self.moves.is_restricted()
-                        && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) =>
+                        && matches!(Code::of_reply(&reply), Some(Code::Moved | Code::TryAgain)) =>
                 {
                     self.forget_multi(id)
                 }

@@ -471,10 +471,7 @@ struct Ran {
 
 /// The error prefix, such as `WRONGTYPE`; `None` if the reply is not an error.
 pub(crate) fn error_prefix(reply: &[u8]) -> Option<Box<str>> {
-    let word = reply
-        .strip_prefix(b"-")?
-        .split(|byte| matches!(byte, b' ' | b'\r'))
-        .next()?;
+    let word = wire::error::first_word(reply)?;
     Some(String::from_utf8_lossy(word).into())
 }
 

@@ -16,6 +16,7 @@ use shards::Slot;
 use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use std::borrow::Cow;
+use wire::Redirect;
 
 /// Without a lease, commands run only this long after a confirmation. Otherwise they wait, so that
 /// a leader that has lost its quorum can refuse them instead of leaving their outcome unknown.
@@ -260,7 +261,7 @@ impl Member {
             && let Some((host, port)) = moved_address(&set.raft().status(), slot)
         {
             return Some(Refusal::Error(
-                format!("MOVED {} {host}:{port}", slot.0).into(),
+                Redirect::moved(slot, &host, port).to_string().into(),
             ));
         }
         Some(Refusal::NotLeader {

@@ -1,5 +1,6 @@
 //! Recovery errors, with advice for the operator.
 
+use super::report::FAILED_ENTRY_ADVICE;
 use netio::FileFailure;
 use shards::wal::{Lsn, StreamId};
 use std::fmt;
@@ -7,7 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Ends the description of damage to cold data that only a dry run finds.
-pub const COLD_DAMAGE_ADVICE: &str = "restore a backup, or delete these keys and run BGREWRITEAOF";
+pub(crate) const COLD_DAMAGE_ADVICE: &str =
+    "restore a backup, or delete these keys and run BGREWRITEAOF";
 /// Ends the description of a damaged spill segment whose snapshot has unlogged data.
 pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, \
     or remove its folder to accept the loss";
@@ -57,13 +59,45 @@ pub struct Loss {
     pub known: Lsn,
 }
 
+/// Decides how recovery and `corewheel repair` deal with a [`Damage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageKind {
+    /// Cold data is unreadable, which only a dry run finds.
+    ColdData,
+    /// A spill segment is damaged, and the WAL cannot replace it.
+    UnloggedData,
+    /// A logged command fails on replay.
+    FailedEntry,
+    /// Any other corrupt or missing file.
+    Other,
+}
+
+impl Damage {
+    /// The released struct has no field for the kind. This is the only code that derives it from
+    /// the advice.
+    #[doc(hidden)]
+    pub fn kind(&self) -> DamageKind {
+        if self.why.ends_with(COLD_DAMAGE_ADVICE) {
+            DamageKind::ColdData
+        } else if self.why.ends_with(UNLOGGED_ADVICE) {
+            DamageKind::UnloggedData
+        } else if self.why.ends_with(FAILED_ENTRY_ADVICE) {
+            DamageKind::FailedEntry
+        } else {
+            DamageKind::Other
+        }
+    }
+}
+
 impl RecoveryError {
     /// Whether a start that meets this error in a snapshot tries the previous one.
     pub(crate) fn allows_fallback(&self) -> bool {
-        matches!(
-            self,
-            RecoveryError::Damaged(Damage { why, .. })
-                if !why.ends_with(COLD_DAMAGE_ADVICE) && !why.ends_with(UNLOGGED_ADVICE)
+        let RecoveryError::Damaged(damage) = self else {
+            return false;
+        };
+        !matches!(
+            damage.kind(),
+            DamageKind::ColdData | DamageKind::UnloggedData
         )
     }
 

@@ -31,7 +31,7 @@ pub use report::{FAILED_ENTRY_ADVICE, ReplayReport, repair_marker};
 
 pub(crate) use chunks::Chunks;
 pub(crate) use error::UNLOGGED_ADVICE;
-pub use error::{COLD_DAMAGE_ADVICE, Damage, Loss, RecoveryError};
+pub use error::{Damage, DamageKind, Loss, RecoveryError};
 pub(crate) use inventory::delete_snapshot;
 pub use log_scan::cut_text;
 pub use member::{delete_superseded, load_snapshot};

@@ -14,6 +14,7 @@ use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use wire::Reply;
+use wire::error::SearchError;
 
 pub(super) fn list<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, reply: &mut Reply<'_>) {
     let catalog = ctx.shared().catalog.get();
@@ -49,7 +50,7 @@ pub(super) fn alter<K: Kernel>(
     change(ctx, request, |catalog| {
         let schema = catalog
             .resolve(request.db, args[0])
-            .ok_or_else(|| Error::new("Unknown", "index name"))?;
+            .ok_or_else(|| Error::search(SearchError::UnknownIndex))?;
         require_write_access(&user, request, schema)?;
         let altered = schema.alter(&args[1..])?;
         check_paths(&altered).map(|()| catalog.replace(request.db, altered))
@@ -72,14 +73,14 @@ pub(super) fn set_alias<K: Kernel>(
     change(ctx, request, |catalog| {
         let target = catalog
             .get(db, args[1])
-            .ok_or_else(|| Error::new("Unknown", "index name (or name is an alias itself)"))?
+            .ok_or_else(|| Error::search(SearchError::UnknownAliasTarget))?
             .clone();
         require_write_access(&user, request, &target)?;
         match catalog.resolve(db, alias) {
             Some(_) if catalog.get(db, alias).is_some() => {
-                Err(Error::new("Alias", "conflicts with an existing index name"))
+                Err(Error::search(SearchError::AliasIsIndex))
             }
-            Some(_) if !may_replace => Err(Error::new("Alias", "already exists")),
+            Some(_) if !may_replace => Err(Error::search(SearchError::AliasExists)),
             Some(previous) => require_write_access(&user, request, previous),
             None => Ok(()),
         }?;
@@ -104,7 +105,7 @@ pub(super) fn remove_alias<K: Kernel>(
         require_write_access(
             &user,
             request,
-            target.ok_or_else(|| Error::new("Alias", "does not exist"))?,
+            target.ok_or_else(|| Error::search(SearchError::UnknownAlias))?,
         )?;
         catalog.remove_alias(db, alias);
         Ok(())

@@ -21,6 +21,7 @@ use shards::share::Tenant;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
 use std::sync::Arc;
+use wire::error::SearchError;
 use wire::{Proto, Reply};
 
 /// Parses a request for an existing index, and starts it.
@@ -32,8 +33,8 @@ pub(super) fn start<K: Kernel>(
 ) -> Result<()> {
     // Clients compare the whole text of the first two.
     let schema = find(ctx, request, args[0]).map_err(|error| match verb {
-        Verb::Drop => Error::new("Unknown", "Index name"),
-        Verb::Info => Error::new("Unknown", "index name"),
+        Verb::Drop => Error::search(SearchError::UnknownIndexToDrop),
+        Verb::Info => Error::search(SearchError::UnknownIndex),
         _ => error,
     })?;
     let plan = Plan::parse_with(

@@ -69,7 +69,7 @@ impl Host for Executor {
                 .any(|(key, _)| self.holds.is_held_whole() || self.holds.is_held(db, key))
     }
 
-    fn make_room(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool {
+    fn evict_for(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool {
         let (keys_max, bytes_max) = self
             .settings
             .namespaces

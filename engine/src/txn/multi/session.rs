@@ -29,6 +29,7 @@ use shards::Db;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use wire::Reply;
+use wire::error::EXEC_ABORTED;
 
 const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
 
@@ -303,7 +304,8 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn abort_multi(&mut self, id: ConnId, reply: &mut Vec<u8>) {
         self.forget_multi(id);
         let why = std::mem::take(reply);
-        reply.extend_from_slice(b"-EXECABORT Transaction discarded because of: ");
+        reply.push(b'-');
+        reply.extend_from_slice(EXEC_ABORTED.as_bytes());
         // Omit the `ERR` prefix, as Redis does: it adds that only at a later stage.
         reply.extend_from_slice(why.strip_prefix(b"-ERR ").unwrap_or(&why[1..]));
     }

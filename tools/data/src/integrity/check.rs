@@ -4,7 +4,7 @@ use super::IntegrityError;
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, scan_wal};
 use config::args::human_bytes;
-use persistence::recovery::{COLD_DAMAGE_ADVICE, RecoveryError, ReplayReport, dry_run};
+use persistence::recovery::{DamageKind, RecoveryError, ReplayReport, dry_run};
 use shards::Db;
 use shards::wal::{FoundPart, Lsn, Manifest, PartMode, Plan, StreamId};
 use std::fmt::Write;
@@ -31,7 +31,7 @@ pub(super) struct Examined<'a> {
     /// The entries that replay differently than they ran.
     pub(super) replay: ReplayReport,
     /// An error that only replay finds.
-    pub(super) replay_fault: Option<Fault>,
+    pub(super) replay_fault: Option<(DamageKind, Fault)>,
     /// Why replay was not possible.
     not_replayed: Option<String>,
 }
@@ -140,7 +140,9 @@ impl Examined<'_> {
             match dry_run(&self.inventory.directory, &self.inventory.keys) {
                 Ok(report) => self.replay = report,
                 Err(RecoveryError::Damaged(damage)) => {
-                    self.replay_fault = Some(Fault::new(damage.file, damage.at, damage.why))
+                    let kind = damage.kind();
+                    self.replay_fault =
+                        Some((kind, Fault::new(damage.file, damage.at, damage.why)));
                 }
                 Err(RecoveryError::Key { file, why }) => {
                     self.not_replayed = Some(format!("not replayed: {}: {why}", file.display()))
@@ -153,9 +155,10 @@ impl Examined<'_> {
 
     /// The cold data that a start would load, but that is unreadable.
     pub(super) fn cold_fault(&self) -> Option<&Fault> {
-        self.replay_fault
-            .as_ref()
-            .filter(|fault| fault.why.ends_with(COLD_DAMAGE_ADVICE))
+        match &self.replay_fault {
+            Some((DamageKind::ColdData, fault)) => Some(fault),
+            _ => None,
+        }
     }
 
     /// The faults that prevent startup.
@@ -163,7 +166,7 @@ impl Examined<'_> {
         self.inventory
             .faults
             .iter()
-            .chain(&self.replay_fault)
+            .chain(self.replay_fault.as_ref().map(|(_, fault)| fault))
             .cloned()
             .chain(self.view.all_faults(self.inventory))
             .collect()

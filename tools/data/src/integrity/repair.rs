@@ -10,7 +10,7 @@ use super::log_scan::{LogScan, State, read_header};
 use crate::{fork, now_ms};
 use persistence::codec::Decoder;
 use persistence::data_dir::{create_private, unfinished};
-use persistence::recovery::{FAILED_ENTRY_ADVICE, repair_marker};
+use persistence::recovery::{DamageKind, repair_marker};
 use persistence::timeline::{Counters, Timeline};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
@@ -55,12 +55,12 @@ pub(super) fn repair(
         return fall_back(&inventory, fault);
     }
     match &examined.replay_fault {
-        Some(fault) if !fault.why.ends_with(FAILED_ENTRY_ADVICE) => {
+        Some((kind, fault)) if *kind != DamageKind::FailedEntry => {
             return Err(IntegrityError(format!(
                 "{fault}\nThis error cannot be repaired automatically"
             )));
         }
-        Some(fault) if strategy == Strategy::Truncate => {
+        Some((_, fault)) if strategy == Strategy::Truncate => {
             return Err(IntegrityError(fault.to_string()));
         }
         _ => {}
