@@ -54,7 +54,7 @@ pub use crate::evaluation::explain::{
 };
 pub use crate::evaluation::instance::{Instance, Limits};
 #[doc(hidden)]
-pub use crate::evaluation::locks::rows::Fate;
+pub use crate::evaluation::locks::rows::LockedVersion;
 #[doc(hidden)]
 pub use crate::evaluation::notifications::Notification;
 pub use crate::evaluation::query::engine::QueryEngine;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::UInt32Array;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::{Context, Fate, Row, RowStream};
+use sql_executor::{Context, LockedVersion, Row, RowStream};
 use sql_planner::locking::{Recheck, TableLock};
 use sql_planner::{
     ColumnId, Expr, JoinKind, OutputColumn, Plan, Query, SetKind, Subquery, SubqueryKind,
@@ -62,9 +62,9 @@ impl RowLocker {
                 )
                 .await?
             {
-                Fate::Absent => return Ok(false),
-                Fate::Unchanged => {}
-                Fate::Changed(values) => {
+                LockedVersion::Absent => return Ok(false),
+                LockedVersion::Unchanged => {}
+                LockedVersion::Changed(values) => {
                     (lock.scan.first..)
                         .zip(values)
                         .for_each(|(id, value)| self.store(row, id, value));

@@ -139,7 +139,7 @@ impl Aggregate {
             for row in current {
                 total = function.combine(total, input.partial(row)?)?;
             }
-            function.conclude(
+            function.finish_partial(
                 function.combine(total, self.queues[1].slide(after, input)?)?,
                 env,
             )?

@@ -171,7 +171,11 @@ impl Function {
     }
 
     /// The result for the rows of a partial result.
-    pub fn conclude(&self, Partial { count, value }: Partial, env: &dyn Env) -> Result<Datum> {
+    pub fn finish_partial(
+        &self,
+        Partial { count, value }: Partial,
+        env: &dyn Env,
+    ) -> Result<Datum> {
         match (self.aggregate()?, value) {
             (Aggregate::Count, _) => Ok(count.into()),
             (Aggregate::Reduce { finish, .. }, Some(value)) => {
@@ -247,7 +251,7 @@ impl Accumulator {
             Aggregate::Collect { finish, .. } | Aggregate::Sorted { finish, .. } => {
                 self.function.run(finish, &self.partials, env)
             }
-            _ => self.function.conclude(
+            _ => self.function.finish_partial(
                 Partial {
                     count: self.count,
                     value: self.partials.first().cloned(),

@@ -38,7 +38,7 @@ pub(crate) struct LockRequest {
 }
 
 /// The newest version of a row that a statement has tried to lock.
-pub enum Fate {
+pub enum LockedVersion {
     /// It is as the snapshot has it.
     Unchanged,
     /// Its newest version, with its storage key.
@@ -152,22 +152,22 @@ impl AccessPath {
 impl Context {
     /// Locks one row by storage key. The caller must pass an error on unchanged.
     #[doc(hidden)]
-    pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
+    pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<LockedVersion> {
         let keys = [storage_key(key)?];
         if self.is_superseded(&keys[0]) {
-            return Ok(Fate::Absent);
+            return Ok(LockedVersion::Absent);
         }
         let table = &lock.scan.table;
         self.guard_partitions_of(table, &keys);
         let request = LockRequest::of_clause(lock.strength, lock.wait);
         let Some(locked) = self.lock_newest(&keys, request).await?.pop().flatten() else {
-            return Ok(Fate::Absent);
+            return Ok(LockedVersion::Absent);
         };
         if !locked.changed {
-            return Ok(Fate::Unchanged);
+            return Ok(LockedVersion::Unchanged);
         }
         let newest = self.decode_locked(table, &locked)?;
-        Ok(newest.map_or(Fate::Absent, Fate::Changed))
+        Ok(newest.map_or(LockedVersion::Absent, LockedVersion::Changed))
     }
 
     /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an
