@@ -24,7 +24,7 @@
 //!
 //! Numbers are big-endian. Only a distributed database has `c`, `m`, `n`, `o`, `p` and `t`.
 
-use store::{Args, KeyRange, Result};
+use store::{Args, Context, KeyRange, Result};
 
 /// The versioned key whose value is the catalog version, or if that is empty, whose revision is.
 pub(crate) const CATALOG: &[u8] = b"";
@@ -41,17 +41,22 @@ pub(crate) const DECISIONS: &[u8] = b"o";
 pub(crate) const PENDING: &[u8] = b"p";
 pub(crate) const SEQUENCES: &[u8] = b"q";
 pub(crate) const STAGED: &[u8] = b"s";
-pub(crate) const HIGHEST: &[u8] = b"t";
+pub(crate) const HIGHEST_TIMESTAMP: &[u8] = b"t";
 
-/// Identifies a transaction among those of all front ends.
+const FORMAT_VERSION: u8 = 1;
+
+/// Identifies a transaction among those of all clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransactionId {
-    /// The front-end process. The upper 32 bits identify its node.
+    /// The client's process.
     pub(crate) client: u64,
+    /// A younger transaction has a higher one.
     pub(crate) number: u64,
 }
 
 impl TransactionId {
+    pub(crate) const BYTES: usize = 2 * size_of::<u64>();
+
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<TransactionId> {
         Ok(TransactionId {
             client: args.unsigned("client")?,
@@ -61,18 +66,17 @@ impl TransactionId {
 
     /// The rows of its staged parts.
     pub(crate) fn parts(self) -> KeyRange {
-        KeyRange::prefix(&self.after(STAGED))
+        KeyRange::prefix(&self.with_prefix(STAGED))
     }
 
-    pub(crate) fn after(self, prefix: &[u8]) -> Vec<u8> {
-        [
-            prefix,
-            &self.client.to_be_bytes(),
-            &self.number.to_be_bytes(),
-        ]
-        .concat()
+    /// Its encoding after `prefix`. That is the key of its row of that kind.
+    pub(crate) fn with_prefix(self, prefix: &[u8]) -> Vec<u8> {
+        let client = self.client.to_be_bytes();
+        let number = self.number.to_be_bytes();
+        [prefix, &client, &number].concat()
     }
 
+    /// The ID that `bytes` start with.
     pub(crate) fn decode(bytes: &[u8]) -> Option<TransactionId> {
         let (client, rest) = bytes.split_first_chunk()?;
         Some(TransactionId {
@@ -80,6 +84,19 @@ impl TransactionId {
             number: u64::from_be_bytes(*rest.first_chunk()?),
         })
     }
+}
+
+/// A store exists from its first write. Until then, it has no place for in-memory state either.
+pub(crate) fn create_store(ctx: &mut Context<'_>) -> Result<()> {
+    if ctx.row(FORMAT).is_none() {
+        ctx.put_row(FORMAT, &[FORMAT_VERSION])?;
+    }
+    Ok(())
+}
+
+/// The lowest key above `key`.
+pub(crate) fn key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }
 
 /// The number that `bytes` start with, or zero.
@@ -95,11 +112,20 @@ pub(crate) fn pack(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Appends all remaining arguments.
+pub(crate) fn pack_args(out: &mut Vec<u8>, mut args: Args<'_>) -> Result<()> {
+    while !args.is_empty() {
+        pack(out, args.bytes("operation")?);
+    }
+    Ok(())
+}
+
 pub(crate) fn unpack(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || take_packed(&mut packed))
 }
 
 pub(crate) fn take_packed<'a>(packed: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = u32::from_be_bytes(*packed.split_off(..4)?.first_chunk()?);
+    let len = packed.split_off(..size_of::<u32>())?;
+    let len = u32::from_be_bytes(*len.first_chunk()?);
     packed.split_off(..len as usize)
 }

@@ -1,26 +1,43 @@
 //! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on each
-//! store of a database.
+//! store of a database. See `docs/internals/sql.md`.
 //!
-//! Keys and values are opaque here. `corewheel-sql` encodes them and enforces privileges, so the
-//! commands are internal.
-//! See `docs/internals/sql.md`.
+//! Keys and values are opaque here. `corewheel-sql`, the *client*, encodes them and enforces
+//! privileges, so the commands are internal. It buffers a transaction's writes until the commit.
+//!
+//! | To learn about | Read |
+//! | --- | --- |
+//! | What is logged, and what is only in memory | `layout`, `state` |
+//! | Snapshots | `request`, `reads`, `timeline` |
+//! | Locks and deadlocks | `locks`, `lock_table`, `leases`; `rows` and `moves` for changed rows |
+//! | A commit in one store | `commit`, `validation`, `apply` |
+//! | A commit that is too large for one request | `staging`, `large_commit` |
+//! | A commit in several stores | `two_phase`, `pending`, `recovery`; `home` for its timestamp |
+//!
+//! Each command is one transaction of its store. An error after a write rolls that back, and also
+//! discards the store's in-memory state with everybody's locks. Handlers therefore check all that
+//! can fail before their first write.
 
+mod apply;
+mod args;
 mod commit;
-mod holds;
 mod home;
+mod large_commit;
 mod layout;
+mod leases;
 mod ledger;
-mod lock_runs;
 mod lock_table;
 mod locks;
 mod maintenance;
 mod moves;
+mod operation;
 mod pending;
 mod prefetch;
 mod reads;
+mod recovery;
 mod request;
 mod rows;
 mod sequences;
+mod staging;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -28,6 +45,7 @@ mod timeline;
 mod two_phase;
 #[cfg(test)]
 mod two_phase_tests;
+mod validation;
 
 use store::{Command, Scope, Service};
 
@@ -35,7 +53,7 @@ use store::{Command, Scope, Service};
 pub const SERVICE: Service = Service::new("sql", COMMANDS)
     .on_deadline(maintenance::run)
     .on_resume(state::resume)
-    .serves_snapshots(holds::oldest_base);
+    .serves_snapshots(large_commit::oldest_base);
 
 /// The most keys in one read or lock request.
 const BATCH_KEYS_MAX: usize = 512;
@@ -71,7 +89,7 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::write("sql.commit", -11, commit::commit)
-            .prefetch(commit::prefetch)
+            .prefetch(prefetch::commit)
             .blocking(),
         " BLOCK ms registered staged [operation...]",
         "Validates and commits a transaction.",
@@ -97,18 +115,18 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::write("sql.forcecommit", -11, commit::commit)
-            .prefetch(commit::prefetch)
+            .prefetch(prefetch::commit)
             .blocking()
             .allow_oom()
-            .allocation(commit::forced_commit_allocation),
+            .allocation(commit::forced_allocation),
         " BLOCK ms registered staged [operation...]",
         "Commits a transaction even when memory is exhausted.",
         "O(log N) per operation"
     ),
     command!(
-        Command::write("sql.forcestage", -10, commit::force_stage)
+        Command::write("sql.forcestage", -10, staging::force_stage)
             .allow_oom()
-            .allocation(commit::forced_stage_allocation),
+            .allocation(staging::forced_allocation),
         " registered index operation...",
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"
@@ -131,7 +149,7 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::write("sql.prepare", -11, two_phase::prepare)
-            .prefetch(two_phase::prepare_prefetch)
+            .prefetch(prefetch::prepare)
             .allocation(two_phase::prepare_allocation),
         " force primary step argument...",
         "Prepares a transaction, or decides to commit it.",
@@ -144,13 +162,13 @@ const COMMANDS: &[Command] = &[
         "O(log N) per lock"
     ),
     command!(
-        Command::read("sql.renew", -8, locks::renew),
+        Command::read("sql.renew", -8, leases::renew),
         " oldest-snapshot [TIMESTAMP oldest] [open...]",
         "Renews the lease on a client's locks and snapshots.",
         "O(N) in open transactions"
     ),
     command!(
-        Command::write("sql.resolve", 8, two_phase::resolve).allow_oom(),
+        Command::write("sql.resolve", 8, recovery::resolve).allow_oom(),
         " force",
         "Returns the outcome of a two-phase commit.",
         "O(log N)"
@@ -174,7 +192,7 @@ const COMMANDS: &[Command] = &[
         "O(log N)"
     ),
     command!(
-        Command::write("sql.stage", -10, commit::stage),
+        Command::write("sql.stage", -10, staging::stage),
         " registered index operation...",
         "Stores part of a large transaction.",
         "O(N) in the operations"
@@ -188,7 +206,7 @@ const COMMANDS: &[Command] = &[
         "O(N) in the stores"
     ),
     command!(
-        Command::write("sql.sweep", -7, two_phase::sweep).allow_oom(),
+        Command::write("sql.sweep", -7, recovery::sweep).allow_oom(),
         " [(client transaction)... | LEDGER [(store decided applied)...]]",
         "Deletes applied decisions and lists unfinished two-phase commits, or counts those shared \
          with other stores.",

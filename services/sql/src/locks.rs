@@ -1,14 +1,19 @@
-//! The commands that take, release and renew locks. None of them writes to the WAL.
+//! The commands that take and release locks. Locks are not logged.
+//!
+//! A blocked request runs again from its start whenever the store changes. The locks that it got
+//! before it blocked are still its own then.
+//!
+//! After a leader change, commits that are logged but not applied have no locks, and nobody knows
+//! which they had. All lock requests wait for those commits instead.
 
-use crate::lock_runs::Run;
-use crate::lock_table::{Claim, Mode, TRANSACTIONS_MAX};
-use crate::moves::Key;
-use crate::request::{Request, decline, list, timeout_ms};
-use crate::rows::{Location, locate};
-use crate::state::{expire_leases, release_locks, state, wake_waiters};
-use crate::{BATCH_KEYS_MAX, REPLY_BYTES, holds};
-use std::collections::BTreeSet;
-use store::{Args, Context, Error, KeyRange, Result, Revision, Value, Wake, array};
+use crate::args::{list, timeout_ms};
+use crate::layout::{TransactionId, key_after};
+use crate::lock_table::{Claim, LockLimits, Mode, Run, TRANSACTIONS_MAX};
+use crate::request::{PENDING_ERROR, Request, View, decline};
+use crate::rows::{self, NewestVersion};
+use crate::state::{State, release_locks, state, wake_lock_waiters};
+use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
+use store::{Args, Context, Error, KeyRange, Result, Value, Wake, array};
 
 /// What to lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,8 +33,8 @@ enum Target {
 }
 
 /// What to do about a conflicting lock.
-#[derive(Clone, Copy)]
-enum Conflict {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnConflict {
     Wait,
     Fail,
     Skip,
@@ -41,337 +46,307 @@ const MODES: [(&str, Mode); 4] = [
     ("NOKEYUPDATE", Mode::NoKeyUpdate),
     ("UPDATE", Mode::Update),
 ];
-const POLICIES: [(&str, (Target, Conflict)); 9] = [
-    ("GUARD", (Target::Guard, Conflict::Wait)),
-    ("ROWWAIT", (Target::Row, Conflict::Wait)),
-    ("NEW", (Target::New, Conflict::Wait)),
-    ("WAIT", (Target::Key, Conflict::Wait)),
-    ("NOWAIT", (Target::Key, Conflict::Fail)),
-    ("SKIP", (Target::Key, Conflict::Skip)),
-    ("ROWNOWAIT", (Target::Row, Conflict::Fail)),
-    ("ROWSKIP", (Target::Row, Conflict::Skip)),
-    ("RUN", (Target::Run, Conflict::Skip)),
+const POLICIES: [(&str, (Target, OnConflict)); 9] = [
+    ("GUARD", (Target::Guard, OnConflict::Wait)),
+    ("ROWWAIT", (Target::Row, OnConflict::Wait)),
+    ("NEW", (Target::New, OnConflict::Wait)),
+    ("WAIT", (Target::Key, OnConflict::Wait)),
+    ("NOWAIT", (Target::Key, OnConflict::Fail)),
+    ("SKIP", (Target::Key, OnConflict::Skip)),
+    ("ROWNOWAIT", (Target::Row, OnConflict::Fail)),
+    ("ROWSKIP", (Target::Row, OnConflict::Skip)),
+    ("RUN", (Target::Run, OnConflict::Skip)),
 ];
 
-/// The reply for one key, if its lock is granted.
-#[derive(Default)]
-struct Answer {
-    value: Option<Vec<u8>>,
-    changed: bool,
-    /// A row's new key, which is empty if unknown.
-    moved_to: Option<Key>,
+/// One item of a lock request.
+#[derive(Clone, Copy)]
+struct Wanted<'a> {
+    mode: Mode,
+    target: Target,
+    on_conflict: OnConflict,
+    key: &'a [u8],
 }
 
-/// Locks keys in order. For as many as fit in a reply, returns
-/// `[newest value, changed since the snapshot]`, or null if skipped. A row that has moved also has
-/// its new key, which is empty if unknown.
-pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse_write(ctx, args)?.or_try(args);
-    let timeout_ms = if request.is_try { 0 } else { timeout_ms(args)? };
-    request.register(ctx, args)?;
-    let savepoint = args.unsigned("savepoint")?;
-    let wanted = list(args, BATCH_KEYS_MAX, |args| {
-        Ok((
-            choice(args, &MODES)?,
-            choice(args, &POLICIES)?,
-            args.bytes("key")?,
-        ))
-    })?;
-    // A commit that a previous leader began to apply has no locks to protect its keys.
-    if let Some(hold) = request
-        .active
-        .iter()
-        .find(|hold| !state(ctx).locks.contains(hold.id))
-    {
-        return if request.is_try {
-            Ok(decline(ctx))
-        } else {
-            crate::commit::wait_until_applied(ctx, hold, timeout_ms)
-        };
-    }
-    if let Err(error) = request
-        .take_snapshot(ctx)
-        .and_then(|()| check_pending(ctx, &request, &wanted))
-    {
-        return match error.code {
-            "PENDING" if request.is_try => Ok(decline(ctx)),
-            "PENDING" if ctx.can_wait() => {
-                ctx.wait(timeout_ms, Wake::AnyChange);
-                Ok(Value::Null)
-            }
-            _ => Err(error),
-        };
-    }
-    // A request without a snapshot gets a new one in each run, but must follow the rows that it
-    // first found.
-    let first_snapshot = state(ctx)
-        .locks
-        .snapshot_before_wait(request.id)
-        .filter(|first| *first < request.snapshot);
-    let (mut results, mut bytes, mut left_a_key) = (Vec::with_capacity(wanted.len()), 0, false);
-    let (now, bytes_max) = (ctx.now(), ctx.cache_bytes_max());
-    for (mode, (target, conflict), key) in wanted {
-        if target == Target::Run {
-            let (run, claim) = (
-                Run::parse(key)?,
-                Claim {
-                    id: request.id,
-                    key,
-                    mode,
-                    now,
-                },
-            );
-            let is_granted = is_vacant(ctx, &mut request, &run)?
-                && state(ctx)
-                    .locks
-                    .try_acquire_run(claim, run, savepoint, bytes_max)?;
-            results.push(if is_granted {
-                array![Value::Null, false]
-            } else {
-                Value::Null
-            });
-            continue;
-        }
-        let answer = if target == Target::Row {
-            find_row(ctx, &mut request, key, first_snapshot)?
-        } else {
-            read(ctx, &mut request, key)?
-        };
-        let claim = Claim {
-            id: request.id,
-            key: answer.moved_to.as_deref().unwrap_or(key),
+impl<'a> Wanted<'a> {
+    fn parse(args: &mut Args<'a>) -> Result<Wanted<'a>> {
+        let mode = choice(args, &MODES)?;
+        let (target, on_conflict) = choice(args, &POLICIES)?;
+        Ok(Wanted {
             mode,
-            now,
-        };
-        let locks = &mut state(ctx).locks;
-        let (claim, is_granted) = match (target, answer.value.is_some()) {
-            (Target::Row, false) => (None, true),
-            (Target::New, true) => {
-                let claim = Claim {
-                    mode: Mode::KeyShare,
-                    ..claim
-                };
-                (Some(claim), !locks.is_blocked(claim))
-            }
-            _ => (Some(claim), locks.try_acquire(claim, savepoint, bytes_max)?),
-        };
-        left_a_key |= claim.is_none_or(|claim| claim.mode != mode || claim.key != key);
-        match (claim.filter(|_| !is_granted), conflict) {
-            (Some(_), Conflict::Fail | Conflict::Wait) if request.is_try => {
-                return Ok(decline(ctx));
-            }
-            (Some(_), Conflict::Fail) => return Err(Error::new("NOWAIT", "could not obtain lock")),
-            (Some(_), Conflict::Skip) => results.push(Value::Null),
-            (Some(claim), Conflict::Wait) => {
-                locks.wait(
-                    claim,
-                    first_snapshot.or((target == Target::Row).then_some(request.snapshot)),
-                )?;
-                ctx.wait(timeout_ms, Wake::AnyChange);
-                return Ok(Value::Null);
-            }
-            (None, _) => {
-                let value = answer.value.filter(|_| target != Target::Guard);
-                bytes += value.as_ref().map_or(0, Vec::len);
-                results.push(match answer.moved_to {
-                    Some(key) => array![value, answer.changed, &key[..]],
-                    None => array![value, answer.changed],
-                });
-            }
-        }
-        if bytes >= REPLY_BYTES {
-            break;
-        }
-    }
-    // Those behind it in the queue would otherwise wait for a release that never comes.
-    let blocked_others = left_a_key && state(ctx).locks.is_waiting(request.id);
-    state(ctx).locks.stop_waiting(request.id);
-    if blocked_others {
-        wake_waiters(ctx);
-    }
-    request.reply(ctx, results)
-}
-
-fn check_pending(
-    ctx: &mut Context<'_>,
-    request: &Request,
-    wanted: &[(Mode, (Target, Conflict), &[u8])],
-) -> Result<()> {
-    // A commit that was prepared under an earlier leader stands for the locks that it had, which
-    // may be any.
-    let own = &*state(ctx);
-    let unlocked = own
-        .pending
-        .keys()
-        .copied()
-        .find(|id| !own.locks.contains(*id));
-    // A client may know that a holder has committed, so its locks must not make a request fail or
-    // skip a row.
-    let impatient = wanted.iter().filter(|(_, (_, conflict), _)| {
-        !matches!(conflict, Conflict::Wait) && !own.pending.is_empty()
-    });
-    let holders = impatient.flat_map(|&(mode, _, key)| {
-        own.locks.blockers(Claim {
-            id: request.id,
-            key,
-            mode,
-            now: 0,
+            target,
+            on_conflict,
+            key: args.bytes("key")?,
         })
-    });
-    let blocker = unlocked
-        .into_iter()
-        .chain(holders)
-        .find(|id| own.pending.contains_key(id));
-    if let Some(id) = blocker {
-        return Err(request.blocked_by(ctx, id));
     }
-    // The keys that a pending commit adds are locked, which is all that a run needs to know.
-    let keys = || {
-        wanted
-            .iter()
-            .filter(|(_, (target, _), _)| *target != Target::Run)
-    };
-    request.check_pending(ctx, true, |pending| {
-        keys().any(|(.., key)| pending.overlaps(key, None))
-    })
-}
-
-fn is_vacant(ctx: &Context<'_>, request: &mut Request, run: &Run) -> Result<bool> {
-    let (range, mut is_vacant) = (
-        KeyRange {
-            start: run.first().to_vec(),
-            end: Some([run.last(), &[0]].concat()),
-        },
-        true,
-    );
-    // The scan also visits the keys of all later revisions.
-    ctx.scan_at(&range, request.base_of(run.first()), |_, _| {
-        is_vacant = false;
-        false
-    })?;
-    request.observe(ctx, &range, request.latest);
-    Ok(is_vacant)
-}
-
-fn read(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<Answer> {
-    let (since, latest) = (request.snapshot_of(ctx, key), request.latest_of(key));
-    let entry = request.read(ctx, key, latest)?;
-    let changed = match entry {
-        Some(entry) => entry.mod_revision > since,
-        None => since < latest && ctx.get_at(key, since)?.is_some(),
-    };
-    Ok(Answer {
-        value: entry.map(|entry| entry.value.to_vec()),
-        changed,
-        moved_to: None,
-    })
-}
-
-fn find_row(
-    ctx: &mut Context<'_>,
-    request: &mut Request,
-    key: &[u8],
-    first_snapshot: Option<Revision>,
-) -> Result<Answer> {
-    let first = first_snapshot
-        .and_then(|first| state(ctx).timeline.visible(first, request.latest).ok())
-        .map(|first| {
-            let base = holds::revision_of(
-                request
-                    .active
-                    .iter()
-                    .chain(state(ctx).finished.partial_at(first.base)),
-                key,
-                first.base,
-            );
-            first.late_change(ctx, key).unwrap_or(base)
-        });
-    let since = first
-        .filter(|first| *first >= ctx.compacted())
-        .unwrap_or_else(|| request.snapshot_of(ctx, key));
-    let latest = request.latest_of(key);
-    let newest = request.read(ctx, key, latest)?;
-    if let Some(entry) = newest.filter(|entry| entry.mod_revision <= since) {
-        return Ok(Answer {
-            value: Some(entry.value.to_vec()),
-            ..Answer::default()
-        });
-    }
-    Ok(match locate(ctx, request, key, since)? {
-        Location::Absent => Answer::default(),
-        Location::Deleted => Answer {
-            changed: true,
-            ..Answer::default()
-        },
-        Location::Unknown => Answer {
-            value: None,
-            changed: true,
-            moved_to: Some(Key::default()),
-        },
-        Location::At(now) => Answer {
-            changed: true,
-            moved_to: (*now != *key).then(|| now.clone()),
-            ..read(ctx, request, &now)?
-        },
-    })
 }
 
 fn choice<T: Copy>(args: &mut Args<'_>, choices: &[(&str, T)]) -> Result<T> {
-    let found = choices.iter().find(|(keyword, _)| args.keyword(keyword));
-    found
-        .map(|(_, choice)| *choice)
-        .ok_or_else(|| Error::syntax("unknown lock mode or policy"))
+    for (keyword, choice) in choices {
+        if args.keyword(keyword) {
+            return Ok(*choice);
+        }
+    }
+    Err(Error::syntax("unknown lock mode or policy"))
 }
 
+/// What became of one item.
+enum Outcome {
+    /// Its part of the reply.
+    Granted(Value),
+    Skipped,
+    /// A `TRY` request met a conflict.
+    Declined,
+    /// The transaction is in the key's queue.
+    Queued,
+}
+
+/// One run of a lock request.
+struct Locker {
+    request: Request,
+    limits: LockLimits,
+    /// The snapshot of an earlier run, if that blocked on a row.
+    first_snapshot: Option<u64>,
+    /// The size of the values in the reply so far.
+    reply_bytes: usize,
+    /// Whether some item has ended without the lock that it named.
+    has_abandoned_a_key: bool,
+}
+
+/// `SQL.LOCK` locks keys in order. For as many as fit in a reply, it returns
+/// `[newest value, changed since the snapshot]`, or null if skipped. A row that has moved also has
+/// its new key, which is empty if unknown.
+pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let mut request = Request::parse_and_create_store(ctx, args)?;
+    request.parse_try(args);
+    let timeout_ms = if request.is_try { 0 } else { timeout_ms(args)? };
+    request.register(ctx, args)?;
+    let savepoint = args.unsigned("savepoint")?;
+    let wanted = list(args, BATCH_KEYS_MAX, Wanted::parse)?;
+    if let Some(reply) = wait_for_commits(ctx, &mut request, &wanted, timeout_ms)? {
+        return Ok(reply);
+    }
+
+    let id = request.id;
+    // A request without a snapshot gets a new one in each run, but must follow the rows that it
+    // first found.
+    let first_snapshot = state(ctx).locks.snapshot_before_wait(id);
+    let mut locker = Locker {
+        first_snapshot: first_snapshot.filter(|first| *first < request.snapshot),
+        request,
+        limits: LockLimits {
+            savepoint,
+            bytes_max: ctx.cache_bytes_max(),
+        },
+        reply_bytes: 0,
+        has_abandoned_a_key: false,
+    };
+    let mut results = Vec::with_capacity(wanted.len());
+    for item in wanted {
+        let outcome = if item.target == Target::Run {
+            locker.lock_run(ctx, item)?
+        } else {
+            locker.lock_key(ctx, item)?
+        };
+        match outcome {
+            Outcome::Granted(result) => results.push(result),
+            Outcome::Skipped => results.push(Value::Null),
+            Outcome::Declined => return Ok(decline(ctx)),
+            Outcome::Queued => {
+                ctx.wait(timeout_ms, Wake::AnyChange);
+                return Ok(Value::Null);
+            }
+        }
+        if locker.reply_bytes >= REPLY_BYTES {
+            break;
+        }
+    }
+
+    // If it leaves a queue without the lock, those behind it would wait for a release that never
+    // comes.
+    let was_waiting = state(ctx).locks.stop_waiting(id);
+    if was_waiting && locker.has_abandoned_a_key {
+        wake_lock_waiters(ctx);
+    }
+    locker.request.reply(ctx, results)
+}
+
+/// Takes the snapshot, unless an unapplied commit is in the way. Then it returns the reply.
+fn wait_for_commits(
+    ctx: &mut Context<'_>,
+    request: &mut Request,
+    wanted: &[Wanted<'_>],
+    timeout_ms: u64,
+) -> Result<Option<Value>> {
+    // A commit that a previous leader began to apply has no locks to protect its keys.
+    let mut applying = request.applying.iter();
+    if let Some(unlocked) = applying.find(|large| !state(ctx).locks.contains(large.id)) {
+        if request.is_try {
+            return Ok(Some(decline(ctx)));
+        }
+        return Ok(Some(unlocked.wait_until_applied(ctx, timeout_ms)));
+    }
+    let checked = request
+        .take_snapshot(ctx)
+        .and_then(|()| check_pending(ctx, request, wanted));
+    match checked {
+        Ok(()) => Ok(None),
+        Err(error) if error.code == PENDING_ERROR && request.is_try => Ok(Some(decline(ctx))),
+        // Most commits finish by themselves. The client gets the error only after the timeout.
+        Err(error) if error.code == PENDING_ERROR && ctx.can_wait() => {
+            ctx.wait(timeout_ms, Wake::AnyChange);
+            Ok(Some(Value::Null))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn check_pending(ctx: &mut Context<'_>, request: &Request, wanted: &[Wanted<'_>]) -> Result<()> {
+    if state(ctx).pending.is_empty() {
+        return Ok(());
+    }
+    if let Some(holder) = pending_lock_holder(state(ctx), request.id, wanted) {
+        return Err(request.blocked_by(ctx, holder));
+    }
+    // The keys that a pending commit adds are locked, which is all that a run needs to know.
+    request.check_pending(ctx, View::Latest, |pending| {
+        let mut read = wanted.iter().filter(|item| item.target != Target::Run);
+        read.any(|item| pending.writes_key(item.key))
+    })
+}
+
+/// A pending commit whose locks the request must wait for, although the lock table would not make
+/// it wait.
+fn pending_lock_holder(
+    state: &State,
+    id: TransactionId,
+    wanted: &[Wanted<'_>],
+) -> Option<TransactionId> {
+    // A commit that was prepared under an earlier leader stands for the locks that it had, which
+    // may be any.
+    for (other, _) in state.pending.iter() {
+        if !state.locks.contains(other) {
+            return Some(other);
+        }
+    }
+    // A client may know that a holder has committed, so its locks must not make a request fail or
+    // skip a row.
+    let never_waiting = wanted
+        .iter()
+        .filter(|item| item.on_conflict != OnConflict::Wait);
+    never_waiting
+        .flat_map(|item| state.locks.blockers(id, item.key, item.mode))
+        .find(|holder| state.pending.contains(*holder))
+}
+
+impl Locker {
+    fn lock_key(&mut self, ctx: &mut Context<'_>, item: Wanted<'_>) -> Result<Outcome> {
+        let request = &mut self.request;
+        let newest = if item.target == Target::Row {
+            rows::follow_row(ctx, request, item.key, self.first_snapshot)?
+        } else {
+            rows::read_key(ctx, request, item.key)?
+        };
+        let exists = newest.value.is_some();
+        if item.target == Target::Row && !exists {
+            self.has_abandoned_a_key = true;
+            return Ok(self.granted(item, newest));
+        }
+
+        let mut claim = Claim {
+            id: request.id,
+            key: newest.moved_to.as_deref().unwrap_or(item.key),
+            mode: item.mode,
+            now: ctx.now(),
+        };
+        let locks = &mut state(ctx).locks;
+        let may_proceed = if item.target == Target::New && exists {
+            // The insert will be a duplicate, unless the holder removes the key. Only the mode that
+            // allows that conflicts with the weakest one.
+            claim.mode = Mode::KeyShare;
+            !locks.is_blocked(claim)
+        } else {
+            locks.try_acquire(claim, self.limits)?
+        };
+        self.has_abandoned_a_key |= claim.mode != item.mode || claim.key != item.key;
+        if may_proceed {
+            return Ok(self.granted(item, newest));
+        }
+
+        match item.on_conflict {
+            OnConflict::Skip => Ok(Outcome::Skipped),
+            // Even the error would wait for the WAL, and hold up the connection.
+            OnConflict::Fail | OnConflict::Wait if request.is_try => Ok(Outcome::Declined),
+            OnConflict::Fail => Err(Error::new("NOWAIT", "could not obtain lock")),
+            OnConflict::Wait => {
+                let row_snapshot = (item.target == Target::Row).then_some(request.snapshot);
+                locks.wait(claim, self.first_snapshot.or(row_snapshot))?;
+                Ok(Outcome::Queued)
+            }
+        }
+    }
+
+    fn granted(&mut self, item: Wanted<'_>, newest: NewestVersion) -> Outcome {
+        let value = newest.value.filter(|_| item.target != Target::Guard);
+        self.reply_bytes += value.as_ref().map_or(0, Vec::len);
+        Outcome::Granted(match newest.moved_to {
+            Some(key) => array![value, newest.has_changed, &key[..]],
+            None => array![value, newest.has_changed],
+        })
+    }
+
+    /// If the run is skipped, the client locks its keys one by one.
+    fn lock_run(&mut self, ctx: &mut Context<'_>, item: Wanted<'_>) -> Result<Outcome> {
+        let run = Run::parse(item.key)?;
+        if !self.is_vacant(ctx, &run)? {
+            return Ok(Outcome::Skipped);
+        }
+        let locks = &mut state(ctx).locks;
+        if !locks.try_acquire_run(self.request.id, run, item.mode, self.limits)? {
+            return Ok(Outcome::Skipped);
+        }
+        Ok(Outcome::Granted(array![Value::Null, false]))
+    }
+
+    /// Whether no key has existed between the run's first and last since the snapshot.
+    fn is_vacant(&mut self, ctx: &Context<'_>, run: &Run) -> Result<bool> {
+        let span = KeyRange {
+            start: run.first().to_vec(),
+            end: Some(key_after(run.last())),
+        };
+        let mut is_vacant = true;
+        // The scan also visits the keys of all later revisions.
+        ctx.scan_at(&span, self.request.base_revision(run.first()), |_, _| {
+            is_vacant = false;
+            false
+        })?;
+        self.request.show_range(ctx, &span, self.request.latest);
+        Ok(is_vacant)
+    }
+}
+
+/// Runs instead of a blocked `SQL.LOCK` whose client has disconnected.
 pub(crate) fn cancel(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
     state(ctx).locks.stop_waiting(request.id);
-    wake_waiters(ctx);
+    wake_lock_waiters(ctx);
     Ok(Value::Null)
 }
 
+/// `SQL.RELEASE`.
 pub(crate) fn release(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
     release_locks(ctx, request.id, args.unsigned("savepoint")?);
     request.reply(ctx, Value::Null)
 }
 
-/// Returns `[client, transaction, client, transaction]` for each waiter and a transaction that it
-/// waits for.
+/// `SQL.WAITS` returns `[client, transaction, client, transaction]` for each waiter and a
+/// transaction that it waits for. Clients find the deadlocks that span stores from these.
 pub(crate) fn waits(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (request, now) = (Request::parse(ctx, args)?, ctx.now());
-    let edges = state(ctx).locks.waits(now).take(TRANSACTIONS_MAX);
+    let request = Request::parse(ctx, args)?;
+    let now = ctx.now();
+    let edges = state(ctx).locks.wait_edges(now).take(TRANSACTIONS_MAX);
     let edges: Value = edges
         .map(|(waiter, other)| array![waiter.client, waiter.number, other.client, other.number])
         .collect();
     request.reply(ctx, edges)
-}
-
-/// Also ends the client's unlisted transactions that are numbered below the request's, in case
-/// their release was lost. Returns whether released locks still occupy memory, which further calls
-/// free.
-pub(crate) fn renew(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (request, now) = (Request::parse(ctx, args)?, ctx.now());
-    let mut oldest_snapshot =
-        Some(args.unsigned("oldest snapshot")?).filter(|revision| *revision != 0);
-    if args.keyword("TIMESTAMP") {
-        // If the oldest has expired, the next may need all that is left.
-        let base = state(ctx)
-            .timeline
-            .visible(args.unsigned("timestamp")?, request.latest)
-            .map_or(0, |visible| visible.base);
-        oldest_snapshot = Some(oldest_snapshot.map_or(base, |oldest| oldest.min(base)));
-    }
-    let open = BTreeSet::from_iter(list(args, TRANSACTIONS_MAX, |args| {
-        args.unsigned("transaction")
-    })?);
-    state(ctx).renew(request.id.client, now)?.oldest_snapshot = oldest_snapshot;
-    expire_leases(ctx);
-    let known = state(ctx).locks.transactions_of(request.id.client);
-    known
-        .into_iter()
-        .filter(|id| *id < request.id && !open.contains(&id.number))
-        .for_each(|id| release_locks(ctx, id, 0));
-    let has_garbage = state(ctx).locks.sweep();
-    request.reply(ctx, has_garbage)
 }

@@ -10,6 +10,8 @@ const BYTES_MAX: usize = 1 << 20;
 const MOVE_BYTES: usize = 160;
 
 pub(crate) type Key = Arc<[u8]>;
+/// The old key, and the revision of the move.
+type MoveId = (Key, Revision);
 
 struct Move {
     /// The revision that created the old key.
@@ -20,43 +22,42 @@ struct Move {
 
 #[derive(Default)]
 pub(crate) struct Moves {
-    by_key: BTreeMap<(Key, Revision), Move>,
-    by_age: VecDeque<(Key, Revision)>,
+    by_key: BTreeMap<MoveId, Move>,
+    /// The same moves, in the order of their revisions.
+    by_age: VecDeque<MoveId>,
     bytes: usize,
     /// Moves up to this revision may be missing.
     lost_through: Revision,
 }
 
+fn move_bytes(from: &[u8], to: &[u8]) -> usize {
+    MOVE_BYTES + from.len() + to.len()
+}
+
 impl Moves {
     pub(crate) fn record(&mut self, from: &[u8], to: &[u8], created: Revision, revision: Revision) {
+        debug_assert!(self.by_age.back().is_none_or(|(_, last)| *last <= revision));
         let id = (Key::from(from), revision);
         if !self.by_key.contains_key(&id) {
-            self.bytes += MOVE_BYTES + from.len() + to.len();
-            self.by_key.insert(
-                id.clone(),
-                Move {
-                    created,
-                    to: to.into(),
-                },
-            );
+            self.bytes += move_bytes(from, to);
+            let to = Key::from(to);
+            self.by_key.insert(id.clone(), Move { created, to });
             self.by_age.push_back(id);
         }
         while self.bytes > BYTES_MAX {
-            self.forget_through(self.by_age[0].1);
+            let (_, oldest) = self.by_age[0];
+            self.forget_through(oldest);
         }
     }
 
     /// Also stands for a commit that did not report its moves.
     pub(crate) fn forget_through(&mut self, revision: Revision) {
         self.lost_through = self.lost_through.max(revision);
-        for id in self
-            .by_age
-            .drain(..self.by_age.partition_point(|(_, moved)| *moved <= revision))
-        {
-            self.bytes -= self
-                .by_key
-                .remove(&id)
-                .map_or(0, |moved| MOVE_BYTES + id.0.len() + moved.to.len());
+        let count = self.by_age.partition_point(|(_, moved)| *moved <= revision);
+        for id in self.by_age.drain(..count) {
+            let forgotten = self.by_key.remove(&id).expect("both lists have each move");
+            let (from, _) = id;
+            self.bytes -= move_bytes(&from, &forgotten.to);
         }
     }
 
@@ -68,17 +69,23 @@ impl Moves {
     /// key. `None` if it was replaced.
     pub(crate) fn follow(&self, key: &[u8], mut since: Revision) -> Option<(Key, Revision)> {
         let mut key = Key::from(key);
-        while let Some(((_, revision), next)) = self
-            .by_key
-            .range((key.clone(), since + 1)..=(key.clone(), Revision::MAX))
-            .next()
-            && next.created <= since
-        {
-            (key, since) = (
-                Some(next.to.clone()).filter(|to| !to.is_empty())?,
-                *revision,
-            );
+        while let Some((revision, next)) = self.first_move_after(&key, since) {
+            // The row was deleted, and the one that moved got its key afterwards.
+            if next.created > since {
+                break;
+            }
+            if next.to.is_empty() {
+                return None;
+            }
+            key = next.to.clone();
+            since = revision;
         }
         Some((key, since))
+    }
+
+    fn first_move_after(&self, key: &Key, since: Revision) -> Option<(Revision, &Move)> {
+        let later = (key.clone(), since + 1)..=(key.clone(), Revision::MAX);
+        let ((_, revision), first) = self.by_key.range(later).next()?;
+        Some((*revision, first))
     }
 }

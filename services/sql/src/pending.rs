@@ -1,20 +1,33 @@
-//! The commits of a distributed database that a store has not applied in full. A read that overlaps
-//! one must wait for it.
+//! The commits of a distributed database that a store has prepared, or has not applied in full.
+//!
+//! Such a commit may turn out to belong in a reader's snapshot, so a read that overlaps its writes
+//! must wait for it. It keeps its locks, even if its client's lease expires.
+//!
+//! Invariant: a transaction has a pending row exactly if it is in the table and not
+//! [`Phase::Marked`]. A new leader loads the table from those rows.
 
-use crate::commit::{self, Operation};
-use crate::layout::{CATALOG, DECISIONS, HIGHEST, PENDING, TransactionId, number, pack, unpack};
-use crate::ledger::{self, Counts};
-use crate::maintenance::Task;
+use crate::layout::{CATALOG, PENDING, TransactionId, key_after, number, pack, pack_args, unpack};
+use crate::lock_table::END_TRANSACTION;
+use crate::operation::{self, Operation};
 use crate::state::{release_locks, state};
 use crate::timeline::Timestamp;
 use std::collections::BTreeMap;
-use store::{Args, Context, FeatureLevel, KeyRange, Result, Store};
+use std::ops::Index;
+use store::{Args, Context, Error, KeyRange, Result, Store};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Every read examines all pending commits.
+const PENDING_MAX: usize = 4096;
+/// The timestamp in the row of a transaction that is [`Phase::Logged`].
+const NO_TIMESTAMP: Timestamp = 0;
+/// The primary in the row of one that is [`Phase::Applying`], about which nobody needs to ask.
+const UNUSED_PRIMARY: u64 = 0;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Prepared in the primary's memory.
+    /// Prepared at the primary, in memory only. Losing that aborts the transaction.
     Marked,
-    /// Prepared in a row, and in doubt.
+    /// Prepared in a row, and *in doubt*: only `SQL.FINISH` can end it. The primary is in this
+    /// phase too, from its decision on.
     Logged,
     /// Committed, with staged parts left to apply.
     Applying(Timestamp),
@@ -22,209 +35,249 @@ pub(crate) enum Phase {
 
 pub(crate) struct Pending {
     pub(crate) phase: Phase,
+    /// The number of the store that decides.
     pub(crate) primary: u64,
     /// See [`Operation::Counted`].
     pub(crate) is_counted: bool,
-    /// Its timestamp is above this one.
+    /// See [`Operation::Tracked`].
+    pub(crate) lists_all_moves: bool,
+    /// The commit timestamp is above this one, so snapshots up to here need not wait.
     pub(crate) after: Timestamp,
-    /// Zero if it was prepared under an earlier leader.
-    pub(crate) since_ms: u64,
-    /// The starts and ends of what it writes, sorted and disjoint.
-    ranges: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Zero if it was prepared under an earlier leader, which makes it look old enough to resolve.
+    pub(crate) prepared_ms: u64,
+    /// What it writes, sorted and disjoint.
+    writes: Vec<WrittenRange>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct WrittenRange {
+    start: Vec<u8>,
+    end: Vec<u8>,
 }
 
 impl Pending {
     pub(crate) fn new(phase: Phase, primary: u64, operations: &[Operation<'_>]) -> Pending {
-        let point = |key: &[u8]| Some((key.to_vec(), [key, &[0]].concat()));
-        let mut ranges =
-            Vec::from_iter(operations.iter().filter_map(|operation| match *operation {
-                Operation::Put(key, _) | Operation::Delete(key) => point(key),
-                Operation::ChangeCatalog => point(CATALOG),
-                Operation::Hold(start, end) => Some((start.to_vec(), end.to_vec())),
-                _ => None,
-            }));
-        ranges.sort_unstable();
-        ranges.dedup_by(|next, kept| {
-            let touches = next.0 <= kept.1;
-            if touches && next.1 > kept.1 {
-                std::mem::swap(&mut kept.1, &mut next.1);
-            }
-            touches
-        });
-        let after = if let Phase::Applying(timestamp) = phase {
-            timestamp - 1
-        } else {
-            0
-        };
         Pending {
             phase,
             primary,
             is_counted: operations.contains(&Operation::Counted),
-            after,
-            since_ms: 0,
-            ranges,
+            lists_all_moves: operations.contains(&Operation::Tracked),
+            after: match phase {
+                Phase::Applying(timestamp) => timestamp - 1,
+                Phase::Marked | Phase::Logged => 0,
+            },
+            prepared_ms: 0,
+            writes: written_ranges(operations),
         }
     }
 
-    /// Whether it writes a key from `start` up to `end`, or without an end, `start` itself.
-    pub(crate) fn overlaps(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        let next = self.ranges.get(
-            self.ranges
-                .partition_point(|(_, own_end)| **own_end <= *start),
-        );
-        next.is_some_and(|(own_start, _)| {
-            end.map_or(**own_start <= *start, |end| **own_start < *end)
-        })
+    pub(crate) fn writes_key(&self, key: &[u8]) -> bool {
+        self.first_write_ending_after(key)
+            .is_some_and(|write| *write.start <= *key)
+    }
+
+    pub(crate) fn writes_between(&self, start: &[u8], end: &[u8]) -> bool {
+        self.first_write_ending_after(start)
+            .is_some_and(|write| *write.start < *end)
+    }
+
+    pub(crate) fn writes_within(&self, range: &KeyRange) -> bool {
+        match &range.end {
+            Some(end) => self.writes_between(&range.start, end),
+            None => self.first_write_ending_after(&range.start).is_some(),
+        }
+    }
+
+    fn first_write_ending_after(&self, key: &[u8]) -> Option<&WrittenRange> {
+        let position = self.writes.partition_point(|write| *write.end <= *key);
+        self.writes.get(position)
     }
 }
 
-/// A row's timestamp or zero, its primary, and the arguments of its operations.
-fn decode(row: &[u8]) -> (Timestamp, u64, Vec<&[u8]>) {
-    let mut fields = unpack(row);
-    (
-        fields.next().map_or(0, number),
-        fields.next().map_or(0, number),
-        fields.collect(),
-    )
+fn written_ranges(operations: &[Operation<'_>]) -> Vec<WrittenRange> {
+    let single_key = |key: &[u8]| WrittenRange {
+        start: key.to_vec(),
+        end: key_after(key),
+    };
+    let mut ranges = Vec::new();
+    for operation in operations {
+        match *operation {
+            Operation::Put(key, _) | Operation::Delete(key) => ranges.push(single_key(key)),
+            Operation::ChangeCatalog => ranges.push(single_key(CATALOG)),
+            // These stand for the staged parts.
+            Operation::Hold(start, end) => ranges.push(WrittenRange {
+                start: start.to_vec(),
+                end: end.to_vec(),
+            }),
+            _ => {}
+        }
+    }
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, previous| {
+        let can_merge = next.start <= previous.end;
+        if can_merge && next.end > previous.end {
+            previous.end = std::mem::take(&mut next.end);
+        }
+        can_merge
+    });
+    ranges
 }
 
+#[derive(Default)]
+pub(crate) struct PendingTable(BTreeMap<TransactionId, Pending>);
+
+impl PendingTable {
+    pub(crate) fn load(store: &Store) -> Result<PendingTable> {
+        let mut table = BTreeMap::new();
+        for (key, value) in store.rows(&KeyRange::prefix(PENDING)) {
+            let row = PendingRow::decode(value);
+            let operations = row.operations()?;
+            let phase = match row.timestamp {
+                NO_TIMESTAMP => Phase::Logged,
+                timestamp => Phase::Applying(timestamp),
+            };
+            if let Some(id) = TransactionId::decode(&key[PENDING.len()..]) {
+                table.insert(id, Pending::new(phase, row.primary, &operations));
+            }
+        }
+        Ok(PendingTable(table))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn contains(&self, id: TransactionId) -> bool {
+        self.0.contains_key(&id)
+    }
+
+    pub(crate) fn phase_of(&self, id: TransactionId) -> Option<Phase> {
+        self.0.get(&id).map(|pending| pending.phase)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (TransactionId, &Pending)> {
+        self.0.iter().map(|(id, pending)| (*id, pending))
+    }
+
+    pub(crate) fn in_doubt(&self) -> impl Iterator<Item = (TransactionId, &Pending)> {
+        self.iter()
+            .filter(|(_, pending)| pending.phase == Phase::Logged)
+    }
+
+    pub(crate) fn applying(&self) -> impl Iterator<Item = (TransactionId, Timestamp)> {
+        self.iter().filter_map(|(id, pending)| match pending.phase {
+            Phase::Applying(timestamp) => Some((id, timestamp)),
+            Phase::Marked | Phase::Logged => None,
+        })
+    }
+
+    pub(crate) fn check_capacity(&self) -> Result<()> {
+        if self.0.len() >= PENDING_MAX {
+            return Err(Error::too_large(format!(
+                "a store has at most {PENDING_MAX} commits in progress"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Prepares a transaction in memory. The other phases need a row.
+    pub(crate) fn mark(&mut self, id: TransactionId, pending: Pending) {
+        debug_assert_eq!(pending.phase, Phase::Marked);
+        let previous = self.0.insert(id, pending);
+        debug_assert!(previous.is_none(), "a transaction is prepared once");
+    }
+
+    /// Removes a transaction only if it is [`Phase::Marked`]. Returns whether it was.
+    pub(crate) fn unmark(&mut self, id: TransactionId) -> bool {
+        let is_marked = self.phase_of(id) == Some(Phase::Marked);
+        if is_marked {
+            self.0.remove(&id);
+        }
+        is_marked
+    }
+}
+
+impl Index<TransactionId> for PendingTable {
+    type Output = Pending;
+
+    fn index(&self, id: TransactionId) -> &Pending {
+        &self.0[&id]
+    }
+}
+
+/// The value of a pending row.
+pub(crate) struct PendingRow<'a> {
+    timestamp: Timestamp,
+    pub(crate) primary: u64,
+    /// The arguments of the operations that are neither staged nor applied.
+    arguments: Vec<&'a [u8]>,
+}
+
+impl<'a> PendingRow<'a> {
+    pub(crate) fn decode(value: &'a [u8]) -> PendingRow<'a> {
+        let mut fields = unpack(value);
+        PendingRow {
+            timestamp: fields.next().map_or(0, number),
+            primary: fields.next().map_or(0, number),
+            arguments: fields.collect(),
+        }
+    }
+
+    pub(crate) fn operations(&self) -> Result<Vec<Operation<'_>>> {
+        operation::parse(Args::new(&self.arguments))
+    }
+}
+
+/// Writes the row of a transaction, and enters it in the table. `operations` are those of
+/// `pending`, as arguments.
 pub(crate) fn log(
     ctx: &mut Context<'_>,
     id: TransactionId,
-    timestamp: Timestamp,
-    primary: u64,
-    mut operations: Args<'_>,
+    pending: Pending,
+    operations: Args<'_>,
 ) -> Result<()> {
+    let timestamp = match pending.phase {
+        Phase::Marked => unreachable!("a marked transaction has no row"),
+        Phase::Logged => NO_TIMESTAMP,
+        Phase::Applying(timestamp) => timestamp,
+    };
     let mut row = Vec::new();
-    [timestamp, primary]
-        .iter()
-        .for_each(|number| pack(&mut row, &number.to_be_bytes()));
-    while !operations.is_empty() {
-        pack(&mut row, operations.bytes("operation")?);
-    }
-    ctx.put_row(&id.after(PENDING), &row)
+    pack(&mut row, &timestamp.to_be_bytes());
+    pack(&mut row, &pending.primary.to_be_bytes());
+    pack_args(&mut row, operations)?;
+    ctx.put_row(&id.with_prefix(PENDING), &row)?;
+    state(ctx).pending.0.insert(id, pending);
+    Ok(())
 }
 
-pub(crate) fn load(store: &Store) -> Result<BTreeMap<TransactionId, Pending>> {
-    let mut all = BTreeMap::new();
-    for (key, row) in store.rows(&KeyRange::prefix(PENDING)) {
-        let (timestamp, primary, operations) = decode(row);
-        let operations = commit::parse(&mut Args::new(&operations), FeatureLevel::LATEST)?;
-        let phase = if timestamp == 0 {
-            Phase::Logged
-        } else {
-            Phase::Applying(timestamp)
-        };
-        all.extend(
-            TransactionId::decode(&key[PENDING.len()..])
-                .map(|id| (id, Pending::new(phase, primary, &operations))),
-        );
-    }
-    Ok(all)
-}
-
-/// Commits a transaction that is [`Phase::Logged`].
-pub(crate) fn commit_logged(
-    ctx: &mut Context<'_>,
-    id: TransactionId,
-    timestamp: Timestamp,
-) -> Result<()> {
-    let row = ctx.row(&id.after(PENDING)).unwrap_or_default().to_vec();
-    let (_, primary, arguments) = decode(&row);
-    let operations = commit::parse(&mut Args::new(&arguments), FeatureLevel::LATEST)?;
-    let is_primary = ctx.row(&id.after(DECISIONS)).is_some();
-    if operations.contains(&Operation::Counted) && !is_primary {
-        ledger::add(ctx, primary, Counts::ONE_APPLIED)?;
-    }
-    commit(ctx, id, timestamp, &operations)
-}
-
-/// Applies the operations now, and any staged parts in the background. Those lie within the
-/// operations' `HOLD` ranges.
-pub(crate) fn commit(
+/// Logs that `operations` have been applied, and that only the staged parts are left.
+pub(crate) fn log_applying(
     ctx: &mut Context<'_>,
     id: TransactionId,
     timestamp: Timestamp,
     operations: &[Operation<'_>],
 ) -> Result<()> {
-    commit::record_moves(ctx, operations);
-    apply(ctx, timestamp, operations)?;
-    // A row may have gone to another store while its key stays in use.
-    if !operations.contains(&Operation::Tracked) {
-        let revision = ctx.revision();
-        state(ctx).moves.forget_through(revision);
-    }
-    let mut rest: Vec<&[u8]> = Vec::new();
+    let mut arguments: Vec<&[u8]> = Vec::new();
     for operation in operations {
-        if let Operation::Hold(start, end) = operation {
-            rest.extend([b"HOLD", *start, *end]);
+        if let Operation::Hold(start, end) = *operation {
+            arguments.extend([b"HOLD", start, end]);
         }
     }
-    if rest.is_empty() {
-        remove(ctx, id);
-        return Ok(());
+    if operations.contains(&Operation::Tracked) {
+        arguments.push(b"TRACKED");
     }
-    rest.extend(
-        operations
-            .contains(&Operation::Tracked)
-            .then_some(&b"TRACKED"[..]),
-    );
-    log(ctx, id, timestamp, 0, Args::new(&rest))?;
-    let pending = Pending::new(
-        Phase::Applying(timestamp),
-        0,
-        &commit::parse(&mut Args::new(&rest), FeatureLevel::LATEST)?,
-    );
-    state(ctx).pending.insert(id, pending);
-    Task::Apply.schedule(ctx)
+    let arguments = Args::new(&arguments);
+    let remaining = operation::parse(arguments)?;
+    let pending = Pending::new(Phase::Applying(timestamp), UNUSED_PRIMARY, &remaining);
+    log(ctx, id, pending, arguments)
 }
 
-/// Applies a staged part of the commit that has the fewest left.
-pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
-    let applying = state(ctx).pending.iter().filter_map(|(id, own)| {
-        if let Phase::Applying(at) = own.phase {
-            Some((*id, at))
-        } else {
-            None
-        }
-    });
-    let shortest = Vec::from_iter(applying)
-        .into_iter()
-        .min_by_key(|(id, _)| ctx.rows(&id.parts()).len());
-    let Some((id, timestamp)) = shortest else {
-        return Ok(());
-    };
-    if !commit::take_part(ctx, id, |ctx, operations| apply(ctx, timestamp, operations))? {
-        if ctx
-            .row(&id.after(PENDING))
-            .is_some_and(|row| !row.ends_with(b"TRACKED"))
-        {
-            let revision = ctx.revision();
-            state(ctx).moves.forget_through(revision);
-        }
-        remove(ctx, id);
-    }
-    Task::Apply.schedule(ctx)
-}
-
-/// Ends a transaction in this store.
-pub(crate) fn remove(ctx: &mut Context<'_>, id: TransactionId) {
-    if state(ctx).pending.remove(&id).is_some() {
-        ctx.delete_row(&id.after(PENDING));
+/// Ends a transaction in this store, after it has been applied or aborted.
+pub(crate) fn end_transaction(ctx: &mut Context<'_>, id: TransactionId) {
+    if let Some(pending) = state(ctx).pending.0.remove(&id) {
+        let had_row = ctx.delete_row(&id.with_prefix(PENDING));
+        debug_assert_eq!(had_row, pending.phase != Phase::Marked);
         ctx.wake_waiters();
     }
-    release_locks(ctx, id, 0);
-}
-
-fn apply(ctx: &mut Context<'_>, timestamp: Timestamp, operations: &[Operation<'_>]) -> Result<()> {
-    let revision = ctx.next_revision();
-    commit::apply(ctx, operations, &timestamp.to_be_bytes())?;
-    if ctx.revision() == revision {
-        if timestamp > state(ctx).timeline.highest() {
-            ctx.put_row(HIGHEST, &timestamp.to_be_bytes())?;
-        }
-        state(ctx).timeline.push(revision, timestamp);
-    }
-    state(ctx).timeline.observe(timestamp);
-    Ok(())
+    release_locks(ctx, id, END_TRANSACTION);
 }

@@ -1,31 +1,32 @@
 //! Point and range reads, at the transaction's snapshot or at the newest revision.
 
+use crate::args::{flag, key_range, list};
 use crate::layout::pack;
-use crate::request::{Request, flag, key_range, list};
+use crate::request::{Request, View};
 use crate::state::state;
 use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
-use store::{Args, Context, Entry, Result, Value, array};
+use store::{Args, Context, Entry, KeyRange, Result, Revision, Store, Value, array};
 
 /// The most changes that one request examines, apart from the rest of a revision.
 const CHANGES_MAX: usize = 10_000;
 
-/// Returns the values of as many leading keys as fit in a reply.
+/// `SQL.GET` returns the values of as many leading keys as fit in a reply.
 pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse(ctx, args)?.or_try(args);
-    let (is_latest, keys) = (
-        flag(args, "latest")?,
-        list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))?,
-    );
+    let mut request = Request::parse(ctx, args)?;
+    request.parse_try(args);
+    let view = View::parse(args)?;
+    let keys = list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))?;
     request.take_snapshot(ctx)?;
-    request.check_pending(ctx, is_latest, |pending| {
-        keys.iter().any(|key| pending.overlaps(key, None))
+    request.check_pending(ctx, view, |pending| {
+        keys.iter().any(|key| pending.writes_key(key))
     })?;
-    let (mut values, mut bytes) = (Vec::new(), 0);
+
+    let mut values = Vec::new();
+    let mut bytes = 0;
     for key in keys {
-        let revision = if is_latest {
-            request.latest_of(key)
-        } else {
-            request.snapshot_of(ctx, key)
+        let revision = match view {
+            View::Snapshot => request.snapshot_revision(ctx, key),
+            View::Latest => request.latest_revision(key),
         };
         let value = request.read(ctx, key, revision)?.map(|entry| entry.value);
         values.push(Value::from(value));
@@ -37,133 +38,185 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     request.reply(ctx, values)
 }
 
-/// Returns the packed keys and values, and the last key examined unless the range is exhausted.
-/// The range must lie within one table, because large commits hold whole tables.
-pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse(ctx, args)?.or_try(args);
-    let (is_latest, range, reverse, limit) = (
-        flag(args, "latest")?,
-        key_range(args)?,
-        flag(args, "reverse")?,
-        args.unsigned("limit")?,
-    );
-    request.take_snapshot(ctx)?;
-    request.check_pending(ctx, is_latest, |pending| {
-        pending.overlaps(&range.start, range.end.as_deref())
-    })?;
-    let revision = if is_latest {
-        request.latest_of(&range.start)
-    } else {
-        request.base_of(&range.start)
-    };
-    let last_late = request.visible.late.last().copied().filter(|_| !is_latest);
-    let (mut page, mut last, mut found, mut examined) = (Vec::new(), None, 0, 0);
-    let visit = |key: &[u8], entry: Option<Entry<'_>>| {
-        let late = last_late.and_then(|_| request.visible.late_change(ctx, key));
-        if let Some(entry) = late.map_or(entry, |late| ctx.get_at(key, late).unwrap_or(entry)) {
-            if found == 1 {
-                page.reserve(
-                    (page.len() * BATCH_KEYS_MAX.min(limit as usize) * 5 / 4).min(REPLY_BYTES),
-                );
-            }
-            pack(&mut page, key);
-            pack(&mut page, entry.value);
-            found += 1;
-        }
-        examined += 1;
-        last = (found >= limit || examined >= BATCH_KEYS_MAX || page.len() >= REPLY_BYTES)
-            .then(|| key.to_vec());
-        last.is_none()
-    };
-    if reverse {
-        ctx.scan_back_at(&range, revision, visit)
-    } else {
-        ctx.scan_at(&range, revision, visit)
-    }?;
-    request.observe(ctx, &range, last_late.unwrap_or(revision));
-    request.reply(ctx, array![page, last])
+/// The reply of a scan, while it is being filled.
+#[derive(Default)]
+struct Page {
+    /// Packed keys and values.
+    rows: Vec<u8>,
+    rows_max: u64,
+    found: u64,
+    /// Includes the keys that exist only at other revisions.
+    examined: usize,
+    /// Set once the page is full.
+    last_key: Option<Vec<u8>>,
 }
 
-/// An estimate for the planner: it includes commits that are not yet visible or durable.
+impl Page {
+    /// Returns whether it takes more keys.
+    fn add(&mut self, key: &[u8], entry: Option<Entry<'_>>) -> bool {
+        if let Some(entry) = entry {
+            // The other rows are probably as large as the first. Allow a quarter more.
+            if self.found == 1 {
+                let expected_rows = BATCH_KEYS_MAX.min(self.rows_max as usize);
+                let expected_bytes = self.rows.len() * expected_rows * 5 / 4;
+                self.rows.reserve(expected_bytes.min(REPLY_BYTES));
+            }
+            pack(&mut self.rows, key);
+            pack(&mut self.rows, entry.value);
+            self.found += 1;
+        }
+        self.examined += 1;
+        let is_full = self.found >= self.rows_max
+            || self.examined >= BATCH_KEYS_MAX
+            || self.rows.len() >= REPLY_BYTES;
+        if is_full {
+            self.last_key = Some(key.to_vec());
+        }
+        !is_full
+    }
+}
+
+/// `SQL.SCAN` returns the packed keys and values, and the last key examined unless the range is
+/// exhausted. The range must lie within one table, because large commits hold whole tables.
+pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let mut request = Request::parse(ctx, args)?;
+    request.parse_try(args);
+    let view = View::parse(args)?;
+    let range = key_range(args)?;
+    let reverse = flag(args, "reverse")?;
+    let mut page = Page {
+        rows_max: args.unsigned("limit")?,
+        ..Page::default()
+    };
+    request.take_snapshot(ctx)?;
+    request.check_pending(ctx, view, |pending| pending.writes_within(&range))?;
+
+    let revision = match view {
+        View::Snapshot => request.base_revision(&range.start),
+        View::Latest => request.latest_revision(&range.start),
+    };
+    let last_late = match view {
+        View::Snapshot => request.visible.late.last().copied(),
+        View::Latest => None,
+    };
+    // The scan also visits keys that were created after `revision`, so it finds the late ones.
+    let visit = |key: &[u8], entry: Option<Entry<'_>>| {
+        if last_late.is_some()
+            && let Some(late) = request.visible.late_change(ctx, key)
+            && let Ok(late_entry) = ctx.get_at(key, late)
+        {
+            return page.add(key, late_entry);
+        }
+        page.add(key, entry)
+    };
+    if reverse {
+        ctx.scan_back_at(&range, revision, visit)?;
+    } else {
+        ctx.scan_at(&range, revision, visit)?;
+    }
+    request.show_range(ctx, &range, last_late.unwrap_or(revision));
+    request.reply(ctx, array![page.rows, page.last_key])
+}
+
+/// `SQL.COUNT` is an estimate for the planner: it includes commits that are not yet visible or
+/// durable.
 pub(crate) fn count(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let request = Request::parse(ctx, args)?.or_try(args);
+    let mut request = Request::parse(ctx, args)?;
+    request.parse_try(args);
     let count = ctx.count(&key_range(args)?);
     request.reply(ctx, count)
 }
 
-/// Returns the packed keys and values at as many leading positions as fit in a reply, and how many
-/// those are. Like [`count`], it is only good for estimates.
+/// `SQL.SAMPLE` returns the packed keys and values at as many leading positions as fit in a reply,
+/// and how many those are. Like [`count`], it is only good for estimates.
 pub(crate) fn sample(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
-    let (range, mut page, mut answered) = (key_range(args)?, Vec::new(), 0_usize);
+    let range = key_range(args)?;
+    let mut rows = Vec::new();
+    let mut answered: usize = 0;
     for position in list(args, BATCH_KEYS_MAX, |args| args.unsigned("position"))? {
         if let Some(entry) = ctx.nth(&range, position as usize) {
-            pack(&mut page, entry.key);
-            pack(&mut page, entry.value);
+            pack(&mut rows, entry.key);
+            pack(&mut rows, entry.value);
         }
         answered += 1;
-        if page.len() >= REPLY_BYTES {
+        if rows.len() >= REPLY_BYTES {
             break;
         }
     }
-    request.reply(ctx, array![page, answered])
+    request.reply(ctx, array![rows, answered])
 }
 
-/// Compares a range at the snapshot with its contents at revision `since`, which may be older or
-/// newer.
+/// `SQL.CHANGES` compares a range at the snapshot with its contents at revision `since`, which may
+/// be older or newer. The range must lie within one table.
 ///
-/// Returns the revision at which the snapshot reads the range, the packed keys that changed, and
+/// It returns the revision at which the snapshot reads the range, the packed keys that changed, and
 /// the last revision examined unless the list is complete. The keys are null if `since` is zero or
-/// the history is gone. The range must lie within one table.
-///
-/// A timestamp may see some later revisions too, which a fourth field reports. All later changes
-/// are therefore listed.
+/// the history is gone. A fourth field reports that the snapshot sees some later revisions too.
 pub(crate) fn changes(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
-    let (range, since, examined) = (
-        key_range(args)?,
-        args.unsigned("since")?,
-        args.unsigned("examined")?,
-    );
+    let range = key_range(args)?;
+    let since = args.unsigned("since")?;
+    let examined = args.unsigned("examined")?;
     request.take_snapshot(ctx)?;
-    request.check_pending(ctx, false, |pending| {
-        pending.overlaps(&range.start, range.end.as_deref())
-    })?;
-    let revision = request.base_of(&range.start);
-    let newest = if state(ctx).timeline.seen() > 0 {
+    request.check_pending(ctx, View::Snapshot, |pending| pending.writes_within(&range))?;
+
+    let revision = request.base_revision(&range.start);
+    // With timestamps, either side of the comparison may include late revisions.
+    let has_timestamps = state(ctx).timeline.highest_seen() > 0;
+    let newest = if has_timestamps {
         request.latest
     } else {
         revision
     };
-    let mut previous = since.min(revision).max(examined);
-    let (mut keys, mut last) = (None, None);
+    let after = since.min(revision).max(examined);
+    let mut keys = None;
+    let mut stopped_at = None;
     if since > 0
-        && let Ok(changes) = ctx.changes(previous + 1)
+        && let Some(changed) = changed_keys(ctx, &range, after, since.max(newest))
     {
-        let keys = keys.insert(Vec::new());
-        for (count, change) in changes
-            .take_while(|change| change.revision <= since.max(newest))
-            .enumerate()
-        {
-            if change.revision > previous && (count >= CHANGES_MAX || keys.len() >= REPLY_BYTES) {
-                last = Some(previous);
-                break;
-            }
-            if range.contains(change.key) {
-                pack(keys, change.key);
-            }
-            previous = change.revision;
-        }
+        keys = Some(changed.packed);
+        stopped_at = changed.stopped_at;
     }
-    request.observe(
-        ctx,
-        &range,
-        request.visible.late.last().copied().unwrap_or(revision),
-    );
-    let result = if request.visible.late.is_empty() {
-        array![revision, keys, last]
-    } else {
-        array![revision, keys, last, true]
+
+    let last_late = request.visible.late.last().copied();
+    request.show_range(ctx, &range, last_late.unwrap_or(revision));
+    let result = match last_late {
+        None => array![revision, keys, stopped_at],
+        Some(_) => array![revision, keys, stopped_at, true],
     };
     request.reply(ctx, result)
+}
+
+struct ChangedKeys {
+    packed: Vec<u8>,
+    /// The last revision examined, if more are left.
+    stopped_at: Option<Revision>,
+}
+
+/// The changes of a range between two revisions. `None` if that history is gone.
+fn changed_keys(
+    store: &Store,
+    range: &KeyRange,
+    after: Revision,
+    through: Revision,
+) -> Option<ChangedKeys> {
+    let changes = store.changes(after + 1).ok()?;
+    let changes = changes.take_while(|change| change.revision <= through);
+    let mut packed = Vec::new();
+    let mut stopped_at = None;
+    let mut previous = after;
+    for (count, change) in changes.enumerate() {
+        // The next call starts after a revision, so this one must end with a whole one.
+        let is_full = count >= CHANGES_MAX || packed.len() >= REPLY_BYTES;
+        if is_full && change.revision > previous {
+            stopped_at = Some(previous);
+            break;
+        }
+        if range.contains(change.key) {
+            pack(&mut packed, change.key);
+        }
+        previous = change.revision;
+    }
+    Some(ChangedKeys { packed, stopped_at })
 }

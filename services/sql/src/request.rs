@@ -1,27 +1,59 @@
-//! The arguments that every command starts with, and the reply that it ends with.
+//! The arguments that every command starts with, the snapshot that they name, and the reply that
+//! the command ends with.
+//!
+//! A reply must not reveal a write that a crash could lose. Holding every reply until the WAL is
+//! durable would make each statement wait for other sessions' commits. So a request names a
+//! revision that is known to be durable, and its reply waits only if it shows something newer.
 
-use crate::holds::{self, Hold};
-use crate::layout::{CATALOG, FORMAT, TransactionId, number};
+use crate::args::flag;
+use crate::large_commit::{self, LargeCommit};
+use crate::layout::{CATALOG, FORMAT, TransactionId, create_store, number};
+use crate::leases::expire_leases;
 use crate::pending::{Pending, Phase};
-use crate::state::{expire_leases, load, state};
-use crate::timeline::{TIMESTAMP_MIN, Timestamp, Visible};
+use crate::state::{load, state};
+use crate::timeline::{Timestamp, Visible, is_timestamp};
 use crate::{BATCH_KEYS_MAX, home};
 use store::{Args, Context, Entry, Error, KeyRange, Result, Revision, Store, Value, array};
+
+/// The code of the error that a [pending](crate::pending) commit is in the way.
+pub(crate) const PENDING_ERROR: &str = "PENDING";
+/// The low bits of an epoch, which tell apart two leaders whose clocks show the same millisecond.
+const EPOCH_RANDOM_BITS: u32 = 20;
+/// With more changes that may not be durable, a reply waits without examining them.
+const RECENT_CHANGES_MAX: usize = BATCH_KEYS_MAX;
+
+/// Which version of the data a read wants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum View {
+    Snapshot,
+    /// The newest, as a lock or the check of a constraint needs it.
+    Latest,
+}
+
+impl View {
+    pub(crate) fn parse(args: &mut Args<'_>) -> Result<View> {
+        if flag(args, "latest")? {
+            Ok(View::Latest)
+        } else {
+            Ok(View::Snapshot)
+        }
+    }
+}
 
 pub(crate) struct Request {
     pub(crate) id: TransactionId,
     /// A revision or a timestamp.
     pub(crate) snapshot: u64,
     /// The client named no snapshot.
-    is_new: bool,
+    has_new_snapshot: bool,
     /// Until [`Request::take_snapshot`], a timestamp stands for the newest revision.
     pub(crate) visible: Visible,
     /// The store's revision when the request arrived.
     pub(crate) latest: Revision,
     /// The large commits that are being applied.
-    pub(crate) active: Vec<Hold>,
+    pub(crate) applying: Vec<LargeCommit>,
     /// Those that were being applied at the snapshot and have finished.
-    finished: Vec<Hold>,
+    applied_since_snapshot: Vec<LargeCommit>,
     /// A revision that the client knows to be durable.
     durable: Revision,
     /// Whether the reply may reveal something newer than `durable`, and so must wait for the WAL.
@@ -37,16 +69,15 @@ impl Request {
     pub(crate) fn parse(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Request> {
         args.bytes("database")?;
         let id = TransactionId::parse(args)?;
-        let (epoch, snapshot, durable) = (
-            args.unsigned("epoch")?,
-            args.unsigned("snapshot")?,
-            args.unsigned("durable")?,
-        );
+        let epoch = args.unsigned("epoch")?;
+        let named_snapshot = args.unsigned("snapshot")?;
+        let durable = args.unsigned("durable")?;
+
         load(ctx)?;
+        // A store that does not exist yet would forget its epoch with the end of the request.
         if state(ctx).epoch == 0 && ctx.row(FORMAT).is_some() {
-            // The low bits tell apart two leaders whose clocks show the same millisecond.
-            state(ctx).epoch =
-                (ctx.now() << 20) | ((id.client ^ id.number ^ ctx.digest()) & 0xf_ffff);
+            let random = (id.client ^ id.number ^ ctx.digest()) % (1 << EPOCH_RANDOM_BITS);
+            state(ctx).epoch = (ctx.now() << EPOCH_RANDOM_BITS) | random;
         }
         if epoch != 0 && epoch != state(ctx).epoch {
             return Err(Error::new(
@@ -54,131 +85,66 @@ impl Request {
                 "the database restarted, moved or changed its leader",
             ));
         }
-        let (latest, active) = (ctx.revision(), holds::active(ctx));
-        let (is_new, snapshot) = (snapshot == 0, if snapshot == 0 { latest } else { snapshot });
-        let visible = Visible::through(if snapshot < TIMESTAMP_MIN {
-            snapshot
-        } else {
+
+        let latest = ctx.revision();
+        let has_new_snapshot = named_snapshot == 0;
+        let snapshot = if has_new_snapshot {
             latest
-        });
-        let finished = state(ctx).finished.partial_at(snapshot).cloned().collect();
+        } else {
+            named_snapshot
+        };
+        let base = if is_timestamp(snapshot) {
+            latest
+        } else {
+            snapshot
+        };
         Ok(Request {
             id,
             snapshot,
-            is_new,
-            visible,
+            has_new_snapshot,
+            visible: Visible::through(base),
             latest,
-            active,
-            finished,
+            applying: large_commit::applying(ctx),
+            applied_since_snapshot: state(ctx)
+                .applied
+                .in_progress_at(snapshot)
+                .cloned()
+                .collect(),
             durable,
             awaits_wal: false,
             is_try: false,
         })
     }
 
-    /// Reads an optional `TRY`.
-    pub(crate) fn or_try(self, args: &mut Args<'_>) -> Request {
-        Request {
-            is_try: args.keyword("TRY"),
-            ..self
-        }
-    }
-
-    /// Prepares to read. The home store of a distributed database makes a new snapshot a timestamp,
-    /// which all its stores understand.
-    pub(crate) fn take_snapshot(&mut self, ctx: &mut Context<'_>) -> Result<()> {
-        if self.is_new && state(ctx).clock.is_some() {
-            self.snapshot = home::issue(ctx)?;
-        }
-        if self.snapshot >= TIMESTAMP_MIN {
-            self.visible = state(ctx).timeline.visible(self.snapshot, self.latest)?;
-            state(ctx).timeline.observe(self.snapshot);
-        }
-        self.check_pending(ctx, false, |pending| pending.overlaps(CATALOG, None))
-    }
-
-    /// Fails if a commit that `overlaps` the read must be finished first. `is_latest` if the read
-    /// ignores the snapshot.
-    pub(crate) fn check_pending(
-        &self,
+    /// For a command that leaves something in the store or its unlogged state.
+    pub(crate) fn parse_and_create_store(
         ctx: &mut Context<'_>,
-        is_latest: bool,
-        overlaps: impl Fn(&Pending) -> bool,
-    ) -> Result<()> {
-        let through = match self.snapshot {
-            timestamp @ TIMESTAMP_MIN.. if !is_latest => timestamp,
-            _ if is_latest || self.is_new => Timestamp::MAX,
-            _ => return Ok(()),
-        };
-        let found = state(ctx)
-            .pending
-            .iter()
-            .find(|(_, pending)| pending.after < through && overlaps(pending))
-            .map(|(id, _)| *id);
-        found.map_or(Ok(()), |id| Err(self.blocked_by(ctx, id)))
+        args: &mut Args<'_>,
+    ) -> Result<Request> {
+        create_store(ctx)?;
+        let request = Request::parse(ctx, args)?;
+        request.check_snapshot(ctx)?;
+        Ok(request)
     }
 
-    /// `PENDING snapshot client transaction primary age`. The age is zero if the commit needs no
-    /// resolution.
-    pub(crate) fn blocked_by(&self, ctx: &mut Context<'_>, id: TransactionId) -> Error {
-        ctx.skip_wal_wait();
-        let (now, pending) = (ctx.now(), &state(ctx).pending[&id]);
-        let age_ms = if matches!(pending.phase, Phase::Applying(_)) {
-            0
-        } else {
-            now.abs_diff(pending.since_ms)
-        };
-        Error::new(
-            "PENDING",
-            format!(
-                "{} {} {} {} {age_ms}",
-                self.snapshot, id.client, id.number, pending.primary
-            ),
-        )
+    /// Reads an optional `TRY`.
+    pub(crate) fn parse_try(&mut self, args: &mut Args<'_>) {
+        self.is_try = args.keyword("TRY");
     }
 
-    /// The revision at which the snapshot reads the table of `key`, apart from
-    /// [late](Visible::late) commits.
-    pub(crate) fn base_of(&self, key: &[u8]) -> Revision {
-        holds::revision_of(
-            self.active.iter().chain(&self.finished),
-            key,
-            self.visible.base,
-        )
+    /// Fails if the snapshot has expired. The reply would notice that too, but an error after a
+    /// write discards the unlogged state.
+    pub(crate) fn check_snapshot(&self, store: &Store) -> Result<()> {
+        store.check_revision(self.base_revision(CATALOG))
     }
 
-    /// The revision at which the snapshot reads `key`.
-    pub(crate) fn snapshot_of(&self, store: &Store, key: &[u8]) -> Revision {
-        self.visible
-            .late_change(store, key)
-            .unwrap_or_else(|| self.base_of(key))
-    }
-
-    /// The revision with the newest version of `key` that a whole transaction wrote.
-    pub(crate) fn latest_of(&self, key: &[u8]) -> Revision {
-        holds::revision_of(&self.active, key, self.latest)
-    }
-
-    /// Like [`Request::parse`], and creates the store, without which there is no place for unlogged
-    /// state.
-    pub(crate) fn parse_write(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Request> {
-        if ctx.row(FORMAT).is_none() {
-            ctx.put_row(FORMAT, &[1])?;
-        }
-        Request::parse(ctx, args)?.unless_expired(ctx)
-    }
-
-    /// An error after a write would discard the unlogged state, so the reply must not be the first
-    /// to notice an expired snapshot.
-    pub(crate) fn unless_expired(self, store: &Store) -> Result<Request> {
-        store.check_revision(self.base_of(CATALOG)).map(|()| self)
-    }
-
-    /// Reads `registered` and enters the transaction in the lock table. If it was entered before,
-    /// it must still be there.
+    /// Reads `registered` and enters the transaction in the lock table. If the client says that it
+    /// was entered before, it must still be there.
     pub(crate) fn register(&self, ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<()> {
         let now = ctx.now();
-        let renewed = state(ctx).renew(self.id.client, now).map(drop);
+        // Renewing first keeps this client's own lease. Expiring even if that has failed makes room
+        // for its next request.
+        let renewal = state(ctx).leases.renew(self.id.client, now);
         expire_leases(ctx);
         if flag(args, "registered")? && !state(ctx).locks.contains(self.id) {
             return Err(Error::new(
@@ -186,10 +152,91 @@ impl Request {
                 "the lease on the transaction's locks expired",
             ));
         }
-        renewed.and_then(|()| state(ctx).locks.register(self.id))
+        renewal?;
+        state(ctx).locks.register(self.id)
     }
 
-    /// Reads a key on behalf of the client.
+    /// Prepares to read. The home store of a distributed database makes a new snapshot a timestamp,
+    /// which all its stores understand.
+    pub(crate) fn take_snapshot(&mut self, ctx: &mut Context<'_>) -> Result<()> {
+        if self.has_new_snapshot && state(ctx).clock.is_some() {
+            self.snapshot = home::issue_timestamp(ctx)?;
+        }
+        if is_timestamp(self.snapshot) {
+            let timeline = &mut state(ctx).timeline;
+            self.visible = timeline.visible(self.snapshot, self.latest)?;
+            // From here on, no commit that readers do not wait for can enter this snapshot.
+            timeline.observe(self.snapshot);
+        }
+        // Every reply has the catalog version.
+        self.check_pending(ctx, View::Snapshot, |pending| pending.writes_key(CATALOG))
+    }
+
+    /// Fails if a commit that `overlaps` the read must be finished first.
+    pub(crate) fn check_pending(
+        &self,
+        ctx: &mut Context<'_>,
+        view: View,
+        overlaps: impl Fn(&Pending) -> bool,
+    ) -> Result<()> {
+        let sees_through = match view {
+            View::Latest => Timestamp::MAX,
+            View::Snapshot if is_timestamp(self.snapshot) => self.snapshot,
+            // Any pending commit may have been acknowledged to its client already.
+            View::Snapshot if self.has_new_snapshot => Timestamp::MAX,
+            // A pending commit will get a later revision.
+            View::Snapshot => return Ok(()),
+        };
+        let is_in_the_way = |pending: &Pending| pending.after < sees_through && overlaps(pending);
+        let found = state(ctx)
+            .pending
+            .iter()
+            .find(|(_, pending)| is_in_the_way(pending));
+        match found {
+            Some((id, _)) => Err(self.blocked_by(ctx, id)),
+            None => Ok(()),
+        }
+    }
+
+    /// `PENDING snapshot client transaction primary age`, for a transaction that is pending. The
+    /// client waits for it or [resolves](crate::recovery) it, and then repeats its request.
+    pub(crate) fn blocked_by(&self, ctx: &mut Context<'_>, id: TransactionId) -> Error {
+        ctx.skip_wal_wait();
+        let now = ctx.now();
+        let pending = &state(ctx).pending[id];
+        let age_ms = match pending.phase {
+            // Its outcome is known, so it never gets old enough to resolve.
+            Phase::Applying(_) => 0,
+            Phase::Marked | Phase::Logged => now.abs_diff(pending.prepared_ms),
+        };
+        let fields = format!(
+            "{} {} {} {} {age_ms}",
+            self.snapshot, id.client, id.number, pending.primary
+        );
+        Error::new(PENDING_ERROR, fields)
+    }
+
+    /// The revision at which the snapshot reads the table of `key`, apart from
+    /// [late](Visible::late) commits.
+    pub(crate) fn base_revision(&self, key: &[u8]) -> Revision {
+        let large_commits = self.applying.iter().chain(&self.applied_since_snapshot);
+        large_commit::revision_of(large_commits, key, self.visible.base)
+    }
+
+    /// The revision at which the snapshot reads `key`.
+    pub(crate) fn snapshot_revision(&self, store: &Store, key: &[u8]) -> Revision {
+        match self.visible.late_change(store, key) {
+            Some(late) => late,
+            None => self.base_revision(key),
+        }
+    }
+
+    /// The revision with the newest version of `key` that a whole transaction wrote.
+    pub(crate) fn latest_revision(&self, key: &[u8]) -> Revision {
+        large_commit::revision_of(&self.applying, key, self.latest)
+    }
+
+    /// Reads a key that the reply will show.
     pub(crate) fn read<'a>(
         &mut self,
         store: &'a Store,
@@ -199,22 +246,23 @@ impl Request {
         let entry = store.get_at(key, revision)?;
         self.awaits_wal |= match entry {
             Some(entry) => entry.mod_revision > self.durable,
+            // Its absence may come from a delete that is not durable.
             None => revision > self.durable && store.get_at(key, self.durable) != Ok(None),
         };
         Ok(entry)
     }
 
     /// Notes that the reply shows a range at `revision`.
-    pub(crate) fn observe(&mut self, store: &Store, range: &KeyRange, revision: Revision) {
-        if revision > self.durable {
-            let recent = store
-                .changes(self.durable + 1)
-                .ok()
-                .filter(|changes| changes.len() <= BATCH_KEYS_MAX);
-            self.awaits_wal |= recent.is_none_or(|mut all| {
-                all.any(|change| change.revision <= revision && range.contains(change.key))
-            });
+    pub(crate) fn show_range(&mut self, store: &Store, range: &KeyRange, revision: Revision) {
+        if revision <= self.durable {
+            return;
         }
+        self.awaits_wal |= match store.changes(self.durable + 1) {
+            Ok(mut recent) if recent.len() <= RECENT_CHANGES_MAX => {
+                recent.any(|change| change.revision <= revision && range.contains(change.key))
+            }
+            _ => true,
+        };
     }
 
     /// Returns `[epoch, snapshot, durable revision or 0, catalog version, result]`.
@@ -223,21 +271,40 @@ impl Request {
         ctx: &mut Context<'_>,
         result: impl Into<Value>,
     ) -> Result<Value> {
-        let catalog = self.read(ctx, CATALOG, self.snapshot_of(ctx, CATALOG))?;
-        let catalog = catalog.map_or(0, |entry| entry.mod_revision.max(number(entry.value)));
+        let catalog_revision = self.snapshot_revision(ctx, CATALOG);
+        let catalog_version = match self.read(ctx, CATALOG, catalog_revision)? {
+            // A timestamp is above every revision, and an empty value reads as zero.
+            Some(entry) => entry.mod_revision.max(number(entry.value)),
+            None => 0,
+        };
+        let mut durable = 0;
         if !self.awaits_wal {
             ctx.skip_wal_wait();
         } else if self.is_try {
             return Ok(decline(ctx));
+        } else {
+            // The client gets this reply only when that is true.
+            durable = ctx.revision();
         }
-        let durable = if self.awaits_wal { ctx.revision() } else { 0 };
+        let epoch = state(ctx).epoch;
         Ok(array![
-            state(ctx).epoch,
+            epoch,
             self.snapshot,
             durable,
-            catalog,
+            catalog_version,
             result.into()
         ])
+    }
+
+    /// Replies once all that the store has logged is durable, at every durability level.
+    pub(crate) fn reply_durably(mut self, ctx: &mut Context<'_>, result: Value) -> Result<Value> {
+        // Only a write can wait like that, so one row is written again.
+        if let Some(format) = ctx.row(FORMAT).map(<[u8]>::to_vec) {
+            ctx.put_row(FORMAT, &format)?;
+            ctx.require_wal_wait();
+        }
+        self.awaits_wal = true;
+        self.reply(ctx, result)
     }
 }
 
@@ -245,43 +312,4 @@ impl Request {
 pub(crate) fn decline(ctx: &mut Context<'_>) -> Value {
     ctx.skip_wal_wait();
     Value::Null
-}
-
-pub(crate) fn flag(args: &mut Args<'_>, what: &str) -> Result<bool> {
-    Ok(args.unsigned(what)? != 0)
-}
-
-pub(crate) fn key_range(args: &mut Args<'_>) -> Result<KeyRange> {
-    let start = args.bytes("start")?;
-    Ok(KeyRange {
-        start: start.to_vec(),
-        end: Some(args.bytes("end")?.max(start).to_vec()),
-    })
-}
-
-/// Reads `BLOCK ms`. After that time the reply is null, and the client repeats the request.
-pub(crate) fn timeout_ms(args: &mut Args<'_>) -> Result<u64> {
-    if args.keyword("BLOCK") {
-        args.unsigned("timeout")
-    } else {
-        Err(Error::syntax("missing BLOCK"))
-    }
-}
-
-/// Parses the remaining arguments as at most `max` items.
-pub(crate) fn list<'a, T>(
-    args: &mut Args<'a>,
-    max: usize,
-    item: impl Fn(&mut Args<'a>) -> Result<T>,
-) -> Result<Vec<T>> {
-    let items = std::iter::from_fn(|| (!args.is_empty()).then(|| item(args)))
-        .take(max)
-        .collect::<Result<_>>()?;
-    if args.is_empty() {
-        Ok(items)
-    } else {
-        Err(Error::too_large(format!(
-            "the request has more than {max} items"
-        )))
-    }
 }

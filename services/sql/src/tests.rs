@@ -2,7 +2,7 @@
 
 use crate::SERVICE;
 use crate::layout::{pack, unpack};
-use crate::state::LEASE_MS;
+use crate::leases::LEASE_MS;
 use store::limits::TransientBudget;
 use store::testing::{Harness, Rng};
 use store::{Attempt, Outcome, Stats, Stores, Value};

@@ -1,60 +1,79 @@
-//! A store's steps in a two-phase commit. See `docs/internals/distributed-sql.md`.
+//! A store's steps in a commit that involves several stores.
 //!
-//! No step waits for another transaction, so waiting for a prepared one cannot deadlock. Each
-//! validates before its first write, because an error after that discards the lock table.
+//! Stores do not call each other. The client coordinates, in
+//! `sql/storage/src/transaction/stores.rs`, and picks one written store as the *primary*. For a
+//! transaction that writes to the primary P and another store S, it sends:
+//!
+//! | Step | Command | To | Effect |
+//! | --- | --- | --- | --- |
+//! | 1 | `PREPARE MARK` | P | Readers of the written keys wait. Nothing is logged |
+//! | | `PREPARE LOG` | S | The same, and the writes are logged. S can no longer abort by itself |
+//! | 2 | `CLOCK NEXT` | Home store | Issues the commit timestamp |
+//! | 3 | `VALIDATE` | Stores that it only locked, or read serializably | Confirms locks and reads |
+//! | 4 | `PREPARE DECIDE` | P | Logs P's writes and the decision. **This commits** |
+//! | 5 | `FINISH` | P and S | Applies the writes, and releases locks and readers |
+//! | 6 | `SWEEP` | P | Deletes the decision |
+//!
+//! No reader sees half of the transaction. A snapshot that must include it was issued after step 2,
+//! and so after step 1. In each store it finds the writes either applied or [pending], and waits
+//! for the latter.
+//!
+//! The transaction has committed exactly if P has logged the decision. If the coordinator
+//! disappears, any client asks P and sends `FINISH` in its place; see [`crate::recovery`].
+//!
+//! No step waits for another transaction, so waiting for a prepared one cannot deadlock.
+//! `docs/internals/distributed-sql.md` says what breaks without each rule.
 
-use crate::BATCH_KEYS_MAX;
-use crate::commit;
-use crate::home::{STORES_MAX, store_number};
-use crate::layout::{DECISIONS, FORMAT, TransactionId, number};
-use crate::ledger::{self, Counts};
+use crate::args::{STORES_MAX, flag, skip_header, store_number, timestamp};
+use crate::layout::{PENDING, TransactionId};
 use crate::maintenance::Task;
-use crate::pending::{self, Pending, Phase};
-use crate::request::{Request, flag, list};
-use crate::state::{LEASE_MS, expire_leases, release_locks, state};
-use crate::timeline::{TIMESTAMP_MIN, Timestamp};
+use crate::operation::{self, Operation};
+use crate::pending::{self, Pending, PendingRow, Phase};
+use crate::recovery::Decision;
+use crate::request::Request;
+use crate::state::state;
+use crate::timeline::Timestamp;
+use crate::{apply, ledger, staging, validation};
 use store::limits::Allocation;
-use store::spill::Prefetch;
-use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Value, array};
-
-/// How many transactions the primary remembers having aborted, in case a late lock request
-/// registers one again.
-const ABORTED_MAX: usize = 4096;
+use store::{Args, Context, Error, FeatureLevel, Result, Value};
 
 enum Step {
     /// Prepares at the primary.
     Mark,
     /// Prepares at any other store.
     Log,
-    /// Commits at the primary, and names the stores that were prepared.
-    Decide(Timestamp, Vec<u64>),
+    /// Commits at the primary.
+    Decide {
+        timestamp: Timestamp,
+        /// All stores that were prepared, including the primary.
+        stores: Vec<u64>,
+    },
 }
 
 /// The arguments of `SQL.PREPARE` before its operations.
-struct Prepare {
+pub(crate) struct Prepare {
     frees_memory: bool,
     primary: u64,
     step: Step,
-    staged: u64,
+    staged_parts: u64,
 }
 
 impl Prepare {
-    fn parse(args: &mut Args<'_>) -> Result<Prepare> {
-        let (frees_memory, primary) = (flag(args, "force")?, store_number(args)?);
+    pub(crate) fn parse(args: &mut Args<'_>) -> Result<Prepare> {
+        let frees_memory = flag(args, "force")?;
+        let primary = store_number(args)?;
         let step = match args.bytes("step")? {
             b"MARK" => Step::Mark,
             b"LOG" => Step::Log,
             b"DECIDE" => {
-                let (timestamp, count) = (
-                    timestamp(args)?,
-                    args.unsigned("count")?.min(STORES_MAX as u64 + 1),
-                );
-                Step::Decide(
-                    timestamp,
-                    (0..count)
-                        .map(|_| store_number(args))
-                        .collect::<Result<_>>()?,
-                )
+                let timestamp = timestamp(args)?;
+                // The home store comes in addition to the others.
+                let count = args.unsigned("count")?.min(STORES_MAX as u64 + 1);
+                let mut stores = Vec::new();
+                for _ in 0..count {
+                    stores.push(store_number(args)?);
+                }
+                Step::Decide { timestamp, stores }
             }
             _ => return Err(Error::syntax("expected MARK, LOG or DECIDE")),
         };
@@ -62,208 +81,146 @@ impl Prepare {
             frees_memory,
             primary,
             step,
-            staged: args.unsigned("staged")?,
+            staged_parts: args.unsigned("staged")?,
         })
     }
 }
 
-pub(crate) fn timestamp(args: &mut Args<'_>) -> Result<Timestamp> {
-    Some(args.unsigned("timestamp")?)
-        .filter(|timestamp| *timestamp >= TIMESTAMP_MIN)
-        .ok_or_else(|| Error::syntax("invalid timestamp"))
+/// `SQL.PREPARE` is steps 1 and 4. The primary gets its operations in both.
+pub(crate) fn prepare(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    ctx.feature_level()
+        .require(FeatureLevel::V4, "a two-phase commit")?;
+    let request = Request::parse(ctx, args)?;
+    request.check_snapshot(ctx)?;
+    let id = request.id;
+    let prepare = Prepare::parse(args)?;
+    let operations = operation::parse(*args)?;
+    staging::check_parts_and_ranges(ctx, id, prepare.staged_parts, &operations)?;
+    check_may_prepare(ctx, id, &prepare.step)?;
+
+    let phase = match prepare.step {
+        Step::Mark => Phase::Marked,
+        Step::Log | Step::Decide { .. } => Phase::Logged,
+    };
+    let mut pending = Pending::new(phase, prepare.primary, &operations);
+    pending.prepared_ms = ctx.now();
+    // The commit timestamp is issued after this step, so it exceeds all that the store has seen.
+    pending.after = state(ctx).timeline.highest_seen();
+
+    match prepare.step {
+        // The primary logs its writes with the decision, which saves it one log commit.
+        Step::Mark => state(ctx).pending.mark(id, pending),
+        Step::Log => {
+            pending::log(ctx, id, pending, *args)?;
+            // The primary may commit as soon as this is acknowledged.
+            ctx.require_wal_wait();
+        }
+        Step::Decide { timestamp, stores } => {
+            let is_counted = pending.is_counted;
+            pending.after = timestamp - 1;
+            // The writes stay pending. Applying them now would show them to readers before the
+            // decision is durable, and a leader change could still abort the other stores' parts.
+            pending::log(ctx, id, pending, *args)?;
+            ctx.require_wal_wait();
+            if is_counted {
+                ledger::count_decision(ctx, prepare.primary, &stores)?;
+            }
+            Decision::log(ctx, id, timestamp, stores)?;
+        }
+    }
+    request.reply(ctx, Value::Null)
 }
 
-fn aborted() -> Error {
+fn check_may_prepare(ctx: &mut Context<'_>, id: TransactionId, step: &Step) -> Result<()> {
+    let state = state(ctx);
+    // Unlike other commands, a prepare never registers its transaction. One that is missing from
+    // the lock table has lost its locks, so others may have changed its rows.
+    let has_locks = state.locks.contains(id);
+    // Another store may already have been told that it is aborted.
+    let was_aborted = state.aborted.contains(id);
+    // Without its mark, readers have not waited for the primary's writes.
+    let expected_phase = match step {
+        Step::Mark | Step::Log => None,
+        Step::Decide { .. } => Some(Phase::Marked),
+    };
+    if !has_locks || was_aborted || state.pending.phase_of(id) != expected_phase {
+        return Err(lost_locks());
+    }
+    // A decision replaces its mark, and needs no further entry.
+    if expected_phase.is_none() {
+        state.pending.check_capacity()?;
+    }
+    Ok(())
+}
+
+fn lost_locks() -> Error {
     Error::new(
         "ABORTED",
         "the transaction lost its locks while it was committing",
     )
 }
 
-pub(crate) fn prepare(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    ctx.feature_level()
-        .require(FeatureLevel::V4, "a two-phase commit")?;
-    let request = Request::parse(ctx, args)?.unless_expired(ctx)?;
-    let (
-        id,
-        Prepare {
-            primary,
-            step,
-            staged,
-            ..
-        },
-    ) = (request.id, Prepare::parse(args)?);
-    let operations = commit::parse(&mut { *args }, FeatureLevel::LATEST)?;
-    commit::check_staged(ctx, id, staged, Some(&operations))?;
-    let (now, own) = (ctx.now(), state(ctx));
-    let expected = matches!(step, Step::Decide(..)).then_some(Phase::Marked);
-    if !own.locks.contains(id)
-        || own.aborted.contains(&(id.number, id.client))
-        || own.phase_of(id) != expected
-    {
-        return Err(aborted());
-    } else if expected.is_none() {
-        own.check_pending_limit()?;
-    }
-    let mut pending = Pending::new(
-        if matches!(step, Step::Mark) {
-            Phase::Marked
-        } else {
-            Phase::Logged
-        },
-        primary,
-        &operations,
-    );
-    (pending.after, pending.since_ms) = (own.timeline.seen(), now);
-    if pending.phase == Phase::Logged {
-        pending::log(ctx, id, 0, primary, *args)?;
-        ctx.require_wal_wait();
-    }
-    if let Step::Decide(timestamp, stores) = step {
-        if pending.is_counted {
-            stores
-                .iter()
-                .filter(|other| **other != primary)
-                .try_for_each(|other| ledger::add(ctx, *other, Counts::ONE_DECIDED))?;
-        }
-        ctx.put_row(
-            &id.after(DECISIONS),
-            &Vec::from_iter(
-                [timestamp, now]
-                    .into_iter()
-                    .chain(stores)
-                    .flat_map(u64::to_be_bytes),
-            ),
-        )?;
-        pending.after = timestamp - 1;
-    }
-    state(ctx).pending.insert(id, pending);
-    request.reply(ctx, Value::Null)
-}
-
 pub(crate) fn prepare_allocation(args: &mut Args<'_>) -> Result<Allocation> {
-    crate::prefetch::skip(args, 0)?;
+    skip_header(args)?;
     if Prepare::parse(args)?.frees_memory {
-        commit::forced_allocation(args, 0)
+        operation::forced_allocation(*args)
     } else {
         Ok(Allocation::Full)
     }
 }
 
-pub(crate) fn prepare_prefetch(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
-    crate::prefetch::skip(args, 0)?;
-    Prepare::parse(args).and_then(|_| commit::prefetch_writes(args, prefetch))
-}
-
-/// Checks that the transaction still has its locks, and that its reads are valid at its commit
-/// timestamp. Returns what [`commit::commit`] does.
+/// `SQL.VALIDATE` is step 3. It checks that the transaction still has its locks, and that its reads
+/// are valid at its commit timestamp. It returns a [`validation::Validation`].
 pub(crate) fn validate(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let request = Request::parse(ctx, args)?.or_try(args);
+    let mut request = Request::parse(ctx, args)?;
+    request.parse_try(args);
     if flag(args, "registered")? && !state(ctx).locks.contains(request.id) {
-        return Err(aborted());
+        return Err(lost_locks());
     }
+    // Later commits here get higher timestamps, so they cannot invalidate the reads.
     state(ctx).timeline.observe(timestamp(args)?);
-    let reads = commit::parse(args, FeatureLevel::LATEST)?;
-    let validated = commit::validate(ctx, &request, &reads)?;
-    request.reply(ctx, validated.unwrap_or(0))
+    let reads = operation::parse(*args)?;
+    let validation = validation::validate(ctx, &request, &reads)?;
+    request.reply(ctx, validation)
 }
 
-/// Commits a prepared transaction at a timestamp, or aborts it. It can be repeated.
+/// `SQL.FINISH` is step 5. It commits a prepared transaction at a timestamp, or with 0 aborts it.
+/// Any client may send it, any number of times.
 pub(crate) fn finish(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
-    let outcome = if args.keyword("0") {
+    let id = request.id;
+    let committed_at = if args.keyword("0") {
         None
     } else {
         Some(timestamp(args)?)
     };
-    match (state(ctx).phase_of(request.id), outcome) {
-        (Some(Phase::Logged), Some(timestamp)) => {
-            pending::commit_logged(ctx, request.id, timestamp)?
-        }
-        (Some(Phase::Applying(_)), _) => {}
-        (Some(_), None) => {
-            pending::remove(ctx, request.id);
+    match (state(ctx).pending.phase_of(id), committed_at) {
+        (Some(Phase::Logged), Some(timestamp)) => commit_logged(ctx, id, timestamp)?,
+        (Some(Phase::Marked | Phase::Logged), None) => {
+            pending::end_transaction(ctx, id);
+            // It may have left staged parts.
             Task::Delete.schedule(ctx)?;
         }
-        _ => pending::remove(ctx, request.id),
+        // An earlier request has committed it.
+        (Some(Phase::Applying(_)), _) => {}
+        // Nothing is logged to apply: it has been finished already, or was never decided here.
+        (None, _) | (Some(Phase::Marked), Some(_)) => pending::end_transaction(ctx, id),
     }
-    reply_durably(ctx, request, Value::Null)
+    // The primary deletes its decision once all stores have replied, so none may be in doubt again
+    // after a leader change.
+    request.reply_durably(ctx, Value::Null)
 }
 
-/// At the primary, returns a transaction's commit timestamp, or 0 if it is aborted. An undecided
-/// one is aborted if `force` is set or its locks are gone, and otherwise gives null.
-pub(crate) fn resolve(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (request, force) = (Request::parse(ctx, args)?, flag(args, "force")?);
-    let (id, decision) = (
-        request.id,
-        ctx.row(&request.id.after(DECISIONS)).map(number),
-    );
-    expire_leases(ctx);
-    if decision.is_none() {
-        let own = state(ctx);
-        if !force && own.locks.contains(id) {
-            return request.reply(ctx, Value::Null);
-        }
-        own.aborted.insert((id.number, id.client));
-        if own.aborted.len() > ABORTED_MAX {
-            own.aborted.pop_first();
-        }
-        release_locks(ctx, id, 0);
+fn commit_logged(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp) -> Result<()> {
+    let row = ctx.row(&id.with_prefix(PENDING));
+    debug_assert!(row.is_some(), "a logged transaction has a row");
+    let row = row.unwrap_or_default().to_vec();
+    let row = PendingRow::decode(&row);
+    let operations = row.operations()?;
+    // The primary has counted the commit with its decision.
+    let is_primary = Decision::timestamp_of(ctx, id).is_some();
+    if operations.contains(&Operation::Counted) && !is_primary {
+        ledger::count_application(ctx, row.primary)?;
     }
-    reply_durably(ctx, request, decision.unwrap_or(0).into())
-}
-
-/// Only a write waits for the WAL at every durability level.
-fn reply_durably(ctx: &mut Context<'_>, mut request: Request, result: Value) -> Result<Value> {
-    if let Some(format) = ctx.row(FORMAT).map(<[u8]>::to_vec) {
-        ctx.put_row(FORMAT, &format)?;
-        ctx.require_wal_wait();
-    }
-    request.awaits_wal = true;
-    request.reply(ctx, result)
-}
-
-/// Deletes the listed decisions, which all their stores have durably applied.
-///
-/// Returns `[client, transaction, primary, age]` for the transactions in doubt, and
-/// `[client, transaction, stores]` for the decisions that their coordinators have left behind. With
-/// `LEDGER`, it does [`ledger::adjust_and_list`] instead.
-pub(crate) fn sweep(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (request, now) = (Request::parse(ctx, args)?, ctx.now());
-    if args.keyword("LEDGER") {
-        // A count that a leader change could still revert would look like a lost commit.
-        let entries = ledger::adjust_and_list(ctx, args)?;
-        return reply_durably(ctx, request, entries);
-    }
-    let finished = list(args, BATCH_KEYS_MAX, TransactionId::parse)?;
-    finished
-        .iter()
-        .for_each(|id| _ = ctx.delete_row(&id.after(DECISIONS)));
-    let in_doubt = state(ctx)
-        .pending
-        .iter()
-        .filter(|(_, pending)| pending.phase == Phase::Logged);
-    let in_doubt: Value = in_doubt
-        .map(|(id, own)| {
-            array![
-                id.client,
-                id.number,
-                own.primary,
-                now.abs_diff(own.since_ms)
-            ]
-        })
-        .collect();
-    let abandoned = ctx
-        .rows(&KeyRange::prefix(DECISIONS))
-        .take(BATCH_KEYS_MAX)
-        .filter_map(|(key, row)| {
-            let (id, mut fields) = (
-                TransactionId::decode(&key[DECISIONS.len()..])?,
-                row.chunks(8).map(number),
-            );
-            (now.abs_diff(fields.nth(1)?) >= LEASE_MS)
-                .then(|| array![id.client, id.number, fields.collect::<Value>()])
-        });
-    let result = array![in_doubt, abandoned.collect::<Value>()];
-    request.reply(ctx, result)
+    apply::commit_at(ctx, id, timestamp, &operations)
 }
