@@ -35,12 +35,14 @@ pub enum Answer<'a> {
 /// Parses the reply at the start of `bytes`.
 #[inline(always)]
 pub fn parse(bytes: &[u8]) -> Scanned<'_, Answer<'_>> {
-    // The replies of `GET` and `SET` have fast paths.
+    // Complete and valid replies to `GET` and `SET` have fast paths.
     if let Some((length, at)) = short_bulk_header(bytes) {
-        let (value, end) = frame::payload(bytes, at, length)?;
-        return Ok((Answer::Value(value), end));
+        let end = at + length + 2;
+        if let Some([value @ .., b'\r', b'\n']) = bytes.get(at..end) {
+            return Ok((Answer::Value(value), end));
+        }
     }
-    if let [b'+', b'O', b'K', b'\r', b'\n', ..] = bytes {
+    if bytes.first_chunk() == Some(b"+OK\r\n") {
         return Ok((Answer::Done, 5));
     }
     parse_any(bytes)

@@ -93,7 +93,9 @@ pub enum Aggregate {
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the frame at offset `at`.
+    /// Reads the frame at offset `at`. It is always inlined, so that its dispatch on the type merges
+    /// with the caller's.
+    #[inline(always)]
     pub fn read(bytes: &'a [u8], at: usize, limits: &Limits) -> Scanned<'a, Frame<'a>> {
         let (Header { kind, text }, next) = Header::read(bytes, at, limits)?;
         let string = |frame: fn(&'a [u8]) -> Frame<'a>| {
@@ -208,27 +210,29 @@ pub fn length<'a>(text: &'a [u8], limits: &Limits) -> Result<Option<usize>, Stop
 /// Parses an integer. Unlike in a command's arguments, RESP allows a plus sign and leading zeros.
 #[inline]
 pub fn integer(text: &[u8]) -> Result<i64, Stop<'_>> {
-    let number = match text {
-        [b'-', digits @ ..] => magnitude(digits).and_then(|size| 0_i64.checked_sub_unsigned(size)),
-        [b'+', digits @ ..] | digits => magnitude(digits).and_then(|size| size.try_into().ok()),
+    /// No number of this many digits overflows.
+    const SHORT_DIGITS_MAX: usize = 18;
+    let invalid = Stop::Invalid(Fault::Number, text);
+    let (sign, digits) = match text {
+        [b'-', digits @ ..] => (-1, digits),
+        [b'+', digits @ ..] | digits => (1, digits),
     };
-    number.ok_or(Stop::Invalid(Fault::Number, text))
-}
-
-#[inline]
-fn magnitude(digits: &[u8]) -> Option<u64> {
-    if digits.is_empty() {
-        return None;
+    if !(1..=SHORT_DIGITS_MAX).contains(&digits.len()) {
+        return long_integer(text).ok_or(invalid);
     }
-    let mut number: u64 = 0;
+    let mut number = 0;
     for digit in digits {
         if !digit.is_ascii_digit() {
-            return None;
+            return Err(invalid);
         }
-        number = number.checked_mul(10)?;
-        number = number.checked_add(u64::from(digit - b'0'))?;
+        number = number * 10 + i64::from(digit - b'0');
     }
-    Some(number)
+    Ok(sign * number)
+}
+
+#[cold]
+fn long_integer(text: &[u8]) -> Option<i64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -267,6 +271,7 @@ mod tests {
             "1x",
             " 1",
             "-1",
+            "999999999999999999",
             "9223372036854775807",
             "9223372036854775808",
             "9223372036854775809",
