@@ -1,6 +1,6 @@
 //! The process's handle on the engine: databases, users, certificates, the audit log and metrics.
 
-use crate::link::{Delivery, Link, Target};
+use crate::link::{Delivery, Link, Target, is_unknown_request};
 use crate::resp::{Args, Reply, malformed};
 use crate::{Config, Database, lock};
 use sql_types::{Error, Result, sqlstate};
@@ -15,8 +15,6 @@ use tokio::runtime::{Builder, Handle};
 
 /// The highest feature level that makes a difference to this process.
 pub(crate) const LATEST_LEVEL: u64 = 6;
-/// The error of release 0.2.0 for a `GATEWAY SQL` request that it lacks.
-const UNKNOWN_REQUEST: &str = "syntax error";
 
 /// A user of the server who may use SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -308,11 +306,7 @@ impl Storage {
             .append(&Args::of(words))
             .request();
         match self.0.leader.call(&[request], Delivery::Exclusive).await {
-            Err(error)
-                if error.code == sqlstate::SYSTEM_ERROR && error.message == UNKNOWN_REQUEST =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_unknown_request(&error) => Ok(None),
             reply => reply.map(Some),
         }
     }

@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
+use wire::{Code, Redirect, ServerError};
 
 /// How long a request waits for an election, recovery or partition move.
 const RETRY_WINDOW: Duration = Duration::from_secs(15);
@@ -138,15 +139,17 @@ impl Link {
 
     /// These errors mean that the request did not run.
     fn should_retry(&self, error: &str) -> bool {
-        let mut words = error.split(' ');
-        match words.next().unwrap_or_default() {
-            "MOVED" => words
-                .next()
-                .and_then(|slot| slot.parse().ok())
-                .map(|slot| self.slot.set(slot))
-                .is_some(),
-            "READONLY" => self.config.is_replica_set,
-            code => ["BUSY", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"].contains(&code),
+        if let Some(redirect) = Redirect::parse_moved(error) {
+            // A store's slot never changes, so it may be known already.
+            _ = self.slot.set(redirect.slot.0);
+            return true;
+        }
+        match Code::of(error) {
+            Code::ReadOnly => self.config.is_replica_set,
+            Code::Busy | Code::ClusterDown | Code::Loading | Code::TryAgain | Code::Unblocked => {
+                true
+            }
+            _ => false,
         }
     }
 
@@ -163,7 +166,8 @@ impl Link {
     }
 
     async fn send_alone(&self, requests: &[Bytes], is_sent: &mut bool) -> io::Result<Reply> {
-        let (mut connection, mut reply) = (self.connection().await?, Reply::Null);
+        let mut connection = self.connection().await?;
+        let mut reply = Reply::Null;
         for request in requests {
             connection.stream.write_all(request).await?;
             *is_sent = true;
@@ -291,10 +295,12 @@ impl Connection {
     /// requests.
     async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
         let (mut reader, mut writer) = self.stream.split();
-        let (mut output, mut waiting) = (BytesMut::new(), VecDeque::new());
+        let mut output = BytesMut::new();
+        let mut waiting = VecDeque::new();
         // One timer for the connection costs less than one for each request.
-        let (mut checks, mut is_stalled, mut batch) =
-            (tokio::time::interval(REPLY_TIMEOUT / 2), false, Vec::new());
+        let mut checks = tokio::time::interval(REPLY_TIMEOUT / 2);
+        let mut is_stalled = false;
+        let mut batch = Vec::new();
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -331,22 +337,29 @@ impl Connection {
 }
 
 fn translate(error: &str) -> Error {
-    let (prefix, message) = error.split_once(' ').unwrap_or((error, error));
-    let code = match prefix {
-        "ABORTED" | "CONFLICT" | "FUTUREREV" => return serialization_failure(message),
-        "COMPACTED" => return snapshot_too_old(),
-        "PENDING" => PENDING,
-        "NOCLOCK" => NO_CLOCK,
-        "DEADLOCK" => sqlstate::DEADLOCK_DETECTED,
-        "NOWAIT" => sqlstate::LOCK_NOT_AVAILABLE,
-        "TOOLARGE" => sqlstate::PROGRAM_LIMIT_EXCEEDED,
-        "OOM" => sqlstate::OUT_OF_MEMORY,
-        "READONLY" => sqlstate::READ_ONLY_SQL_TRANSACTION,
-        "WRONGPASS" | "NOAUTH" => sqlstate::INVALID_PASSWORD,
-        "DENIED" | "LOCKED" | "NOPERM" => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+    let (_, message) = wire::error::split(error);
+    let code = match Code::of(error) {
+        Code::Aborted | Code::Conflict | Code::FutureRevision => {
+            return serialization_failure(message);
+        }
+        Code::Compacted => return snapshot_too_old(),
+        Code::Pending => PENDING,
+        Code::NoClock => NO_CLOCK,
+        Code::Deadlock => sqlstate::DEADLOCK_DETECTED,
+        Code::NoWait => sqlstate::LOCK_NOT_AVAILABLE,
+        Code::TooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+        Code::OutOfMemory => sqlstate::OUT_OF_MEMORY,
+        Code::ReadOnly => sqlstate::READ_ONLY_SQL_TRANSACTION,
+        Code::WrongPass | Code::NoAuth => sqlstate::INVALID_PASSWORD,
+        Code::Denied | Code::Locked | Code::NoPerm => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
         _ => sqlstate::SYSTEM_ERROR,
     };
     Error::new(code, message)
+}
+
+/// Whether the engine lacks a `GATEWAY SQL` request, as release 0.2.0 does for the newer ones.
+pub(crate) fn is_unknown_request(error: &Error) -> bool {
+    *error == translate(&ServerError::Syntax.to_string())
 }
 
 fn snapshot_too_old() -> Error {

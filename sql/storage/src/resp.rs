@@ -1,53 +1,36 @@
-//! The part of RESP2 that the engine's internal socket needs.
+//! Requests and replies on the engine's internal socket, which speaks RESP2. `wire` does the
+//! encoding and the framing.
 
 use bytes::{Buf, Bytes, BytesMut};
 use sql_types::{Error, Result};
-use std::io::{self, Write};
+use std::io;
+use wire::ArgList;
+use wire::frame::{Aggregate, Frame, Limits, Stop};
 
 /// Far above the engine's page size.
-const LENGTH_MAX: i64 = 64 << 20;
+const LIMITS: Limits = Limits {
+    line_bytes_max: 64 << 20,
+    length_max: 64 << 20,
+};
 const DEPTH_MAX: usize = 8;
 /// A smaller string is copied, so that it does not keep the input buffer alive.
-const UNCOPIED_BYTES_MIN: i64 = 32 << 10;
+const UNCOPIED_BYTES_MIN: usize = 32 << 10;
+/// The declared count of an array is not trusted beyond this.
+const PREALLOCATED_ITEMS_MAX: usize = 1024;
+/// The least free space for a read.
+const READ_BYTES_MIN: usize = 4096;
 
-/// Encoded arguments.
+/// Encoded arguments, built by chaining.
 #[derive(Default)]
-pub(crate) struct Args {
-    count: usize,
-    encoded: Vec<u8>,
-}
+pub(crate) struct Args(ArgList);
 
 impl Args {
     pub(crate) fn of(args: &[&str]) -> Args {
-        args.iter().fold(
-            Args {
-                count: 0,
-                encoded: Vec::with_capacity(256),
-            },
-            Args::arg,
-        )
+        Args(ArgList::of(args))
     }
 
     pub(crate) fn arg(mut self, arg: impl AsRef<[u8]>) -> Args {
-        let arg = arg.as_ref();
-        match arg.len() {
-            // Formatting would take longer than copying a short argument.
-            short @ ..10 => {
-                self.encoded
-                    .extend_from_slice(&[b'$', b'0' + short as u8, b'\r', b'\n'])
-            }
-            short @ ..100 => self.encoded.extend_from_slice(&[
-                b'$',
-                b'0' + short as u8 / 10,
-                b'0' + short as u8 % 10,
-                b'\r',
-                b'\n',
-            ]),
-            long => _ = write!(self.encoded, "${long}\r\n"),
-        }
-        self.encoded.extend_from_slice(arg);
-        self.encoded.extend_from_slice(b"\r\n");
-        self.count += 1;
+        self.0.push(arg);
         self
     }
 
@@ -60,24 +43,16 @@ impl Args {
     }
 
     pub(crate) fn append(mut self, other: &Args) -> Args {
-        self.count += other.count;
-        self.encoded.extend_from_slice(&other.encoded);
+        self.0.append(&other.0);
         self
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.encoded.len()
+        self.0.size_bytes()
     }
 
     pub(crate) fn request(&self) -> Bytes {
-        [
-            b"*",
-            itoa::Buffer::new().format(self.count).as_bytes(),
-            b"\r\n",
-            &self.encoded,
-        ]
-        .concat()
-        .into()
+        self.0.request().into()
     }
 }
 
@@ -156,18 +131,8 @@ impl Reply {
     }
 }
 
-fn parse_integer(text: &[u8]) -> Option<i64> {
-    let (sign, digits) = text
-        .strip_prefix(b"-")
-        .map_or((1, text), |digits| (-1, digits));
-    digits.first()?;
-    digits.iter().try_fold(0_i64, |sum, digit| {
-        sum.checked_mul(10)?
-            .checked_add(sign * i64::from(char::from(*digit).to_digit(10)?))
-    })
-}
-
-/// Parses replies incrementally.
+/// Parses replies incrementally. It consumes each frame as it arrives, so a large reply is neither
+/// buffered whole nor scanned twice.
 #[derive(Default)]
 pub(crate) struct Decoder {
     pub(crate) input: BytesMut,
@@ -178,53 +143,56 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// Returns `None` if more input is needed.
     pub(crate) fn decode(&mut self) -> io::Result<Option<Reply>> {
-        while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
-            let [kind, line @ .., b'\r'] = &self.input[..end] else {
-                return Err(io::ErrorKind::InvalidData.into());
-            };
-            let mut used = end + 1;
-            let mut reply = match (kind, parse_integer(line)) {
-                (b'+', _) => Some(Reply::Bytes(Bytes::copy_from_slice(line))),
-                (b'-', _) => Some(Reply::Error(String::from_utf8_lossy(line).into_owned())),
-                (b':', Some(number)) => Some(Reply::Integer(number)),
-                (b'$' | b'*', Some(-1)) => Some(Reply::Null),
-                (b'$', Some(len @ 0..=LENGTH_MAX)) => {
-                    used += len as usize + 2;
-                    if used > self.input.len() {
-                        self.input.reserve(used - self.input.len());
-                        break;
-                    }
-                    if len < UNCOPIED_BYTES_MIN {
-                        Some(Reply::Bytes(Bytes::copy_from_slice(
-                            &self.input[end + 1..used - 2],
-                        )))
-                    } else {
-                        let whole = self.input.split_to(std::mem::take(&mut used)).freeze();
-                        Some(Reply::Bytes(whole.slice(end + 1..whole.len() - 2)))
-                    }
+        while !self.input.is_empty() {
+            let (frame, end) = match Frame::read(&self.input, 0, &LIMITS) {
+                Ok(scanned) => scanned,
+                Err(Stop::Incomplete { bytes_min }) => {
+                    self.input.reserve(bytes_min - self.input.len());
+                    break;
                 }
-                (b'*', Some(0)) => Some(Reply::Array(Vec::new())),
-                (b'*', Some(len @ 1..=LENGTH_MAX)) if self.open.len() < DEPTH_MAX => {
-                    self.open
-                        .push((Vec::with_capacity(len.min(1024) as usize), len as usize));
-                    None
+                Err(Stop::Invalid(..)) => return Err(io::ErrorKind::InvalidData.into()),
+            };
+            let mut unconsumed = end;
+            let value = match frame {
+                Frame::Bulk(content) if content.len() >= UNCOPIED_BYTES_MIN => {
+                    let content_end = end - b"\r\n".len();
+                    let content = content_end - content.len()..content_end;
+                    unconsumed = 0;
+                    Reply::Bytes(self.input.split_to(end).freeze().slice(content))
+                }
+                Frame::Bulk(content) | Frame::Status(content) => {
+                    Reply::Bytes(Bytes::copy_from_slice(content))
+                }
+                Frame::Error(text) => Reply::Error(String::from_utf8_lossy(text).into_owned()),
+                Frame::Integer(number) => Reply::Integer(number),
+                Frame::NullBulk | Frame::NullArray => Reply::Null,
+                Frame::Aggregate(Aggregate::Array, 0) => Reply::Array(Vec::new()),
+                Frame::Aggregate(Aggregate::Array, count) if self.open.len() < DEPTH_MAX => {
+                    let items = Vec::with_capacity(count.min(PREALLOCATED_ITEMS_MAX));
+                    self.open.push((items, count));
+                    self.input.advance(end);
+                    continue;
                 }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
-            self.input.advance(used);
-            while let Some(item) = reply {
-                let Some((items, _)) = self.open.last_mut() else {
-                    return Ok(Some(item));
-                };
-                items.push(item);
-                reply = self
-                    .open
-                    .pop_if(|(items, len)| items.len() == *len)
-                    .map(|(items, _)| Reply::Array(items));
+            self.input.advance(unconsumed);
+            if let Some(reply) = self.add(value) {
+                return Ok(Some(reply));
             }
         }
-        self.input.reserve(4096);
+        self.input.reserve(READ_BYTES_MIN);
         Ok(None)
+    }
+
+    /// Adds `value` to the innermost open array. Returns the reply, if that completes it.
+    #[inline]
+    fn add(&mut self, mut value: Reply) -> Option<Reply> {
+        while let Some((items, _)) = self.open.last_mut() {
+            items.push(value);
+            let (items, _) = self.open.pop_if(|(items, count)| items.len() == *count)?;
+            value = Reply::Array(items);
+        }
+        Some(value)
     }
 }
 
@@ -239,6 +207,16 @@ mod tests {
             decoder.decode().transpose()
         });
         results.next()?.ok()
+    }
+
+    #[test]
+    fn strings_around_the_copying_threshold_are_intact() {
+        for length in [UNCOPIED_BYTES_MIN - 1, UNCOPIED_BYTES_MIN] {
+            let content = "x".repeat(length);
+            let input = format!("*2\r\n${length}\r\n{content}\r\n:1\r\n");
+            let items = vec![Reply::Bytes(content.into()), Reply::Integer(1)];
+            assert_eq!(decode(input.as_bytes(), 1000), Some(Reply::Array(items)));
+        }
     }
 
     #[test]
