@@ -1,8 +1,8 @@
 //! A store's steps in a commit that involves several stores.
 //!
 //! Stores do not call each other. The client coordinates, in
-//! `sql/storage/src/transaction/stores.rs`, and picks one written store as the *primary*. For a
-//! transaction that writes to the primary P and another store S, it sends:
+//! `sql/storage/src/transaction/commit/two_phase.rs`, and picks one written store as the *primary*.
+//! For a transaction that writes to the primary P and another store S, it sends:
 //!
 //! | Step | Command | To | Effect |
 //! | --- | --- | --- | --- |
