@@ -290,13 +290,14 @@ impl SharedState {
         // A hot restart hands over all data, including the caches that a shutdown would not save.
         let hands_over_unlogged = after == AfterSave::StayPaused
             && settings.dir.is_some()
-            && !settings.ladder().logs_all();
+            && !settings.durability_policy().logs_all();
         let is_needed = hands_over_unlogged || FinalSave::is_needed(settings, &self.snapshots);
         (self.loading.is_over() && is_needed).then(|| self.final_save.request(after))
     }
 
     /// Whether the server is draining or stopping.
-    pub fn is_leaving(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_shutting_down(&self) -> bool {
         self.draining.load(Ordering::Acquire) || self.is_stopping()
     }
 
@@ -332,7 +333,8 @@ impl SharedState {
 
     /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns
     /// whether all cores have.
-    pub fn publish_said(&self, core: CoreId) -> bool {
+    #[doc(hidden)]
+    pub fn report_writes_sent(&self, core: CoreId) -> bool {
         self.counters(core)
             .has_sent_final_writes
             .store(true, Ordering::Release);

@@ -3,6 +3,8 @@
 
 #![allow(missing_docs)]
 
+mod renamed;
+
 pub mod heritage {
     pub use crate::inherited_listeners::{inherit, is_left, leave, listening, refuse_rest};
 }

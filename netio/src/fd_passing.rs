@@ -48,7 +48,8 @@ impl FdChannel {
     /// # Errors
     /// If the peer has closed or does not read, or the message is longer than
     /// [`MESSAGE_BYTES_MAX`].
-    pub fn say(&self, payload: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn send(&self, payload: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         if payload.is_empty() || payload.len() > MESSAGE_BYTES_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
         }
@@ -75,7 +76,8 @@ impl FdChannel {
     /// # Errors
     /// If `recvmsg` fails. If this process is out of descriptors, the message arrives without its
     /// socket.
-    pub fn hear(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
+    #[doc(hidden)]
+    pub fn receive(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
         let mut payload = vec![0; MESSAGE_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -127,17 +129,17 @@ mod tests {
     fn messages_and_sockets_arrive_in_order() {
         let (one, other) = FdChannel::open().unwrap();
         let (mut ours, theirs) = UnixStream::pair().unwrap();
-        one.say(b"take this", Some(theirs.as_fd())).unwrap();
+        one.send(b"take this", Some(theirs.as_fd())).unwrap();
         drop(theirs);
-        one.say(&[7; MESSAGE_BYTES_MAX], None).unwrap();
+        one.send(&[7; MESSAGE_BYTES_MAX], None).unwrap();
         assert_eq!(
-            one.say(&[7; MESSAGE_BYTES_MAX + 1], None)
+            one.send(&[7; MESSAGE_BYTES_MAX + 1], None)
                 .unwrap_err()
                 .kind(),
             io::ErrorKind::InvalidInput
         );
         drop(one);
-        let (payload, socket) = other.hear().unwrap().unwrap();
+        let (payload, socket) = other.receive().unwrap().unwrap();
         assert_eq!(payload, b"take this");
         UnixStream::from(socket.unwrap())
             .write_all(b"hello")
@@ -148,9 +150,9 @@ mod tests {
             received, "hello",
             "EOF shows that the passed descriptor was the last copy"
         );
-        let (payload, socket) = other.hear().unwrap().unwrap();
+        let (payload, socket) = other.receive().unwrap().unwrap();
         assert!(payload == [7; MESSAGE_BYTES_MAX] && socket.is_none());
-        assert!(other.hear().unwrap().is_none());
-        assert!(other.say(b"too late", None).is_err());
+        assert!(other.receive().unwrap().is_none());
+        assert!(other.send(b"too late", None).is_err());
     }
 }

@@ -4,6 +4,8 @@
 //! have no field there follow the inert parameters in [`Settings::inert`], as name and text. Only
 //! this module reads or writes those entries.
 
+mod renamed;
+
 use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
 use crate::settings::{INERT, Settings};
 

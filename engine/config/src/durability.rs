@@ -181,7 +181,8 @@ impl DurabilityPolicy {
     }
 
     /// Whether reads in any namespace must wait for the data they return to commit.
-    pub fn parks_reads(&self) -> bool {
+    #[doc(hidden)]
+    pub fn reads_await_commit(&self) -> bool {
         self.levels().any(Level::holds_parts)
     }
 
@@ -300,11 +301,11 @@ mod tests {
         assert!(
             mixed.strongest() == Level::Batch
                 && mixed.is_mixed()
-                && mixed.parks_reads()
+                && mixed.reads_await_commit()
                 && mixed.logs()
         );
         let weak = policy("none 4=periodic:10");
-        assert!(weak.logs() && !weak.parks_reads() && weak.is_mixed());
+        assert!(weak.logs() && !weak.reads_await_commit() && weak.is_mixed());
         assert!(!policy("none").logs() && !policy("none").is_mixed());
     }
 }

@@ -108,7 +108,8 @@ impl Keyring {
     }
 
     /// Lists the key numbers for messages: `no key was given`, `the keys given are 1 and 2`.
-    pub fn said(&self) -> String {
+    #[doc(hidden)]
+    pub fn describe(&self) -> String {
         let numbers: Vec<String> = self.0.keys().map(u32::to_string).collect();
         match &numbers[..] {
             [] => "no key was given".into(),
@@ -120,7 +121,7 @@ impl Keyring {
 
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "({}, hidden)", self.said())
+        write!(f, "({}, hidden)", self.describe())
     }
 }
 
@@ -153,7 +154,7 @@ mod tests {
         ))
         .unwrap();
         assert_eq!(
-            (keys.newest(), keys.said().as_str()),
+            (keys.newest(), keys.describe().as_str()),
             (Some(7), "the keys given are 3 and 7")
         );
         assert_eq!(keys.0[&7][..4], [0, 1, 2, 3]);
@@ -161,7 +162,7 @@ mod tests {
         assert_eq!(
             (
                 Keyring::default().newest(),
-                Keyring::default().said().as_str()
+                Keyring::default().describe().as_str()
             ),
             (None, "no key was given")
         );

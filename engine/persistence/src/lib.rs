@@ -7,6 +7,7 @@
 pub mod archive;
 pub mod codec;
 pub mod commit;
+mod compat;
 #[doc(hidden)]
 pub mod counter_floor;
 pub mod data_dir;

@@ -573,7 +573,7 @@ pub(super) fn dryrun<K: Kernel>(
     match user
         .rights
         .check(command, command_args, request.db, &|word| {
-            ctx.settings().db_meant(word)
+            ctx.settings().resolve_db(word)
         }) {
         Ok(()) => reply.ok(),
         Err(denial) => reply.bulk(&denial.explained(

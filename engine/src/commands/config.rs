@@ -195,8 +195,8 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// Whether `next` enables the WAL for a namespace that was not logged before.
     fn enables_wal(&self, next: &Settings) -> bool {
         self.wal()
-            .ladder()
-            .newly_logged(&next.ladder(), next.db_count)
+            .durability_policy()
+            .newly_logged(&next.durability_policy(), next.db_count)
             .next()
             .is_some()
     }

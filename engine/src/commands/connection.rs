@@ -189,8 +189,8 @@ pub(super) fn select<K: Kernel>(
         Some(index) if i32::try_from(index).is_err() => {
             return reply.error(errors::NOT_INT32);
         }
-        Some(_) => settings.db_meant(word),
-        None => match settings.db_meant(word) {
+        Some(_) => settings.resolve_db(word),
+        None => match settings.resolve_db(word) {
             None => return reply.error(errors::NOT_INTEGER),
             named => named,
         },

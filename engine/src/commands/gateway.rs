@@ -140,7 +140,7 @@ fn authenticate<K: Kernel>(
 /// Selects an authenticated caller's namespace, and charges its rate limit if the caller may use
 /// it.
 fn select_namespace<K: Kernel>(ctx: &mut CommandContext<'_, K>, name: &[u8]) -> Result<(), String> {
-    let found = ctx.settings().db_meant(name);
+    let found = ctx.settings().resolve_db(name);
     let conn = ctx.connection().expect("the gateway is connected");
     // No database has the last number, so only users without a `db=` rule may use it.
     let is_permitted = conn.may_use(found.unwrap_or(Db(u16::MAX)));
@@ -349,7 +349,7 @@ pub(super) fn state<K: Kernel>(
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    if ctx.shared().is_leaving() {
+    if ctx.shared().is_shutting_down() {
         return reply.status("the server is stopping");
     }
     if !ctx.shared().loading.is_over() || ctx.shared().replica_set.is_loading() {
@@ -378,7 +378,7 @@ pub(super) fn is_full<K: Kernel>(
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    let db = ctx.settings().db_meant(request.args().get(2));
+    let db = ctx.settings().resolve_db(request.args().get(2));
     reply.integer(i64::from(
         ctx.is_memory_full(None) || ctx.is_memory_full(db),
     ));

@@ -417,7 +417,7 @@ impl View {
             "rdb_last_cow_size": 0,
             "rdb_last_load_keys_expired": 0,
             "rdb_last_load_keys_loaded": ctx.shared().loading.keys(),
-            "aof_enabled": u8::from(settings.ladder().logs()),
+            "aof_enabled": u8::from(settings.durability_policy().logs()),
             "aof_rewrite_in_progress": in_progress,
             "aof_rewrite_scheduled": 0,
             "aof_last_rewrite_time_sec": last,
@@ -429,7 +429,7 @@ impl View {
             "aof_last_cow_size": 0,
             "module_fork_in_progress": 0,
             "module_fork_last_cow_size": 0,
-            "durability": settings.ladder(),
+            "durability": settings.durability_policy(),
         );
         if ctx.is_loading() {
             write_loading(ctx, text);
@@ -707,7 +707,7 @@ impl View {
             "io_backend": facts.backend,
             "io_missing": none(missing.join(",")),
             "io_stepped_down": none(facts.stepped_down.clone().unwrap_or_default()),
-            "durability": ctx.settings().ladder(),
+            "durability": ctx.settings().durability_policy(),
             "cores": self.cores.len(),
             "utilisation": format_args!("{mean:.4}"),
             "turns": metrics.turns,

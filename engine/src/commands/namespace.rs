@@ -454,7 +454,7 @@ fn resolve_namespace<K: Kernel>(
     reply: &mut Reply<'_>,
 ) -> Option<Db> {
     let settings = ctx.settings();
-    let found = settings.db_meant(args.get(2));
+    let found = settings.resolve_db(args.get(2));
     if found.is_none() {
         reply.error_bytes(&[b"ERR there is no namespace '", args.get(2), b"'"].concat());
     }

@@ -49,7 +49,8 @@ pub(super) fn serve<K: Kernel>(
         }
         (b"LEVEL", 3) => reply.integer(ctx.shared().feature_level().0.into()),
         (b"SNAPSHOTSONLY", 3) => reply.integer(
-            (ctx.settings().dir.is_some() && ctx.settings().ladder().level(Db(0)) == Level::None)
+            (ctx.settings().dir.is_some()
+                && ctx.settings().durability_policy().level(Db(0)) == Level::None)
                 .into(),
         ),
         (b"LOCATE", 4) => {

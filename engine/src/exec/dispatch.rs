@@ -373,11 +373,15 @@ impl<K: Kernel> Core<K> {
                 handle,
                 batch.expect("replies travel in batches").bytes(&reply),
             ),
-            CoreMessage::TraceNext => self.executor.notice_next(),
+            CoreMessage::TraceNext => self.executor.trace_next(),
             CoreMessage::TraceSample(handle, sample) => {
                 if let Some(conn) = self.clients.get(handle.conn) {
-                    self.traces
-                        .hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
+                    self.traces.on_remote_sample(
+                        conn,
+                        handle.sequence,
+                        *sample,
+                        self.kernel.stamp_ns(),
+                    );
                 }
             }
             CoreMessage::TraceCompletion(completion) => self.executor.slowlog.complete(*completion),

@@ -196,7 +196,7 @@ impl Executor {
                 .shard
                 .change_refusal(command, job.args, job.db, &job.key, job.now)
             {
-                self.tell_removed(job.now);
+                self.report_removals(job.now);
                 return self.reject(job, &error, out, started_ns, clock);
             }
             self.perform_with_rules(job, command, handler, out);
@@ -305,7 +305,7 @@ impl Executor {
         }
         let mut is_traced = false;
         if is_due {
-            self.heat.look(
+            self.heat.sample(
                 &self.shard,
                 COMMANDS_BY_NUMBER[usize::from(job.command)],
                 job.args,
@@ -336,9 +336,10 @@ impl Executor {
     }
 
     /// Forces tracing of the next request.
-    pub fn notice_next(&mut self) {
+    #[doc(hidden)]
+    pub fn trace_next(&mut self) {
         self.notices_next = true;
-        self.heat.look_soon();
+        self.heat.force_sample();
     }
 
     #[cold]
@@ -358,10 +359,11 @@ impl Executor {
     }
 
     /// Evicts keys if needed and allowed. Returns whether memory is available.
-    pub fn has_room(&mut self, now: u64) -> bool {
+    #[doc(hidden)]
+    pub fn ensure_capacity(&mut self, now: u64) -> bool {
         let has_room = self.shard.make_room(now);
         if self.journal.is_on() || self.effects.is_on() {
-            self.tell_removed(now);
+            self.report_removals(now);
         }
         has_room
     }
@@ -392,7 +394,7 @@ impl Executor {
             job.now,
         );
         if self.shard.damage_evictions() != evictions {
-            self.tell_removed(job.now);
+            self.report_removals(job.now);
         }
     }
 

@@ -35,7 +35,7 @@ impl Executor {
         // Otherwise a pipeline of large writes would outrun the evictions that it causes.
         if self.shard.has_quota_debt() {
             self.shard.pay_quota_debt(usize::MAX, job.now);
-            self.tell_removed(job.now);
+            self.report_removals(job.now);
         }
         let write = Write {
             command,
@@ -139,7 +139,7 @@ impl Executor {
 
     /// Whether the server is full and has used up its reserve.
     pub(crate) fn lacks_reserve(&mut self, now: u64) -> bool {
-        self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted()
+        self.shard.is_over_budget() && !self.ensure_capacity(now) && self.is_reserve_exhausted()
     }
 
     fn is_reserve_exhausted(&self) -> bool {

@@ -151,7 +151,7 @@ impl Monitors {
             };
             if conn.modes.has(Modes::ANSWERING) {
                 // A line must not split a multi-part reply.
-                conn.hear(&pubsub.message(feed.to_vec()));
+                conn.queue_push(&pubsub.message(feed.to_vec()));
                 continue;
             }
             conn.output.extend_from_slice(feed);

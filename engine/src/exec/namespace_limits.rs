@@ -98,7 +98,7 @@ impl Executor {
         }
         let room = self.shard.make_room_in(db, 0, now);
         if self.journal.is_on() || self.effects.is_on() {
-            self.tell_removed(now);
+            self.report_removals(now);
         }
         room.is_err()
             .then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
@@ -146,7 +146,7 @@ impl Executor {
         }
         let room = self.shard.make_room_in(db, keys_new, now);
         if self.journal.is_on() || self.effects.is_on() {
-            self.tell_removed(now);
+            self.report_removals(now);
         }
         (room == Err(Full::Keys)).then(|| self.refuse(namespace, TOO_MANY_KEYS))
     }
@@ -292,7 +292,7 @@ impl Executor {
         if self.shard.counts().evicted != evicted_before
             && (self.journal.is_on() || self.effects.is_on())
         {
-            self.tell_removed(now);
+            self.report_removals(now);
         }
         match room {
             Ok(()) => None,

@@ -84,8 +84,9 @@ impl Executor {
         self.shard
             .change_stores(|stores| stores.drop_namespace(db.0, now));
         self.journal.record_stores(&self.shard, now);
-        self.depends = self
-            .journal
-            .park_until(self.journal.ladder().level(db), self.journal.last());
+        self.depends = self.journal.lsn_to_await(
+            self.journal.durability_policy().level(db),
+            self.journal.last(),
+        );
     }
 }

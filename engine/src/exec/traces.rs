@@ -61,7 +61,7 @@ impl Span {
         let names = conn.names.as_ref().filter(|_| {
             conn.modes.has(Modes::TRACED) && !properties_of(command).has(Attribute::Gateway)
         })?;
-        executor.notice_next();
+        executor.trace_next();
         Some(Span {
             parent: names.trace.clone(),
             began_ns: kernel.stamp_ns(),
@@ -207,7 +207,7 @@ impl ActiveTraces {
 
     /// Records the executing core's sample. Its response has either arrived already or awaits that
     /// core's WAL.
-    pub(crate) fn hear(
+    pub(crate) fn on_remote_sample(
         &mut self,
         conn: &Connection,
         sequence: u32,
@@ -494,12 +494,12 @@ mod tests {
                 ..ran().with_hop_times(departure)
             };
             if is_syncing {
-                traces.hear(&conn, sequence, sample, 1100);
+                traces.on_remote_sample(&conn, sequence, sample, 1100);
                 traces.answered(handle, b"x", 1200);
                 conn.settle_reply(sequence, b"x", Lsn(0));
             } else {
                 conn.settle_reply(sequence, b"x", Lsn(0));
-                traces.hear(&conn, sequence, sample, 1200);
+                traces.on_remote_sample(&conn, sequence, sample, 1200);
             }
             let expected = if is_syncing {
                 [30, 20, 50, 10, 190, 5]

@@ -113,7 +113,7 @@ impl Client {
         request: &Request,
     ) -> Outcome {
         let args: Vec<&[u8]> = request.args().iter_from(0).collect();
-        let named_db = args.get(2).and_then(|name| settings.db_meant(name));
+        let named_db = args.get(2).and_then(|name| settings.resolve_db(name));
         match (properties_of(request.command).action, named_db) {
             (Action::Namespace(NamespaceAction::Create), _)
                 if !args

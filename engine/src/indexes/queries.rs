@@ -333,7 +333,7 @@ impl<K: Kernel> Context<'_, K> {
         let until = if result.is_err() || !wal.is_on() {
             Lsn(0)
         } else if pending.query.plan.verb == Verb::Drop {
-            wal.park_until(wal.ladder().level(request.db), wal.last())
+            wal.lsn_to_await(wal.durability_policy().level(request.db), wal.last())
         } else {
             let command = request.command;
             let db = request.db;

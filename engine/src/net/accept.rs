@@ -32,7 +32,7 @@ impl<K: Kernel> Sessions<'_, K> {
         let is_full = self.cx.shared.client_count()
             >= u64::from(self.cx.executor.settings.clients_max) + more;
         // During a hot restart, late clients are accepted and transferred.
-        let is_over = is_stopping && self.cx.shared.succession.heir().is_none();
+        let is_over = is_stopping && self.cx.shared.succession.successor().is_none();
         if is_over || is_full {
             let reply = format!("-{TOO_MANY_CLIENTS}\r\n");
             return self.reject_connection(id, modes, reply.as_bytes());

@@ -236,7 +236,7 @@ impl<K: Kernel> Sessions<'_, K> {
         let settings = &self.cx.executor.settings;
         let conn = self.clients.get(id)?;
         let denial = conn
-            .check(command, args, db, &|word| settings.db_meant(word))
+            .check(command, args, db, &|word| settings.resolve_db(word))
             .err()?;
         // A cluster-wide drop revokes the caller's access before it empties the groups. The node
         // that forwards it has authorized it.
@@ -246,7 +246,7 @@ impl<K: Kernel> Sessions<'_, K> {
                 .origin()
                 .is_some_and(|origin| origin.starts_with(FORWARDED))
             && settings
-                .db_meant(args.get(2))
+                .resolve_db(args.get(2))
                 .is_some_and(|db| settings.namespaces.get(db).is_none())
         {
             return None;
@@ -289,7 +289,7 @@ impl<K: Kernel> Sessions<'_, K> {
             .user
             .rights
             .check(request.command, args, request.db, &|word| {
-                self.cx.executor.settings.db_meant(word)
+                self.cx.executor.settings.resolve_db(word)
             })
             .err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];

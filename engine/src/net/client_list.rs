@@ -235,7 +235,7 @@ impl<K: Kernel> Sessions<'_, K> {
             if conn.proto == Proto::Resp3 { 3 } else { 2 },
             names.map_or("", |names| &names.lib_name),
             names.map_or("", |names| &names.lib_version),
-            self.cx.executor.journal.ladder().level(conn.db),
+            self.cx.executor.journal.durability_policy().level(conn.db),
         );
         Some(line)
     }

@@ -462,7 +462,10 @@ impl Connection {
     /// Bytes of output that the socket has not taken.
     #[inline]
     pub fn output_bytes(&self) -> usize {
-        self.output.len() + self.shared_output_bytes() + self.sending_bytes + self.told_bytes()
+        self.output.len()
+            + self.shared_output_bytes()
+            + self.sending_bytes
+            + self.queued_push_bytes()
     }
 
     /// The output size above which the connection is closed. For normal clients and monitors, the
@@ -484,26 +487,27 @@ impl Connection {
 
     /// Bytes of queued push messages, which are shared with other subscribers.
     #[inline]
-    pub fn told_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn queued_push_bytes(&self) -> usize {
         self.ear
             .as_ref()
-            .map_or(0, |subscriber| subscriber.told_bytes())
+            .map_or(0, |subscriber| subscriber.queued_push_bytes())
     }
 
     /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller
     /// must schedule a flush.
-    pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
+    pub(crate) fn queue_push(&mut self, message: &Arc<Message>) -> (usize, bool) {
         let is_answering = self.modes.has(Modes::ANSWERING);
         let is_free = self.can_push_directly();
         let subscriber = self.ear.get_or_insert_default();
         if is_answering {
-            subscriber.hear(message);
-            return (subscriber.told_bytes(), false);
+            subscriber.queue_push(message);
+            return (subscriber.queued_push_bytes(), false);
         }
         if is_free {
-            subscriber.hear(message);
+            subscriber.queue_push(message);
             return (
-                subscriber.told_bytes(),
+                subscriber.queued_push_bytes(),
                 !std::mem::replace(&mut subscriber.is_queued, true),
             );
         }
@@ -522,7 +526,7 @@ impl Connection {
     /// while a reply is being built.
     #[inline]
     pub fn catch_up(&mut self) {
-        if self.may_be_told() {
+        if self.accepts_pushes() {
             self.ear
                 .as_deref_mut()
                 .expect("a push message is queued")
@@ -532,14 +536,15 @@ impl Connection {
 
     /// Whether queued push messages can be sent after the current output.
     #[inline]
-    pub fn may_be_told(&self) -> bool {
-        self.told_bytes() > 0 && !self.modes.has(Modes::ANSWERING)
+    #[doc(hidden)]
+    pub fn accepts_pushes(&self) -> bool {
+        self.queued_push_bytes() > 0 && !self.modes.has(Modes::ANSWERING)
     }
 
     /// Ends a reply. Push messages received meanwhile follow it directly.
     pub(crate) fn end_reply(&mut self) {
         self.modes.set(Modes::ANSWERING, false);
-        if self.told_bytes() > 0 && !self.can_push_directly() {
+        if self.queued_push_bytes() > 0 && !self.can_push_directly() {
             let mut pushes = Vec::new();
             self.ear
                 .as_deref_mut()
@@ -784,7 +789,7 @@ impl Connection {
 
     /// Memory charged to this client, including shared push messages.
     pub fn weight_bytes(&self) -> usize {
-        self.memory_bytes() + self.told_bytes()
+        self.memory_bytes() + self.queued_push_bytes()
     }
 
     /// The part of [`Connection::memory_bytes`] that does not depend on what the client does.

@@ -95,17 +95,19 @@ impl RestartMessage {
     /// Sends the message, optionally with a duplicate of a socket.
     ///
     /// # Errors
-    /// See [`FdChannel::say`].
-    pub fn say(&self, channel: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
-        channel.say(&serde_json::to_vec(self)?, socket)
+    /// See [`FdChannel::send`].
+    #[doc(hidden)]
+    pub fn send(&self, channel: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
+        channel.send(&serde_json::to_vec(self)?, socket)
     }
 
     /// Waits for the next message. Returns `None` if the other process has closed the channel.
     ///
     /// # Errors
     /// If reading or decoding fails.
-    pub fn hear(channel: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
-        let Some((words, socket)) = channel.hear()? else {
+    #[doc(hidden)]
+    pub fn receive(channel: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
+        let Some((words, socket)) = channel.receive()? else {
             return Ok(None);
         };
         Ok(Some((serde_json::from_slice(&words)?, socket)))
@@ -165,7 +167,8 @@ impl HotRestart {
     }
 
     /// The channel to the new server, during a hot restart.
-    pub fn heir(&self) -> Option<&FdChannel> {
+    #[doc(hidden)]
+    pub fn successor(&self) -> Option<&FdChannel> {
         self.successor.get()
     }
 
@@ -178,7 +181,8 @@ impl HotRestart {
     }
 
     /// The final replication offset.
-    pub fn said(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn final_offset(&self) -> u64 {
         self.final_offset.load(Ordering::Acquire)
     }
 

@@ -91,7 +91,7 @@ fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<Co
 /// full to each recipient.
 pub(super) fn charged_bytes_max(conn: &Connection, core_count: u16) -> usize {
     if is_charged(conn) {
-        own_bytes(conn, core_count) + conn.told_bytes()
+        own_bytes(conn, core_count) + conn.queued_push_bytes()
     } else {
         0
     }

@@ -102,7 +102,7 @@ impl<K: Kernel> Core<K> {
             self.batch
                 .take_buffer(id, conn.db, buffer, self.iteration_start_ns);
         } else {
-            conn.input.came(self.iteration_start_ns);
+            conn.input.note_arrival(self.iteration_start_ns);
             // A large request arrives in many buffers at once. Allocate for all of them, and check
             // the limits after the last.
             if conn.input.spare_capacity() < bytes.len() {
@@ -146,7 +146,7 @@ impl<K: Kernel> Core<K> {
         let has_output = tls.wants_write();
         let accepts_input = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if accepts_input && !plain.is_empty() {
-            conn.input.came(self.iteration_start_ns);
+            conn.input.note_arrival(self.iteration_start_ns);
             if conn.awaits_large_argument() {
                 conn.input
                     .reserve_towards(conn.input_bytes_wanted, plain.len());
@@ -479,7 +479,7 @@ impl<K: Kernel> Core<K> {
                 }
             }
         }
-        if conn.may_be_told() {
+        if conn.accepts_pushes() {
             self.with_pubsub(|pubsub| pubsub.flush_subscriber(id));
         } else if !conn.stalls.has(Stalls::OUTPUT) {
             return;

@@ -163,9 +163,10 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         // Keys of other cores are durable by now.
         let key = self.wal.is_on().then(|| self.shard.key(&key))?;
         self.wal.observe_key(self.shard, db, &key, self.now.wall.0);
-        let until = self
-            .wal
-            .park_until(self.wal.ladder().level(db), self.wal.fresh_of(&key));
+        let until = self.wal.lsn_to_await(
+            self.wal.durability_policy().level(db),
+            self.wal.last_write_of(&key),
+        );
         (pushes.len() > from && until > self.wal.committed()).then_some(until)
     }
 }

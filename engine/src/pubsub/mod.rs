@@ -307,7 +307,7 @@ impl Pubsub {
             .map(|handle| handle.sequence);
         let (waiting, is_new) = conn
             .attach_push(message.bytes(), kind, cause)
-            .map_or_else(|| conn.hear(message), |bytes| (bytes, false));
+            .map_or_else(|| conn.queue_push(message), |bytes| (bytes, false));
         if is_new {
             self.subscribers.push_back(conn.id);
         }

@@ -54,7 +54,7 @@ pub struct Subscriber {
     /// The memory of the subscriptions. A name counts for each of its subscribers.
     subscription_bytes: usize,
     queue: VecDeque<Arc<Message>>,
-    told_bytes: usize,
+    queued_push_bytes: usize,
     /// The client is scheduled for a flush.
     pub(crate) is_queued: bool,
     pub(crate) attached: AttachedPushes,
@@ -108,14 +108,14 @@ impl Subscriber {
     }
 
     /// Queues a message.
-    pub(crate) fn hear(&mut self, message: &Arc<Message>) {
-        self.told_bytes += message.bytes.len();
+    pub(crate) fn queue_push(&mut self, message: &Arc<Message>) {
+        self.queued_push_bytes += message.bytes.len();
         self.queue.push_back(message.clone());
     }
 
     /// The size of the queued messages.
-    pub(crate) fn told_bytes(&self) -> usize {
-        self.told_bytes
+    pub(crate) fn queued_push_bytes(&self) -> usize {
+        self.queued_push_bytes
     }
 
     /// The size of the queued messages, each divided among those that hold it. O(n) in the
@@ -139,7 +139,7 @@ impl Subscriber {
     /// The next bytes to send, if any. Several messages are coalesced in `buffer`.
     pub(crate) fn next_burst<'a>(&mut self, buffer: &'a mut Vec<u8>) -> Option<Burst<'a>> {
         let first = self.queue.pop_front()?;
-        self.told_bytes -= first.bytes.len();
+        self.queued_push_bytes -= first.bytes.len();
         let fits = |bytes: usize, next: Option<&Arc<Message>>| {
             next.is_some_and(|next| bytes + next.bytes.len() <= BURST_BYTES)
         };
@@ -154,7 +154,7 @@ impl Subscriber {
         buffer.extend_from_slice(&first.bytes);
         while fits(buffer.len(), self.queue.front()) {
             let next = self.queue.pop_front().expect("the queue is not empty");
-            self.told_bytes -= next.bytes.len();
+            self.queued_push_bytes -= next.bytes.len();
             buffer.extend_from_slice(&next.bytes);
         }
         if self.queue.is_empty() {
@@ -168,7 +168,7 @@ impl Subscriber {
         for message in std::mem::take(&mut self.queue) {
             output.extend_from_slice(&message.bytes);
         }
-        self.told_bytes = 0;
+        self.queued_push_bytes = 0;
     }
 }
 
@@ -212,9 +212,9 @@ mod tests {
         for (mark, size) in (0..).zip(sizes) {
             let message = Message::new(vec![mark; size], &total);
             expected.extend_from_slice(message.bytes());
-            subscriber.hear(&message);
+            subscriber.queue_push(&message);
         }
-        assert_eq!(subscriber.told_bytes(), expected.len());
+        assert_eq!(subscriber.queued_push_bytes(), expected.len());
         assert!(total.load(Ordering::Relaxed) >= expected.len());
         let mut buffer = Vec::new();
         let mut sent = Vec::new();
@@ -225,7 +225,10 @@ mod tests {
         }
         assert_eq!((sent == expected, sends), (true, 6));
         assert_eq!(
-            (subscriber.told_bytes(), total.load(Ordering::Relaxed)),
+            (
+                subscriber.queued_push_bytes(),
+                total.load(Ordering::Relaxed)
+            ),
             (0, 0)
         );
     }

@@ -33,7 +33,7 @@ fn protection(
 
 /// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
-    let policy = settings.ladder();
+    let policy = settings.durability_policy();
     let Some(dir) = &settings.dir else {
         return "none: all data is lost on restart".to_owned();
     };

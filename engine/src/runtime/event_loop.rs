@@ -93,9 +93,9 @@ impl Timers {
 
     /// Advances the big-key scan and decays the hot-key counters.
     fn key_stats_tick(&mut self, executor: &mut Executor, now: Now) {
-        executor.heat.stroll(&executor.shard, now.wall.0);
+        executor.heat.advance_scan(&executor.shard, now.wall.0);
         if now.monotonic >= self.decay_next {
-            executor.heat.cool();
+            executor.heat.decay();
             self.decay_next = MonotonicNs(now.monotonic.0 + 1_000_000_000);
         }
     }
@@ -213,8 +213,8 @@ impl<K: Kernel> Core<K> {
         self.kernel.turn(wait, &mut events)?;
         self.mesh.awake();
         self.read_clock();
-        self.executor.journal.begin_turn(self.now.monotonic);
-        self.blocked.begin_turn();
+        self.executor.journal.begin_iteration(self.now.monotonic);
+        self.blocked.begin_iteration();
         let worked = !events.is_empty();
         self.iteration_start_ns = self.kernel.stamp_ns();
         self.arrival = Arrival {
@@ -485,7 +485,7 @@ impl<K: Kernel> Core<K> {
                 .note(LatencyEventKind::ExpireCycle, ns, now);
         }
         let now = self.now_ms();
-        self.executor.tell_removed(now);
+        self.executor.report_removals(now);
         self.wal.log_expiry(&mut self.executor.shard_state(), now);
         self.run_key_hooks();
     }

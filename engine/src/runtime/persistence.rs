@@ -132,7 +132,7 @@ impl<K: Kernel> Core<K> {
         if is_over {
             if self.executor.shard.spills() {
                 self.executor.shard.end_recovery();
-                self.executor.tell_removed(self.now.wall.0);
+                self.executor.report_removals(self.now.wall.0);
             }
             self.with_system(|system| system.flush());
         }

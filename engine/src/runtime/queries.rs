@@ -98,7 +98,7 @@ impl<K: Kernel> Core<K> {
                 // The settings may have changed again since the query was sent.
                 let settings = self.shared.settings.get(sent);
                 // Acknowledge a durability change only once earlier writes are durable too.
-                if settings.ladder() != *self.executor.journal.ladder() {
+                if settings.durability_policy() != *self.executor.journal.durability_policy() {
                     self.executor.depend_on_all();
                 }
                 self.apply_settings(settings);

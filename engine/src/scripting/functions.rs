@@ -145,7 +145,7 @@ impl FunctionRegistry {
 
     /// The LSN that must commit before the current libraries may be revealed; zero if they may now.
     pub(crate) fn uncommitted_lsn(&self, wal: &WalBuffer) -> Lsn {
-        wal.park_until(wal.ladder().strongest(), self.newest)
+        wal.lsn_to_await(wal.durability_policy().strongest(), self.newest)
     }
 
     /// Publishes the shard's libraries in place of the previous ones, after recovery or replay.

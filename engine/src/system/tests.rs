@@ -48,7 +48,7 @@ fn version_1_loads_and_is_written_back_unchanged() {
         restored.users.log_in(b"app", b"secret").is_some()
             && !restored.users.default_user().is_open()
     );
-    assert_eq!(restored.settings.db_meant(b"shop"), Some(shards::Db(1)));
+    assert_eq!(restored.settings.resolve_db(b"shop"), Some(shards::Db(1)));
     assert_eq!(restored.encode(None), fixture());
 }
 

@@ -75,7 +75,7 @@ impl Barriers {
         let due = if is_awaited || (is_draining && self.has_written) {
             Some(MonotonicNs(0))
         } else {
-            wal.line_due()
+            wal.barrier_due()
         };
         // One barrier runs at a time. Its last message wakes this core.
         due.filter(|_| !shared.is_running())
@@ -83,7 +83,7 @@ impl Barriers {
 
     /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
     pub(super) fn place(&mut self, wal: &mut WalBuffer, shared: &BarrierProgress) {
-        let lsn = wal.draw_line().unwrap_or_default();
+        let lsn = wal.place_barrier().unwrap_or_default();
         wal.request_commit(lsn);
         self.unsynced = Some(lsn);
         shared.note_placed();
@@ -161,7 +161,7 @@ impl<K: Kernel> Core<K> {
 
     /// Commits what the last barrier covers, and sends the replies that waited for it.
     fn complete_barrier(&mut self) {
-        self.executor.journal.pass_line();
+        self.executor.journal.complete_barrier();
         self.release_committed();
     }
 }

@@ -333,7 +333,7 @@ impl Executor {
                 .shard
                 .evict_unreadable_input(command, request.args(), *db, key, now)
             {
-                self.tell_removed(now);
+                self.report_removals(now);
             }
             let excerpt =
                 self.shard
@@ -409,14 +409,14 @@ impl Executor {
             // The entries are atomic, so all but the last announce another.
             let has_more = index + 1 < logged.len();
             journal.store(*db, &shard.key(key), record.as_deref(), now, has_more);
-            let level = journal.ladder().level(*db);
-            until = until.max(journal.park_until(level, journal.last()));
+            let level = journal.durability_policy().level(*db);
+            until = until.max(journal.lsn_to_await(level, journal.last()));
         }
         if quotas.rule_writes() {
             quotas.note_moved(shard, |db| records.iter().any(|record| record.db == db));
         }
         if self.effects.is_on() && !records.is_empty() {
-            self.tell_removed(now);
+            self.report_removals(now);
             let keys: Vec<(Db, &[u8])> = records
                 .iter()
                 .map(|record| (record.db, &*record.key))
@@ -439,6 +439,6 @@ impl Executor {
     }
 
     pub(super) fn logs(&self, db: Db) -> bool {
-        self.journal.is_on() && self.journal.ladder().level(db) != Level::None
+        self.journal.is_on() && self.journal.durability_policy().level(db) != Level::None
     }
 }

@@ -23,7 +23,7 @@ const REQUEST_BYTES: usize = 4096;
 const DECAY: f32 = 0.875;
 /// Counts below this are dropped.
 const COUNT_MIN: f32 = 1.0;
-/// Keys scanned per [`KeyStats::stroll`]: about ten thousand per second.
+/// Keys scanned per [`KeyStats::advance_scan`]: about ten thousand per second.
 const KEYS_PER_SCAN: usize = 1024;
 
 /// A frequently accessed key.
@@ -157,7 +157,8 @@ impl KeyStats {
     }
 
     /// Forces the next request to be sampled.
-    pub fn look_soon(&mut self) {
+    #[doc(hidden)]
+    pub fn force_sample(&mut self) {
         self.left = 0;
     }
 
@@ -172,7 +173,8 @@ impl KeyStats {
 
     /// Samples a request after its execution.
     #[cold]
-    pub fn look(&mut self, shard: &Shard, command: &Command, args: Args<'_>, db: Db, now: u64) {
+    #[doc(hidden)]
+    pub fn sample(&mut self, shard: &Shard, command: &Command, args: Args<'_>, db: Db, now: u64) {
         self.reset_countdown();
         let count = keys_of(command, args).count();
         if let Some(service) = ServiceCommand::of(command).filter(|_| self.records_keys)
@@ -201,7 +203,8 @@ impl KeyStats {
     }
 
     /// Advances the incremental scan, which finds big keys that are never accessed.
-    pub fn stroll(&mut self, shard: &Shard, now: u64) {
+    #[doc(hidden)]
+    pub fn advance_scan(&mut self, shard: &Shard, now: u64) {
         if !self.records_keys {
             return;
         }
@@ -228,7 +231,8 @@ impl KeyStats {
     }
 
     /// Decays all counts. Call it once per second.
-    pub fn cool(&mut self) {
+    #[doc(hidden)]
+    pub fn decay(&mut self) {
         for count in self.partitions.iter_mut().chain([&mut self.samples]) {
             *count = if *count < COUNT_MIN / 100.0 {
                 0.0
@@ -480,7 +484,7 @@ mod tests {
                 panic!("{line}")
             };
             if self.stats.is_due(args.size_bytes()) {
-                self.stats.look(
+                self.stats.sample(
                     &self.shard,
                     COMMANDS_BY_NUMBER[usize::from(number)],
                     args,
@@ -519,7 +523,7 @@ mod tests {
                     bench.run("SET warm x");
                 }
             }
-            bench.stats.cool();
+            bench.stats.decay();
         }
         let hottest = bench.stats.hottest(2);
         assert_eq!([&*hottest[0].key, &*hottest[1].key], [&b"hot"[..], b"warm"]);
@@ -532,7 +536,7 @@ mod tests {
             "{hottest:?}"
         );
         assert!(bench.stats.hot.len() <= KEYS_MAX);
-        (0..200).for_each(|_| bench.stats.cool());
+        (0..200).for_each(|_| bench.stats.decay());
         assert_eq!(bench.stats.hottest(10), []);
     }
 
@@ -599,7 +603,7 @@ mod tests {
         (0..5000).for_each(|number| bench.put(0, &format!("small:{number}"), 10));
         bench.put(1, "other", 50_000);
         bench.put(0, "large", 40_000);
-        (0..20).for_each(|_| bench.stats.stroll(&bench.shard, 0));
+        (0..20).for_each(|_| bench.stats.advance_scan(&bench.shard, 0));
         let biggest = bench.stats.biggest(&bench.shard, 0, 2);
         assert_eq!(
             [
@@ -614,10 +618,10 @@ mod tests {
     fn shrunken_big_keys_are_replaced() {
         let mut bench = Bench::new(64);
         (0..KEYS_MAX).for_each(|number| bench.put(0, &format!("large:{number}"), 10_000));
-        bench.stats.stroll(&bench.shard, 0);
+        bench.stats.advance_scan(&bench.shard, 0);
         (0..KEYS_MAX).for_each(|number| bench.put(0, &format!("large:{number}"), 10 + number % 2));
         bench.put(0, "medium", 1000);
-        (0..=KEYS_MAX).for_each(|_| bench.stats.stroll(&bench.shard, 0));
+        (0..=KEYS_MAX).for_each(|_| bench.stats.advance_scan(&bench.shard, 0));
         assert_eq!(&*bench.stats.biggest(&bench.shard, 0, 1)[0].key, b"medium");
         assert_eq!(bench.stats.big.len(), KEYS_MAX);
     }
@@ -629,7 +633,7 @@ mod tests {
         bench.stats.configure(0, 0);
         bench.put(0, "a", 10);
         bench.run("GET a");
-        bench.stats.stroll(&bench.shard, 0);
+        bench.stats.advance_scan(&bench.shard, 0);
         assert!(
             bench.stats.hottest(1).is_empty() && bench.stats.biggest(&bench.shard, 0, 1).is_empty()
         );

@@ -4,6 +4,7 @@
 
 #![doc(hidden)]
 
+mod compat;
 pub mod custom;
 pub mod history;
 pub mod hotkeys;

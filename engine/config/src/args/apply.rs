@@ -112,7 +112,11 @@ impl ServerOptions {
             .is_some();
         let has_interval =
             self.snapshot_interval_s.is_some() || sources.get("snapshot-interval-s").is_some();
-        if is_redis_style && !has_interval && settings.dir.is_some() && !settings.ladder().logs() {
+        if is_redis_style
+            && !has_interval
+            && settings.dir.is_some()
+            && !settings.durability_policy().logs()
+        {
             if sources.get("save").is_none() {
                 settings.save = REDIS_DEFAULT_SAVE.to_owned();
             }

@@ -24,7 +24,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     }
     let is_set_to =
         |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
-    let has_wal = settings.ladder().logs();
+    let has_wal = settings.durability_policy().logs();
     let differences = [
         (
             sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),

@@ -160,7 +160,7 @@ pub struct Settings {
     pub stands_aside: bool,
     /// Data directory. Without it, nothing is persisted. Fixed at start.
     pub dir: Option<PathBuf>,
-    /// Configured durability policy; see [`Settings::ladder`] for the effective one.
+    /// Configured durability policy; see [`Settings::durability_policy`] for the effective one.
     pub durability: Option<DurabilityPolicy>,
     /// The level that `appendonly yes` enables.
     pub level_logged: Level,
@@ -686,7 +686,8 @@ impl Settings {
     }
 
     /// The `durability` setting. Defaults to `batch` with a data directory.
-    pub fn ladder_said(&self) -> DurabilityPolicy {
+    #[doc(hidden)]
+    pub fn configured_durability(&self) -> DurabilityPolicy {
         let default = || {
             DurabilityPolicy::of(if self.dir.is_some() {
                 Level::Batch
@@ -698,8 +699,9 @@ impl Settings {
     }
 
     /// The effective durability policy, including namespace overrides.
-    pub fn ladder(&self) -> DurabilityPolicy {
-        let mut policy = self.ladder_said();
+    #[doc(hidden)]
+    pub fn durability_policy(&self) -> DurabilityPolicy {
+        let mut policy = self.configured_durability();
         for namespace in self.namespaces.iter() {
             if let Some(level) = namespace.durability {
                 policy.set(namespace.db, level);
@@ -714,7 +716,8 @@ impl Settings {
 
     /// Resolves a database number or name. ACL checks and commands share this function so that they
     /// cannot disagree.
-    pub fn db_meant(&self, word: &[u8]) -> Option<Db> {
+    #[doc(hidden)]
+    pub fn resolve_db(&self, word: &[u8]) -> Option<Db> {
         self.namespaces.find(word, self.db_count)
     }
 

@@ -31,7 +31,10 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
     Ok(())
 }
 
-pub(super) fn set_ladder(settings: &mut Settings, policy: DurabilityPolicy) -> Result<(), String> {
+pub(super) fn set_durability_policy(
+    settings: &mut Settings,
+    policy: DurabilityPolicy,
+) -> Result<(), String> {
     if settings.dir.is_none() && policy.logs() {
         return Err("persistence requires a data directory; start the server with --dir".into());
     }
@@ -60,9 +63,11 @@ pub(super) fn set_ladder(settings: &mut Settings, policy: DurabilityPolicy) -> R
 }
 
 pub(super) fn set_appendonly(settings: &mut Settings, text: &str) -> Result<(), String> {
-    match (text == "yes", settings.ladder().logs()) {
-        (true, false) => set_ladder(settings, DurabilityPolicy::of(settings.level_logged)),
-        (false, true) => set_ladder(settings, DurabilityPolicy::of(Level::None)),
+    match (text == "yes", settings.durability_policy().logs()) {
+        (true, false) => {
+            set_durability_policy(settings, DurabilityPolicy::of(settings.level_logged))
+        }
+        (false, true) => set_durability_policy(settings, DurabilityPolicy::of(Level::None)),
         _ => Ok(()),
     }
 }
@@ -83,8 +88,10 @@ pub(super) fn set_appendfsync(settings: &mut Settings, word: &str) -> Result<(),
         _ => Level::Periodic { ms: 1000 },
     };
     // Only `appendonly` enables the WAL.
-    if settings.ladder().logs() && appendfsync_of(settings.ladder().default_level()) != word {
-        set_ladder(settings, DurabilityPolicy::of(level))?;
+    if settings.durability_policy().logs()
+        && appendfsync_of(settings.durability_policy().default_level()) != word
+    {
+        set_durability_policy(settings, DurabilityPolicy::of(level))?;
     }
     settings.level_logged = level;
     Ok(())

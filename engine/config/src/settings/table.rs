@@ -5,7 +5,9 @@ use super::accessors::{
 };
 use super::extended::{POLICY_NAMES, policy_name, set_policy};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
-use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
+use super::persistence::{
+    appendfsync_of, set_appendfsync, set_appendonly, set_durability_policy, set_save,
+};
 use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit,
     Secret, Setting, bind_words, defrag, number,
@@ -87,8 +89,8 @@ pub static SETTINGS: &[Setting] = &[
             periodic:1000, no is periodic:30000.",
         kind: Word(&["everysec", "always", "no"]),
         get: |s| {
-            appendfsync_of(if s.ladder().logs() {
-                s.ladder().default_level()
+            appendfsync_of(if s.durability_policy().logs() {
+                s.durability_policy().default_level()
             } else {
                 s.level_logged
             })
@@ -100,7 +102,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "appendonly",
         summary: "Enables the WAL at the level given by appendfsync; no sets durability to none.",
         kind: Switch,
-        get: |s| yes(s.ladder().logs()),
+        get: |s| yes(s.durability_policy().logs()),
         set: Some(set_appendonly),
     },
     Setting {
@@ -222,8 +224,8 @@ pub static SETTINGS: &[Setting] = &[
         summary: "When the WAL is synced. The level batch syncs before replying. NUMBER=LEVEL \
             overrides a namespace.",
         kind: Text("none, periodic:MS, every:WRITES or batch, and NUMBER=LEVEL"),
-        get: |s| s.ladder_said().to_string(),
-        set: Some(|s, text| set_ladder(s, text.parse()?)),
+        get: |s| s.configured_durability().to_string(),
+        set: Some(|s, text| set_durability_policy(s, text.parse()?)),
     },
     Setting {
         name: "enable-debug-command",

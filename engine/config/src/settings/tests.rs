@@ -154,7 +154,7 @@ fn changes_are_atomic_and_errors_name_the_setting() {
         .unwrap_err();
     assert!(error.contains("'maxclients'"), "{error}");
     let everysec = set("appendfsync", "everysec").expect("accepted without appendonly");
-    assert!(!everysec.ladder().logs());
+    assert!(!everysec.durability_policy().logs());
     assert_eq!(everysec.value("appendfsync").as_deref(), Some("everysec"));
     assert!(set("databases", "1").unwrap_err().contains("immutable"));
     assert!(set("no-such", "1").unwrap_err().contains("Unknown option"));

@@ -30,7 +30,7 @@ fn missing_key(header: &SegmentHeader, keys: &Keyring) -> String {
     format!(
         "it is encrypted with key {}, and {}",
         header.key_number,
-        keys.said()
+        keys.describe()
     )
 }
 

@@ -98,7 +98,7 @@ impl Reader {
             let why = format!(
                 "it is encrypted with key {}, and {}",
                 header.key_number,
-                self.keys.said()
+                self.keys.describe()
             );
             return Err(RecoveryError::Key { file: path, why });
         };

@@ -118,7 +118,7 @@ impl ReplayScope {
             let why = format!(
                 "it is encrypted with key {}, and {}",
                 read.key_number,
-                reader.keys.said()
+                reader.keys.describe()
             );
             return Err(RecoveryError::Key { file: path, why });
         };

@@ -57,7 +57,7 @@ impl FinalSave {
     /// Whether a plain shutdown saves first. Unlogged namespaces beside logged ones count as caches
     /// unless `save` is set.
     pub fn is_needed(settings: &Settings, snapshots: &Snapshots) -> bool {
-        let policy = settings.ladder();
+        let policy = settings.durability_policy();
         let relies_on_snapshots = settings.snapshot_interval_s > 0
             && !policy.logs_all()
             && (!policy.logs() || !settings.save.is_empty());

@@ -290,7 +290,10 @@ impl Snapshotter {
             }
             return;
         }
-        if self.record_policy(cx.state.wal_buffer.ladder(), cx.server.snapshots()) {
+        if self.record_policy(
+            cx.state.wal_buffer.durability_policy(),
+            cx.server.snapshots(),
+        ) {
             return;
         }
         let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else {

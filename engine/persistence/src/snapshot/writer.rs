@@ -139,7 +139,7 @@ impl ShardSnapshot {
                 let logs_all = self.server.is_member()
                     || self
                         .ctx
-                        .with_shard(|state| state.wal_buffer.ladder().logs_all())
+                        .with_shard(|state| state.wal_buffer.durability_policy().logs_all())
                         .await;
                 Some(Links {
                     has_unlogged_data: !logs_all,

@@ -131,8 +131,8 @@ impl Wal {
         if let Some(log) = &mut self.replicated {
             log.set_hll_sparse_bytes(settings.pack_limits.hyperloglog, buffer);
         }
-        let before = buffer.ladder();
-        let policy = settings.ladder();
+        let before = buffer.durability_policy();
+        let policy = settings.durability_policy();
         if policy == *before {
             return Vec::new();
         }
@@ -143,7 +143,7 @@ impl Wal {
         if !before.logs() && !gaps.is_empty() {
             gaps = vec![None];
         }
-        buffer.set_ladder(policy);
+        buffer.set_durability_policy(policy);
         gaps
     }
 

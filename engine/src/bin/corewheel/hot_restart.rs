@@ -101,7 +101,7 @@ fn spawn_detached(
     let mut launcher = command.spawn().map_err(|error| error.to_string())?;
     // Close our copy of the child's socket, so that its exit is seen as EOF.
     drop(command);
-    let message = RestartMessage::hear(channel);
+    let message = RestartMessage::receive(channel);
     let _ = launcher.wait();
     match message {
         Ok(Some((RestartMessage::Launched { pid }, _))) => Ok((pid, Process::find(pid).ok())),
@@ -126,7 +126,7 @@ pub(crate) fn launch(command: &[OsString]) -> ExitCode {
             why: error.to_string(),
         },
     };
-    match message.say(&channel, None) {
+    match message.send(&channel, None) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => complain(
             EXIT_FAILED,
@@ -143,7 +143,7 @@ fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Re
         .map(|gateway_socket| gateway_socket.socket.as_path());
     for socket in inherited_listeners::listening(gateway_socket).map_err(failed)? {
         RestartMessage::Listener
-            .say(channel, Some(socket.as_fd()))
+            .send(channel, Some(socket.as_fd()))
             .map_err(failed)?;
     }
     let keys = if settings.dir.is_none() {
@@ -152,11 +152,11 @@ fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Re
         None
     };
     RestartMessage::Begin
-        .say(channel, keys.as_ref().map(AsFd::as_fd))
+        .send(channel, keys.as_ref().map(AsFd::as_fd))
         .map_err(failed)?;
     drop(keys);
-    match RestartMessage::hear(channel).map_err(failed)? {
-        Some((RestartMessage::Ready, _)) if shared.is_leaving() => {
+    match RestartMessage::receive(channel).map_err(failed)? {
+        Some((RestartMessage::Ready, _)) if shared.is_shutting_down() => {
             Err("the server is shutting down".to_owned())
         }
         Some((RestartMessage::Ready, _)) => Ok(()),
@@ -179,7 +179,7 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
                 .to_owned(),
         );
     }
-    if shared.is_leaving() || !shared.loading.is_over() {
+    if shared.is_shutting_down() || !shared.loading.is_over() {
         return Err("the server is loading or shutting down".to_owned());
     }
     if settings.listens.iter().any(is_any_port) {
@@ -232,10 +232,10 @@ fn installed_program() -> io::Result<PathBuf> {
 fn send_ended(shared: &SharedState, settings: &Settings, successor: &FdChannel) -> io::Result<()> {
     let ended = settings::encode_ended(shared, settings);
     let Some(records) = shared.export_system_records() else {
-        return successor.say(&ended, None);
+        return successor.send(&ended, None);
     };
     let (reader, mut writer) = io::pipe()?;
-    successor.say(&ended, Some(reader.as_fd()))?;
+    successor.send(&ended, Some(reader.as_fd()))?;
     drop(reader);
     // An older release closes the pipe unread.
     if let Err(error) = writer
@@ -264,10 +264,10 @@ pub(crate) fn end(
             text: String::from_utf8_lossy(&text).into_owned(),
             stays,
         }
-        .say(successor, None);
+        .send(successor, None);
     }
     let message =
-        send_ended(shared, settings, successor).and_then(|()| RestartMessage::hear(successor));
+        send_ended(shared, settings, successor).and_then(|()| RestartMessage::receive(successor));
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
     }
@@ -348,7 +348,7 @@ impl Predecessor {
             .map_err(|error| error.to_string())?;
         let channel = FdChannel::inherited(socket);
         let keys = loop {
-            match RestartMessage::hear(&channel) {
+            match RestartMessage::receive(&channel) {
                 Ok(Some((RestartMessage::Listener, Some(socket)))) => {
                     inherited_listeners::inherit(socket)
                 }
@@ -371,12 +371,12 @@ impl Predecessor {
     fn take_over(&self) -> Result<Handover, String> {
         let gone = || "the previous process exited unexpectedly".to_owned();
         RestartMessage::Ready
-            .say(&self.channel, None)
+            .send(&self.channel, None)
             .map_err(|_| gone())?;
         let mut clients = Vec::new();
         let mut scripts = Vec::new();
         loop {
-            let (bytes, descriptor) = self.channel.hear().ok().flatten().ok_or_else(gone)?;
+            let (bytes, descriptor) = self.channel.receive().ok().flatten().ok_or_else(gone)?;
             let invalid = |error: serde_json::Error| {
                 format!(
                     "invalid message from the previous process at column {}",
@@ -409,9 +409,9 @@ impl Predecessor {
         let _ = RestartMessage::Serving {
             pid: std::process::id(),
         }
-        .say(&self.channel, None);
+        .send(&self.channel, None);
         // After EOF, the service manager treats this process as the main one.
-        while let Ok(Some(_)) = RestartMessage::hear(&self.channel) {}
+        while let Ok(Some(_)) = RestartMessage::receive(&self.channel) {}
     }
 }
 

@@ -455,7 +455,7 @@ fn serve(
     if let Some(archiver) = archiver {
         archiver.end(ended.is_ok());
     }
-    if let (Ok(()), Some(successor)) = (&ended, shared.succession.heir()) {
+    if let (Ok(()), Some(successor)) = (&ended, shared.succession.successor()) {
         return hot_restart::end(
             &shared,
             &shared.settings.get(&settings),
@@ -620,7 +620,7 @@ pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Op
         let mut restart: Option<JoinHandle<()>> = None;
         while let Ok(signal) = signals.wait() {
             match (signal, reloader.as_mut().zip(socket.as_ref())) {
-                (Signal::Stop(name), _) if !shared.is_leaving() => {
+                (Signal::Stop(name), _) if !shared.is_shutting_down() => {
                     drain_and_stop(name, &shared, &settings)
                 }
                 (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared, &settings),

@@ -204,7 +204,7 @@ impl Executor {
                     !self.shard.make_room(now) && self.is_refused_when_full(job, command);
                 // An admitted command logs the evictions together with its own changes.
                 if is_refused && (self.journal.is_on() || self.effects.is_on()) {
-                    self.tell_removed(now);
+                    self.report_removals(now);
                 }
                 is_refused.then_some(OUT_OF_MEMORY)
             }
@@ -213,7 +213,7 @@ impl Executor {
                 needs_memory,
                 ..
             } => self.arguments_error(requests, now).or_else(|| {
-                let is_full = (needs_memory && !self.has_room(now))
+                let is_full = (needs_memory && !self.ensure_capacity(now))
                     || (growing(requests).next().is_some() && self.lacks_reserve(now));
                 is_full.then_some(OUT_OF_MEMORY)
             }),
@@ -228,7 +228,7 @@ impl Executor {
             Demand::Reserve(request, _) => self
                 .arguments_error(std::slice::from_ref(request), now)
                 .or_else(|| self.lacks_reserve(now).then_some(OUT_OF_MEMORY)),
-            Demand::Memory => (!self.has_room(now)).then_some(OUT_OF_MEMORY),
+            Demand::Memory => (!self.ensure_capacity(now)).then_some(OUT_OF_MEMORY),
         }
     }
 }

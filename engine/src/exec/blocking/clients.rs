@@ -368,7 +368,7 @@ impl Waits<'_> {
         let error = if conn.authenticated {
             let denial = conn
                 .check(call.command, call.args(), call.db, &|name| {
-                    self.executor.settings.db_meant(name)
+                    self.executor.settings.resolve_db(name)
                 })
                 .err();
             denial.map(|denial| denial.error(conn.user_name(), command))

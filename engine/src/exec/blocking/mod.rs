@@ -95,7 +95,7 @@ impl Blocked {
 
     /// Resets the retry budget at the start of an iteration.
     #[inline]
-    pub(crate) fn begin_turn(&mut self) {
+    pub(crate) fn begin_iteration(&mut self) {
         self.retries = 0;
     }
 

@@ -96,13 +96,13 @@ impl Host for Executor {
                     && self.namespace_reserve_error(db, None, now).is_none()
                     && !self.lacks_reserve(now);
             }
-            self.tell_removed(now);
+            self.report_removals(now);
         }
         has_room
     }
 
     fn log_changes(&mut self, now: u64) {
-        self.tell_removed(now);
+        self.report_removals(now);
         let Executor {
             shard,
             journal,
@@ -117,7 +117,7 @@ impl Host for Executor {
                 journal.record_store(id, partition, changes, now)
             }
             Logged::Key(db, key) => {
-                if journal.is_on() && journal.ladder().level(db) != Level::None {
+                if journal.is_on() && journal.durability_policy().level(db) != Level::None {
                     journal.store(db, &key, shard.export(db, &key, now).as_deref(), now, false);
                 }
                 if effects.is_on() {

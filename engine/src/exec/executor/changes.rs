@@ -107,7 +107,7 @@ impl Executor {
             ..
         } = self;
         let hashed = shard.key(key);
-        if journal.is_on() && journal.ladder().level(db) != Level::None {
+        if journal.is_on() && journal.durability_policy().level(db) != Level::None {
             journal.store(
                 db,
                 &hashed,
@@ -123,13 +123,14 @@ impl Executor {
 
     /// Logs evictions, and propagates evictions and expirations to replicas.
     #[inline]
-    pub fn tell_removed(&mut self, now: u64) {
+    #[doc(hidden)]
+    pub fn report_removals(&mut self, now: u64) {
         if self.shard.has_removals() {
             self.propagate_removals(now, true);
         }
     }
 
-    /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be
+    /// See [`Executor::report_removals`]. `is_settled` is false if an executed command has yet to be
     /// propagated.
     fn propagate_removals(&mut self, now: u64, is_settled: bool) {
         let mut victims: Vec<DbKey> = Vec::new();

@@ -31,7 +31,7 @@ fn shard(seed: u64) -> Shard {
 /// An executor whose WAL buffer is open with this policy.
 fn executor(policy: &str) -> Executor {
     let mut journal = WalBuffer::default();
-    journal.set_ladder(policy.parse().expect("a valid policy"));
+    journal.set_durability_policy(policy.parse().expect("a valid policy"));
     journal.open(0);
     Executor {
         shard: shard(1),
@@ -330,9 +330,9 @@ fn synced_part_is_uncommitted_until_a_barrier() {
         executor.journal.end_part(CLOCK)
     };
     run(&mut executor, 0, "SET a 1", CLOCK);
-    executor.journal.begin_turn(MonotonicNs(1_000_000));
+    executor.journal.begin_iteration(MonotonicNs(1_000_000));
     assert_eq!(
-        (cut(&mut executor, 7), executor.journal.line_due()),
+        (cut(&mut executor, 7), executor.journal.barrier_due()),
         (Lsn(2), Some(MonotonicNs(16_000_000)))
     );
     run(&mut executor, 0, "SET b 1", CLOCK);
@@ -344,26 +344,26 @@ fn synced_part_is_uncommitted_until_a_barrier() {
     );
 
     // Everything is synced locally but still overdue, because another core's part may be missing.
-    executor.journal.begin_turn(MonotonicNs(41_000_000));
+    executor.journal.begin_iteration(MonotonicNs(41_000_000));
     assert_eq!(run(&mut executor, 0, "SET b 2", CLOCK), Lsn(4));
 
     // A barrier does not commit the parts after it.
-    assert_eq!(executor.journal.draw_line(), Some(Lsn(4)));
+    assert_eq!(executor.journal.place_barrier(), Some(Lsn(4)));
     assert_eq!(cut(&mut executor, 8), Lsn(5));
     executor.journal.note_synced(Lsn(5));
     assert_eq!(executor.journal.safe(), Lsn(1));
-    executor.journal.pass_line();
+    executor.journal.complete_barrier();
     assert_eq!(
         (executor.journal.safe(), executor.journal.has_open_cut()),
         (Lsn(4), true)
     );
-    assert_eq!(executor.journal.draw_line(), Some(Lsn(5)));
-    executor.journal.pass_line();
+    assert_eq!(executor.journal.place_barrier(), Some(Lsn(5)));
+    executor.journal.complete_barrier();
     assert_eq!(
         (
             executor.journal.safe(),
-            executor.journal.line_due(),
-            executor.journal.draw_line()
+            executor.journal.barrier_due(),
+            executor.journal.place_barrier()
         ),
         (Lsn(5), None, None)
     );
@@ -387,7 +387,7 @@ fn stronger_level_waits_for_uncommitted_parts() {
     executor.journal.end_part(CLOCK);
     executor
         .journal
-        .set_ladder("batch".parse().expect("a valid policy"));
+        .set_durability_policy("batch".parse().expect("a valid policy"));
     assert_eq!(run(&mut executor, 0, "SET b 1", CLOCK), Lsn(2));
     executor.journal.take_payload().expect("two entries");
     executor.journal.note_synced(Lsn(2));
@@ -397,7 +397,7 @@ fn stronger_level_waits_for_uncommitted_parts() {
         "synced, but truncated if another part is missing"
     );
     assert_eq!(
-        executor.journal.line_due(),
+        executor.journal.barrier_due(),
         Some(MonotonicNs(0)),
         "a reply is waiting"
     );
@@ -447,9 +447,9 @@ fn level_limits_how_far_replies_run_ahead_of_sync() {
     assert_eq!(depends("none 1=batch", 9), Lsn(0));
     let mut late = executor("periodic:10");
     run(&mut late, 0, "SET a 1", CLOCK);
-    late.journal.begin_turn(MonotonicNs(9_999_999));
+    late.journal.begin_iteration(MonotonicNs(9_999_999));
     assert_eq!(run(&mut late, 0, "SET a 2", CLOCK), Lsn(0));
-    late.journal.begin_turn(MonotonicNs(10_000_000));
+    late.journal.begin_iteration(MonotonicNs(10_000_000));
     assert_eq!(run(&mut late, 0, "SET a 3", CLOCK), Lsn(3));
     assert_eq!(
         run(&mut late, 0, "GET a", CLOCK),
@@ -562,7 +562,7 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
         executor.journal.end_part(CLOCK);
         run(&mut executor, 0, "SET b 1", CLOCK);
         if number == 0 {
-            executor.journal.draw_line();
+            executor.journal.place_barrier();
         }
     }
     let wal = &mut executor.journal;
@@ -577,7 +577,7 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
         (vec![(1, Lsn(3))], false)
     );
     assert_eq!(
-        (wal.needs_barrier_from(), wal.line_due()),
+        (wal.needs_barrier_from(), wal.barrier_due()),
         (Some(Lsn(5)), Some(MonotonicNs(0)))
     );
 }

@@ -67,7 +67,7 @@ impl Prefetcher {
 
     /// Call before running a request, to prefetch for it and the following ones.
     #[inline]
-    pub(super) fn look(&self, shard: &Shard, request: &ParsedRequest) {
+    pub(super) fn advance(&self, shard: &Shard, request: &ParsedRequest) {
         // A request has fewer keys than arguments.
         if request.first_key as usize + request.spans.len() > self.keys_fetched.get() {
             self.prefetch_window(shard, request);
@@ -195,9 +195,9 @@ mod tests {
             }
             ahead.start();
             // The keys of a request that spans shards are in another list.
-            ahead.look(&shard, &request(0, 3000, 10, Route::CrossShard));
+            ahead.advance(&shard, &request(0, 3000, 10, Route::CrossShard));
             for request in &requests {
-                ahead.look(&shard, request);
+                ahead.advance(&shard, request);
                 let fetched = ahead.keys_fetched.get().min(ahead.keys.len());
                 let needed = request.first_key as usize + request.spans.len() - 1;
                 assert!(

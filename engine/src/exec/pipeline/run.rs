@@ -156,7 +156,10 @@ impl Requests {
                 if core.executor.journal.is_full() && core.executor.journal.last() > logged_before {
                     core.clients.stall(id, Stalls::LANE);
                 }
-                if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
+                if let Some(conn) = core
+                    .connection(id)
+                    .filter(|conn| conn.queued_push_bytes() > 0)
+                {
                     // Messages that the command sent to its own client go between this reply and
                     // the next.
                     conn.output.append(output);

@@ -142,7 +142,7 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
         {
             return None;
         }
-        self.parsed.ahead.look(&executor.shard, next);
+        self.parsed.ahead.advance(&executor.shard, next);
         self.request = next;
         self.following = following;
         Some(job)
@@ -223,7 +223,7 @@ impl Requests {
         };
         let paused = loop {
             let request = cursor.request;
-            self.ahead.look(&executor.shard, request);
+            self.ahead.advance(&executor.shard, request);
             let mut route = request.route;
             let bytes = cursor.bytes;
             let args = || self.args(bytes, request);

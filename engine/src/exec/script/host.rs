@@ -239,12 +239,12 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             return None;
         };
         let settings = &self.server.context().worker.executor.settings;
-        let db_meant = |word: &[u8]| settings.db_meant(word);
+        let resolve_db = |word: &[u8]| settings.resolve_db(word);
         Some(self.caller.is_none_or(|caller| {
             caller
                 .user
                 .rights
-                .check(command, request.args(), db, &db_meant)
+                .check(command, request.args(), db, &resolve_db)
                 .is_ok()
         }))
     }
@@ -486,7 +486,7 @@ impl<S: Server> ScriptHost<'_, S> {
             Action::Time => write_time(self.frozen_time(), &mut reply),
             Action::Select => {
                 let settings = &self.worker().executor.settings;
-                match settings.db_meant(args.get(1)) {
+                match settings.resolve_db(args.get(1)) {
                     // The regular handler reports the error.
                     None => self.server.run_handler(request, out),
                     found => {

@@ -104,7 +104,7 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Transfers idle clients to the new server, if any. Returns them, and whether more may be
     /// ready after another iteration.
     pub(crate) fn transfer_clients(&mut self) -> (Vec<ConnId>, bool) {
-        let Some(successor) = self.cx.shared.succession.heir() else {
+        let Some(successor) = self.cx.shared.succession.successor() else {
             return (Vec::new(), false);
         };
         let mut is_any_left = false;
@@ -126,7 +126,8 @@ impl<K: Kernel> Sessions<'_, K> {
                 is_any_left = true;
                 continue;
             };
-            if let Err(error) = RestartMessage::Guest(client).say(successor, Some(socket.as_fd())) {
+            if let Err(error) = RestartMessage::Guest(client).send(successor, Some(socket.as_fd()))
+            {
                 tracing::warn!(
                     %error,
                     "cannot transfer a client to the new process; connection closed"

@@ -30,7 +30,7 @@ struct Chunk {
 
 /// In the old process, hands over the stores of a worker that has stopped.
 pub(crate) fn release_stores<K>(cx: &WorkerContext<'_, K>) {
-    if cx.shared.succession.heir().is_some() && cx.executor.settings.dir.is_none() {
+    if cx.shared.succession.successor().is_some() && cx.executor.settings.dir.is_none() {
         lock(&cx.shared.succession.stores.outgoing)
             .push(cx.executor.shard.stores().snapshot(|_| true));
     }

@@ -94,7 +94,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     pub(super) fn send_after_commit(&mut self, to: CoreId, message: PsyncMessage) {
         let until = self
             .wal
-            .park_until(self.wal.ladder().strongest(), self.wal.last());
+            .lsn_to_await(self.wal.durability_policy().strongest(), self.wal.last());
         self.wal.request_commit(until);
         self.state.uncommitted.push_back((until, to, message));
     }

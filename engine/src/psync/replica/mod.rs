@@ -179,7 +179,7 @@ impl ReplicaControl {
             tls: settings.tls.outgoing(settings.tls.replication),
             tls_port: settings.tls.port.filter(|_| settings.tls.replication),
             db_count: settings.db_count,
-            logs: settings.ladder().logs(),
+            logs: settings.durability_policy().logs(),
             number,
             primary_epoch,
         });

@@ -101,7 +101,7 @@ impl<K: Kernel> Core<K> {
         self.executor.shard.sync_ledger(now);
         self.executor.sync_headroom();
         if self.executor.shard.is_over_budget() && self.may_reclaim_memory(Reclaim::Evict) {
-            self.executor.has_room(now);
+            self.executor.ensure_capacity(now);
             self.run_key_hooks();
         }
         while let Some(debtor) = self.executor.shard.take_new_debtor() {
@@ -122,7 +122,7 @@ impl<K: Kernel> Core<K> {
             self.executor
                 .shard
                 .pay_quota_debt(QUOTA_EVICTIONS_PER_STEP, now);
-            self.executor.tell_removed(now);
+            self.executor.report_removals(now);
             self.run_key_hooks();
         }
         for debtor in self.shared.headroom.take_new_debtors() {

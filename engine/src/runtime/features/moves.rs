@@ -152,7 +152,7 @@ impl<K: Kernel> Core<K> {
             self.executor.shard.eviction() != Eviction::NoEviction && import.bytes <= max;
         for _ in 0..EVICTION_SLICES_MAX {
             if can_evict && self.executor.shard.is_over_budget() {
-                can_evict = self.executor.has_room(now);
+                can_evict = self.executor.ensure_capacity(now);
                 self.run_key_hooks();
             }
         }

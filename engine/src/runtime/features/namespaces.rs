@@ -31,7 +31,7 @@ fn erase_cold_data(
     {
         journal.record_erasure(db, now);
         *depends = journal
-            .park_until(journal.ladder().level(db), journal.last())
+            .lsn_to_await(journal.durability_policy().level(db), journal.last())
             .max(*depends);
     }
 }
@@ -123,8 +123,8 @@ impl<K: Kernel> Core<K> {
                 .change_stores(|stores| stores.erase(step.db.0, &mut erasure, &step.position, now));
             executor.journal.record_stores(&executor.shard, now);
             if has_stores {
-                executor.depends = executor.journal.park_until(
-                    executor.journal.ladder().level(step.db),
+                executor.depends = executor.journal.lsn_to_await(
+                    executor.journal.durability_policy().level(step.db),
                     executor.journal.last(),
                 );
             }

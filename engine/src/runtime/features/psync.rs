@@ -260,7 +260,7 @@ impl<W: Wake> Queues for Mesh<W> {
 
 impl SharedShutdown for SharedState {
     fn publish_sent(&self, core: CoreId) -> bool {
-        self.publish_said(core)
+        self.report_writes_sent(core)
     }
 
     fn publish_forwarded(&self, offset: u64) {

@@ -142,7 +142,7 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             subscriber.is_queued = false;
-            if subscriber.told_bytes() > 0 {
+            if subscriber.queued_push_bytes() > 0 {
                 self.flush(id, &mut Vec::new());
             }
         }

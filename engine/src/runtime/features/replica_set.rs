@@ -203,7 +203,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Commit => {
                 if self.transfer.is_available() {
-                    self.executor.tell_removed(self.now.wall.0);
+                    self.executor.report_removals(self.now.wall.0);
                     self.executor.journal.log_expiry_clock();
                 }
                 return member!(self).commit_all();
@@ -218,7 +218,7 @@ impl<K: Kernel> Core<K> {
                     let now_ms = self.now.wall.0;
                     for partition in self.placement.partitions_of(self.id).map(PartitionId) {
                         self.executor.shard.expire_partition(partition, now_ms);
-                        self.executor.tell_removed(now_ms);
+                        self.executor.report_removals(now_ms);
                         self.executor
                             .journal
                             .log_partition_expiry(partition, now_ms);
@@ -248,7 +248,7 @@ impl<K: Kernel> Core<K> {
                 self.release_committed();
             }
             Step::EndTerm => {
-                self.executor.tell_removed(self.now.wall.0);
+                self.executor.report_removals(self.now.wall.0);
                 member!(self).end_term();
             }
             Step::Follow => member!(self).follow(),

@@ -134,7 +134,7 @@ impl<K: Kernel> Core<K> {
             .handle_damage(shard, response, self.now)
             .map_err(ColdDataError)?;
         if has_shard && response == DamageResponse::Evict {
-            self.executor.tell_removed(self.now.wall.0);
+            self.executor.report_removals(self.now.wall.0);
             self.run_key_hooks();
         }
         Ok(())

@@ -79,7 +79,13 @@ impl<K: Kernel> Core<K> {
         // The reply is known and nothing changes. The round is then needed only if reads must not
         // reveal uncommitted writes.
         let is_complete = op.decision.work.is_empty() && matches!(op.strategy, Strategy::Dependent);
-        if is_complete && !self.executor.journal.ladder().parks_reads() {
+        if is_complete
+            && !self
+                .executor
+                .journal
+                .durability_policy()
+                .reads_await_commit()
+        {
             self.unlock_all(&mut op);
             return self.finish(op);
         }

@@ -243,9 +243,9 @@ impl Executor {
         }
         let mut until = Lsn(0);
         for (db, key) in keys {
-            let level = journal.ladder().level(*db);
-            let last_write = journal.fresh_of(&shard.key(key));
-            until = until.max(journal.park_until(level, last_write));
+            let level = journal.durability_policy().level(*db);
+            let last_write = journal.last_write_of(&shard.key(key));
+            until = until.max(journal.lsn_to_await(level, last_write));
         }
         until
     }
@@ -255,7 +255,7 @@ impl Executor {
         let Executor { shard, journal, .. } = self;
         journal.observe_all(shard, now);
         if journal.is_on() {
-            journal.park_until(journal.ladder().strongest(), journal.last())
+            journal.lsn_to_await(journal.durability_policy().strongest(), journal.last())
         } else {
             Lsn(0)
         }

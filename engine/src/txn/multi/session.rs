@@ -253,7 +253,7 @@ impl Clients {
             });
         }
         if command.properties().action == Action::Select
-            && let Some(db) = settings.db_meant(request.args().get(1))
+            && let Some(db) = settings.resolve_db(request.args().get(1))
         {
             multi.db = db;
         }

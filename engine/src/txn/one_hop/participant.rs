@@ -71,7 +71,7 @@ impl<K: Kernel> Core<K> {
         };
         // The write runs even if eviction fails. Later writes then use locks, and can be rejected.
         if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
-            self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
+            self.txn.one_hop.cannot_evict = !self.executor.ensure_capacity(now);
         }
 
         let is_tagged = tag.is_some();

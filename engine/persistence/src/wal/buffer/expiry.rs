@@ -50,7 +50,7 @@ impl WalBuffer {
     /// Makes the reply to a command depend on any expiry that it may show.
     #[cold]
     pub(super) fn observe_command(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        if !self.parks_reads
+        if !self.reads_await_commit
             || (self.expiry.latest_ms <= self.clock_ms && !has_due_keys(shard, job.now))
         {
             self.expiry.settled_ms = job.now;
@@ -64,9 +64,9 @@ impl WalBuffer {
         }
     }
 
-    /// Makes [`WalBuffer::fresh_of`] cover the expiry of this key.
+    /// Makes [`WalBuffer::last_write_of`] cover the expiry of this key.
     pub fn observe_key(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
-        if !self.parks_reads {
+        if !self.reads_await_commit {
             return;
         }
         if shard.first_expiry(db, key).is_some_and(|at| at <= now) && !shard.keeps_expired() {
@@ -87,7 +87,7 @@ impl WalBuffer {
 
     fn log_observed_expiry(&mut self) {
         // Reads stay available when the disk is full.
-        if self.parks_reads && !self.refuses {
+        if self.reads_await_commit && !self.refuses {
             self.log_expiry_clock();
         }
     }

@@ -96,7 +96,7 @@ pub struct WalBuffer {
     gaps: Gaps,
     /// Only some namespaces are logged or replayable, so an entry must not span namespaces.
     mixed: bool,
-    parks_reads: bool,
+    reads_await_commit: bool,
     refuses: bool,
     /// This node belongs to a replica set, where only its role makes it refuse writes.
     is_replicated: bool,
@@ -144,7 +144,7 @@ impl Default for WalBuffer {
             policy: DurabilityPolicy::default(),
             gaps: Gaps::default(),
             mixed: false,
-            parks_reads: false,
+            reads_await_commit: false,
             refuses: false,
             is_replicated: false,
             command_bytes_max: COMMAND_BYTES_MAX,
@@ -213,12 +213,13 @@ impl WalBuffer {
     }
 
     /// Sets the durability policy.
-    pub fn set_ladder(&mut self, policy: DurabilityPolicy) {
-        self.parks_reads = policy.parks_reads();
+    #[doc(hidden)]
+    pub fn set_durability_policy(&mut self, policy: DurabilityPolicy) {
+        self.reads_await_commit = policy.reads_await_commit();
         self.policy = policy;
-        if self.parks_reads && self.fresh.is_empty() {
+        if self.reads_await_commit && self.fresh.is_empty() {
             self.fresh = vec![self.last; LAST_WRITE_SLOTS].into();
-        } else if !self.parks_reads {
+        } else if !self.reads_await_commit {
             self.fresh = Box::default();
         }
         self.decide();
@@ -243,13 +244,15 @@ impl WalBuffer {
     }
 
     /// The durability policy.
-    pub fn ladder(&self) -> &DurabilityPolicy {
+    #[doc(hidden)]
+    pub fn durability_policy(&self) -> &DurabilityPolicy {
         &self.policy
     }
 
     /// Sets the append time for the entries of this event-loop iteration.
     #[inline]
-    pub fn begin_turn(&mut self, now: MonotonicNs) {
+    #[doc(hidden)]
+    pub fn begin_iteration(&mut self, now: MonotonicNs) {
         self.now = now;
     }
 
@@ -605,7 +608,7 @@ impl WalBuffer {
     }
 
     /// Logs a function library, or its deletion if `code` is `None`. The reply must wait for the
-    /// LSN that [`WalBuffer::park_until`] returns for the newest entry.
+    /// LSN that [`WalBuffer::lsn_to_await`] returns for the newest entry.
     pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>, now: u64) {
         self.append(
             LIBRARIES_AT.0,
@@ -756,13 +759,13 @@ impl WalBuffer {
     }
 
     fn note_key(&mut self, key: &Key<'_>) {
-        if self.parks_reads {
+        if self.reads_await_commit {
             self.fresh[key.hash as usize % LAST_WRITE_SLOTS] = self.last;
         }
     }
 
     fn note_keys(&mut self, shard: &Shard, args: Args<'_>, command: &Command) {
-        if self.parks_reads {
+        if self.reads_await_commit {
             keys_of(command, args).for_each(|index| self.note_key(&shard.key(args.get(index))));
         }
     }
@@ -770,7 +773,7 @@ impl WalBuffer {
     /// Whether [`WalBuffer::depends`] may do anything for a command that has logged nothing.
     #[inline]
     pub fn may_delay_reads(&self) -> bool {
-        self.parks_reads || self.appended
+        self.reads_await_commit || self.appended
     }
 
     /// The LSN that must commit before the command that has just run may reply; zero if it need not
@@ -792,7 +795,7 @@ impl WalBuffer {
             self.policy.level(job.db)
         };
         if matches!(level, Level::None)
-            || (!wrote && !self.parks_reads)
+            || (!wrote && !self.reads_await_commit)
             || (!wrote && is_injected(Bug::ReadNotParked))
         {
             return Lsn(0);
@@ -801,22 +804,23 @@ impl WalBuffer {
             self.observe_command(shard, job, command);
         }
         let observed = match command.keys {
-            _ if !self.parks_reads => self.last,
+            _ if !self.reads_await_commit => self.last,
             Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => {
                 Lsn(0)
             }
             Keys::None => self.last,
-            _ if command.spread == Spread::Single => self.fresh_of(&job.key),
+            _ if command.spread == Spread::Single => self.last_write_of(&job.key),
             _ => keys_of(command, job.args)
-                .map(|index| self.fresh_of(&shard.key(job.args.get(index))))
+                .map(|index| self.last_write_of(&shard.key(job.args.get(index))))
                 .max()
                 .unwrap_or_default(),
         };
-        self.park_until(level, observed)
+        self.lsn_to_await(level, observed)
     }
 
     /// The newest entry that may have touched this key.
-    pub fn fresh_of(&self, key: &Key<'_>) -> Lsn {
+    #[doc(hidden)]
+    pub fn last_write_of(&self, key: &Key<'_>) -> Lsn {
         let place = self.fresh.get(key.hash as usize % LAST_WRITE_SLOTS);
         // A slot may still hold the LSN of an entry that was moved to a transcript.
         place
@@ -827,7 +831,8 @@ impl WalBuffer {
 
     /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not
     /// wait.
-    pub fn park_until(&self, level: Level, observed: Lsn) -> Lsn {
+    #[doc(hidden)]
+    pub fn lsn_to_await(&self, level: Level, observed: Lsn) -> Lsn {
         let until = match level {
             Level::Batch => observed,
             Level::Every { n } => Lsn(observed.0.saturating_sub(u64::from(n) - 1)),

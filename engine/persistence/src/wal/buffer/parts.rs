@@ -110,7 +110,8 @@ impl WalBuffer {
     }
 
     /// When the durability policy requires the next barrier; `None` if no part needs one.
-    pub fn line_due(&self) -> Option<MonotonicNs> {
+    #[doc(hidden)]
+    pub fn barrier_due(&self) -> Option<MonotonicNs> {
         let (_, since) = self.cuts.uncovered?;
         let delay_ns = if self.cuts.framing.is_some() {
             0
@@ -122,7 +123,8 @@ impl WalBuffer {
 
     /// Places the next barrier. Returns the LSN that must be synced for it; `None` if it covers no
     /// part in this WAL.
-    pub fn draw_line(&mut self) -> Option<Lsn> {
+    #[doc(hidden)]
+    pub fn place_barrier(&mut self) -> Option<Lsn> {
         self.align_frame();
         let number = self.cuts.last_barrier.0 + 1;
         let taken = self.taken();
@@ -140,7 +142,8 @@ impl WalBuffer {
     }
 
     /// Commits the parts before the last barrier. Call once every WAL is synced up to it.
-    pub fn pass_line(&mut self) {
+    #[doc(hidden)]
+    pub fn complete_barrier(&mut self) {
         self.cuts.covered = None;
     }
 

@@ -44,7 +44,7 @@ pub(super) fn encode_ended(shared: &SharedState, running: &Settings) -> Vec<u8> 
     let mut changes = changes_in(shared, running);
     changes.sort_by_key(|change| change.value.len());
     loop {
-        let message = encode(shared.succession.said(), &changes);
+        let message = encode(shared.succession.final_offset(), &changes);
         if message.len() <= MESSAGE_BYTES_MAX {
             return message;
         }

@@ -217,7 +217,7 @@ fn field_expiry_is_propagated_outside_transactions() {
     run(&mut executor, 0, "HINCRBY i c 1", 50);
     assert_eq!(propagated(&mut executor), "[0] HDEL i c; HINCRBY i c 1; ");
     executor.shard.tick(NOW + 60_000, 100);
-    executor.tell_removed(NOW + 60_000);
+    executor.report_removals(NOW + 60_000);
     assert_eq!(propagated(&mut executor), "[0] HDEL i d; ");
 }
 
@@ -231,7 +231,7 @@ fn expiry_is_propagated_before_the_next_write_to_the_key() {
     run(&mut executor, 1, "APPEND a x", 20);
     run(&mut executor, 1, "GET b", 20);
     executor.shard.tick(NOW + 20, 100);
-    executor.tell_removed(NOW + 20);
+    executor.report_removals(NOW + 20);
     assert_eq!(
         propagated(&mut executor),
         "[1] DEL a; APPEND a x; DEL b; DEL c; "
@@ -299,7 +299,7 @@ fn field_expiry_in_an_unscanned_partition_rewrites_the_hash() {
     propagated(&mut executor);
     let mut propagated_at = |after_ms: u64| {
         executor.shard.tick(NOW + after_ms, 100);
-        executor.tell_removed(NOW + after_ms);
+        executor.report_removals(NOW + after_ms);
         propagated(&mut executor)
     };
     // The snapshot may hold a string for a key that is still a hash here.
