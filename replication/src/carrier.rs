@@ -83,8 +83,8 @@ impl<T: Send + 'static> Carrier<T> {
             .map_err(|_| Failure::Lost)
     }
 
-    /// Hands a message over if there is room, else gives it back: the caller keeps it and pushes
-    /// back to its own source.
+    /// Sends a message, or returns it if the queue is full. The caller must then apply
+    /// backpressure.
     pub fn offer(&self, message: T) -> Result<(), T> {
         self.inbox
             .try_send(Message::Carry(message))
@@ -96,7 +96,7 @@ impl<T: Send + 'static> Carrier<T> {
 
     /// Carries what was handed over, ends the thread, waits for it.
     pub fn stop(self) -> Result<(), Failure> {
-        // If nobody receives any more, the thread has ended and says why itself.
+        // Without a receiver, the thread has ended, and reports the cause itself.
         let _ = self.inbox.send(Message::Stop);
         self.thread.join().map_err(|_| Failure::Lost)?
     }

@@ -59,9 +59,9 @@ impl Password {
     pub(super) const SHA256_MAX: Password = Password::Sha256([u8::MAX; 32]);
 
     /// Hashes a password with SHA-256.
-    pub fn sha256(word: &[u8]) -> Password {
+    pub fn sha256(plaintext: &[u8]) -> Password {
         Password::Sha256(
-            digest(&SHA256, word)
+            digest(&SHA256, plaintext)
                 .as_ref()
                 .try_into()
                 .expect("SHA-256 has 32 bytes"),
@@ -69,7 +69,7 @@ impl Password {
     }
 
     /// Hashes a password with Argon2id and a random salt. Takes about 20 ms.
-    pub fn argon2id(word: &[u8]) -> Password {
+    pub fn argon2id(plaintext: &[u8]) -> Password {
         let mut salt = vec![0; SALT_BYTES];
         SystemRandom::new()
             .fill(&mut salt)
@@ -81,7 +81,7 @@ impl Password {
             salt,
             hash: vec![0; HASH_BYTES],
         };
-        slow.hash = slow.compute(word);
+        slow.hash = slow.compute(plaintext);
         Password::slow(SlowHash::Argon2(slow))
     }
 
@@ -143,12 +143,12 @@ impl Password {
         }
     }
 
-    /// Whether this is a hash of `word`. Slow for Argon2id.
-    pub fn is_of(&self, word: &[u8]) -> bool {
+    /// Whether this is a hash of `plaintext`. Slow for Argon2id.
+    pub fn is_of(&self, plaintext: &[u8]) -> bool {
         match self.scheme() {
-            Scheme::Sha256(_) => self.is_same(&Password::sha256(word)),
-            Scheme::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(word)),
-            Scheme::Scram(verifier) => verifier.accepts(word),
+            Scheme::Sha256(_) => self.is_same(&Password::sha256(plaintext)),
+            Scheme::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(plaintext)),
+            Scheme::Scram(verifier) => verifier.accepts(plaintext),
         }
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 }
 
 impl Argon2Parts {
-    fn compute(&self, word: &[u8]) -> Vec<u8> {
+    fn compute(&self, plaintext: &[u8]) -> Vec<u8> {
         let params = Params::new(
             self.memory_kib,
             self.passes,
@@ -174,7 +174,7 @@ impl Argon2Parts {
         let mut hash = vec![0; self.hash.len()];
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
         argon2
-            .hash_password_into(word, &self.salt, &mut hash)
+            .hash_password_into(plaintext, &self.salt, &mut hash)
             .expect("parsing validated the lengths");
         hash
     }

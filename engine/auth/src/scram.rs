@@ -45,9 +45,9 @@ impl Scram {
         })
     }
 
-    /// Whether `word` is the password or its client key.
-    pub(super) fn accepts(&self, word: &[u8]) -> bool {
-        let client_key = word
+    /// Whether `plaintext` is the password or its client key.
+    pub(super) fn accepts(&self, plaintext: &[u8]) -> bool {
+        let client_key = plaintext
             .strip_prefix(CLIENT_KEY_PREFIX)
             .and_then(|key| STANDARD.decode(key).ok())
             .unwrap_or_else(|| {
@@ -56,7 +56,7 @@ impl Scram {
                     pbkdf2::PBKDF2_HMAC_SHA256,
                     self.iterations,
                     &self.salt,
-                    word,
+                    plaintext,
                     &mut salted,
                 );
                 hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salted), b"Client Key")

@@ -69,15 +69,15 @@ impl Request {
     }
 
     /// Replaces the arguments.
-    pub fn fill(&mut self, words: &[&[u8]]) {
+    pub fn fill(&mut self, arguments: &[&[u8]]) {
         self.bytes.clear();
         self.spans.clear();
-        for word in words {
+        for argument in arguments {
             self.spans.push(Span {
                 start: self.bytes.len() as u32,
-                len: word.len() as u32,
+                len: argument.len() as u32,
             });
-            self.bytes.extend_from_slice(word);
+            self.bytes.extend_from_slice(argument);
         }
     }
 }

@@ -27,7 +27,7 @@ const COMPRESS_BYTES_MIN: usize = 512;
 const ZSTD_LEVEL: i32 = 1;
 
 /// The largest buffer kept for reuse.
-const BUFFER_BYTES_KEPT: usize = 512 * 1024;
+const BUFFER_BYTES_RETAINED: usize = 512 * 1024;
 
 /// An upper bound on LZ4's compression ratio: one length byte encodes at most 255 bytes.
 const LZ4_RATIO_MAX: u64 = 256;
@@ -163,7 +163,7 @@ impl Encoder {
         if !self.compressor.is(compression) {
             self.compressor = Compressor::of(compression);
         }
-        if self.stored.capacity() > BUFFER_BYTES_KEPT {
+        if self.stored.capacity() > BUFFER_BYTES_RETAINED {
             self.stored = Vec::new();
         }
         let whole = frame_bytes(self.bytes_max(raw.len()), self.align_bytes);
@@ -291,7 +291,7 @@ impl Decoder {
             raw,
         } = self;
         for buffer in [&mut *opened, &mut *raw] {
-            if buffer.capacity() > BUFFER_BYTES_KEPT {
+            if buffer.capacity() > BUFFER_BYTES_RETAINED {
                 *buffer = Vec::new();
             }
         }

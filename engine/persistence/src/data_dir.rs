@@ -207,11 +207,11 @@ pub fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
 /// # Errors
 /// Any I/O error.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = unfinished(path);
-    let mut file = create_private(&aside)?;
+    let temporary = unfinished(path);
+    let mut file = create_private(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&aside, path)?;
+    fs::rename(&temporary, path)?;
     let folder = path
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty())

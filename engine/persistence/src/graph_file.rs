@@ -136,7 +136,7 @@ impl GraphFile {
         }
     }
 
-    /// Calls `next` if there is room for a block. It returns `None` after the last.
+    /// Calls `next` if there is capacity for a block. It returns `None` after the last.
     pub fn put_block(&mut self, next: impl FnOnce() -> Option<Vec<u8>>) {
         let mut queue = self.queue.borrow_mut();
         if queue.is_empty() {

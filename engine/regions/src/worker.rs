@@ -246,7 +246,7 @@ impl Context<'_> {
     }
 
     fn identify(&self, namespace: &str, caller: &str) -> Result<Identity, String> {
-        let Some(db) = self.host.settings().db_meant(namespace.as_bytes()) else {
+        let Some(db) = self.host.settings().resolve_db(namespace.as_bytes()) else {
             return Err(format!("it has no namespace '{namespace}'"));
         };
         let definition = self.worker.definitions.get(&db);

@@ -572,8 +572,8 @@ pub(super) fn dryrun<K: Kernel>(
     };
     match user
         .rights
-        .check(command, command_args, request.db, &|word| {
-            ctx.settings().resolve_db(word)
+        .check(command, command_args, request.db, &|argument| {
+            ctx.settings().resolve_db(argument)
         }) {
         Ok(()) => reply.ok(),
         Err(denial) => reply.bulk(&denial.explained(

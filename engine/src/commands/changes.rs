@@ -207,7 +207,7 @@ fn report<K: Kernel>(
     args: &[&[u8]],
     out: &mut Vec<u8>,
 ) -> Outcome {
-    if !(args.is_empty() || matches!(args, [word] if word.eq_ignore_ascii_case(b"all"))) {
+    if !(args.is_empty() || matches!(args, [argument] if argument.eq_ignore_ascii_case(b"all"))) {
         return Err(errors::SYNTAX.into());
     }
     let catalog = ctx.shared().catalog.get();

@@ -125,15 +125,15 @@ pub(super) fn list<K: Kernel>(
     let mut filter = ClientFilter::default();
     let mut index = 2;
     while index < args.len() {
-        let word = args.get(index);
+        let argument = args.get(index);
         let has_value = index + 1 < args.len();
-        if word.eq_ignore_ascii_case(b"TYPE") && has_value {
+        if argument.eq_ignore_ascii_case(b"TYPE") && has_value {
             match kind_at(args, index + 1, &mut reply) {
                 Some(kind) => filter.kind = Some(kind),
                 None => return,
             }
             index += 2;
-        } else if word.eq_ignore_ascii_case(b"ID") && has_value {
+        } else if argument.eq_ignore_ascii_case(b"ID") && has_value {
             for text in args.iter_from(index + 1) {
                 match number::parse_u64(text).filter(|id| *id > 0) {
                     Some(id) => filter.ids.push(id),
@@ -162,10 +162,10 @@ pub(super) fn list<K: Kernel>(
 }
 
 fn kind_at(args: Args<'_>, index: usize, reply: &mut Reply<'_>) -> Option<ClientKind> {
-    let word = args.get(index);
-    let kind = ClientKind::named(word);
+    let argument = args.get(index);
+    let kind = ClientKind::named(argument);
     if kind.is_none() {
-        reply.error_bytes(&[b"ERR Unknown client type '", word, b"'"].concat());
+        reply.error_bytes(&[b"ERR Unknown client type '", argument, b"'"].concat());
     }
     kind
 }
@@ -211,14 +211,14 @@ fn parse_kill(
         ..ClientFilter::default()
     };
     for index in (2..args.len()).step_by(2) {
-        let word = args.get(index).to_ascii_lowercase();
+        let argument = args.get(index).to_ascii_lowercase();
         if index + 1 >= args.len() {
             reply.error(errors::SYNTAX);
             return None;
         }
         let value = args.get(index + 1);
         let text = || Some(String::from_utf8_lossy(value).into_owned());
-        match word.as_slice() {
+        match argument.as_slice() {
             b"id" => match number::parse_u64(value).filter(|id| *id > 0) {
                 Some(id) => filter.ids.push(id),
                 None => {
@@ -317,8 +317,8 @@ pub(super) fn restore_expiry<K: Kernel>(
     }
     match (conn.modes.has(Modes::IMPORTER), on) {
         (false, true) => {
-            if let Err(refusal) = ctx.shared().importers.register() {
-                return reply.error(&refusal);
+            if let Err(rejection) = ctx.shared().importers.register() {
+                return reply.error(&rejection);
             }
         }
         (true, false) => ctx.shared().importers.release(),
@@ -342,8 +342,8 @@ fn set_mode<K: Kernel>(
     reply.ok();
 }
 
-fn on_off(word: &[u8]) -> Option<bool> {
-    match word.to_ascii_lowercase().as_slice() {
+fn on_off(argument: &[u8]) -> Option<bool> {
+    match argument.to_ascii_lowercase().as_slice() {
         b"on" => Some(true),
         b"off" => Some(false),
         _ => None,

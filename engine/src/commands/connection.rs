@@ -107,11 +107,11 @@ pub(super) fn hello<K: Kernel>(
     let mut index = 2;
     while index < args.len() {
         let left = args.len() - 1 - index;
-        let word = args.get(index);
-        if word.eq_ignore_ascii_case(b"AUTH") && left >= 2 {
+        let argument = args.get(index);
+        if argument.eq_ignore_ascii_case(b"AUTH") && left >= 2 {
             login = Some((args.get(index + 1), args.get(index + 2)));
             index += 3;
-        } else if word.eq_ignore_ascii_case(b"SETNAME") && left >= 1 {
+        } else if argument.eq_ignore_ascii_case(b"SETNAME") && left >= 1 {
             match client::checked_name(args.get(index + 1)) {
                 Ok(checked) => name = Some(checked),
                 Err(text) => return reply.error(text),
@@ -119,7 +119,7 @@ pub(super) fn hello<K: Kernel>(
             index += 2;
         } else {
             return reply
-                .error_bytes(&[b"ERR Syntax error in HELLO option '", word, b"'"].concat());
+                .error_bytes(&[b"ERR Syntax error in HELLO option '", argument, b"'"].concat());
         }
     }
     if let Some((user, password)) = login {
@@ -183,14 +183,14 @@ pub(super) fn select<K: Kernel>(
     out: &mut Vec<u8>,
 ) {
     let mut reply = Reply::new(out, request.proto);
-    let word = request.args().get(1);
+    let argument = request.args().get(1);
     let settings = ctx.settings().clone();
-    let db = match number::parse_i64(word) {
+    let db = match number::parse_i64(argument) {
         Some(index) if i32::try_from(index).is_err() => {
             return reply.error(errors::NOT_INT32);
         }
-        Some(_) => settings.resolve_db(word),
-        None => match settings.resolve_db(word) {
+        Some(_) => settings.resolve_db(argument),
+        None => match settings.resolve_db(argument) {
             None => return reply.error(errors::NOT_INTEGER),
             named => named,
         },
@@ -291,9 +291,9 @@ pub(super) fn set_cluster_mode<K: Kernel>(
     if !ctx.sees_cluster() && !ctx.shared().replica_set.is_member() {
         return reply.error(NO_CLUSTER);
     }
-    let word = request.args().get(0).to_ascii_lowercase();
+    let argument = request.args().get(0).to_ascii_lowercase();
     let Some(conn) = ctx.connection() else { return };
-    match word.as_slice() {
+    match argument.as_slice() {
         b"asking" => conn.modes.set(Modes::ASKING, true),
         b"readonly" => conn.modes.set(Modes::READONLY, true),
         _ => conn.modes.set(Modes::READONLY, false),

@@ -312,7 +312,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
             &mut self,
             request: &Request,
             name: Option<&[u8]>,
-            word: &[u8],
+            argument: &[u8],
         ) -> Option<Result<(), String>>;
         fn forget_caller(&mut self);
         fn count_deferred(&mut self, request: &Request, ns: u64, has_failed: bool);
@@ -351,7 +351,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn request_sync(&mut self, request: SyncRequest);
     });
     forward!([.sessions()] {
-        fn is_token(&mut self, word: &[u8]) -> bool;
+        fn is_token(&mut self, argument: &[u8]) -> bool;
         fn protected_mode_rejects_origin(&mut self, origin: &str) -> bool;
     });
     forward!([] {

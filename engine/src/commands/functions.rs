@@ -80,10 +80,10 @@ fn list_options<'a>(args: Args<'a>, reply: &mut Reply<'_>) -> Option<(Option<&'a
     let mut with_code = false;
     let mut index = 2;
     while index < args.len() {
-        let word = args.get(index);
-        if word.eq_ignore_ascii_case(b"withcode") && !with_code {
+        let argument = args.get(index);
+        if argument.eq_ignore_ascii_case(b"withcode") && !with_code {
             with_code = true;
-        } else if word.eq_ignore_ascii_case(b"libraryname") && pattern.is_none() {
+        } else if argument.eq_ignore_ascii_case(b"libraryname") && pattern.is_none() {
             index += 1;
             if index == args.len() {
                 reply.error("ERR library name argument was not given");
@@ -91,7 +91,7 @@ fn list_options<'a>(args: Args<'a>, reply: &mut Reply<'_>) -> Option<(Option<&'a
             }
             pattern = Some(args.get(index));
         } else {
-            reply.error_bytes(&[b"ERR Unknown argument ", word].concat());
+            reply.error_bytes(&[b"ERR Unknown argument ", argument].concat());
             return None;
         }
         index += 1;

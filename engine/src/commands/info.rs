@@ -75,11 +75,11 @@ fn forecast(seconds: Option<u64>) -> i64 {
     seconds.map_or(-1, |seconds| seconds as i64)
 }
 
-fn wanted_sections<'a>(words: impl Iterator<Item = &'a [u8]>) -> Vec<&'static str> {
-    let words: Vec<Vec<u8>> = words.map(<[u8]>::to_ascii_lowercase).collect();
-    let has_arg = |word: &str| words.iter().any(|arg| arg == word.as_bytes());
+fn wanted_sections<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Vec<&'static str> {
+    let arguments: Vec<Vec<u8>> = arguments.map(<[u8]>::to_ascii_lowercase).collect();
+    let has_arg = |argument: &str| arguments.iter().any(|arg| arg == argument.as_bytes());
     let all = has_arg("all") || has_arg("everything");
-    let default = words.is_empty() || has_arg("default");
+    let default = arguments.is_empty() || has_arg("default");
     SECTIONS
         .iter()
         .filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || has_arg(section))
@@ -694,11 +694,11 @@ impl View {
             .filter(|feature| !feature.present)
             .map(|feature| feature.name)
             .collect();
-        let none = |words: String| {
-            if words.is_empty() {
+        let none = |arguments: String| {
+            if arguments.is_empty() {
                 "none".to_owned()
             } else {
-                words
+                arguments
             }
         };
         let metrics = &self.metrics;
@@ -950,9 +950,9 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(words: &str, expected: &str) {
+    fn check(arguments: &str, expected: &str) {
         assert_eq!(
-            wanted_sections(words.split_ascii_whitespace().map(str::as_bytes)).join(" "),
+            wanted_sections(arguments.split_ascii_whitespace().map(str::as_bytes)).join(" "),
             expected
         );
     }

@@ -37,7 +37,7 @@ impl Listing {
         let (scan, _) = find(b"scan").expect("SCAN is a known command");
         let cursor = cursor.to_string();
         let count = KEYS_SLICE.to_string();
-        let words = [
+        let arguments = [
             b"scan",
             cursor.as_bytes(),
             b"match",
@@ -45,7 +45,12 @@ impl Listing {
             b"count",
             count.as_bytes(),
         ];
-        Request::of(scan, self.request.db, self.request.proto, words.into_iter())
+        Request::of(
+            scan,
+            self.request.db,
+            self.request.proto,
+            arguments.into_iter(),
+        )
     }
 
     /// Adds one shard's reply to a step.

@@ -87,13 +87,16 @@ impl<K: Kernel> CommandContext<'_, K> {
                 return found.write_page(cursor.as_bytes(), reply);
             }
             let args = request.args();
-            let words = args
-                .iter_from(0)
-                .enumerate()
-                .map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
+            let arguments = args.iter_from(0).enumerate().map(|(index, argument)| {
+                if index == 1 {
+                    cursor.as_bytes()
+                } else {
+                    argument
+                }
+            });
             let next = Request {
                 no_touch: request.no_touch,
-                ..Request::of(request.command, request.db, request.proto, words)
+                ..Request::of(request.command, request.db, request.proto, arguments)
             };
             ctx.continue_scan(request, next, found);
         };

@@ -39,8 +39,8 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
     let mut login = Vec::new();
     let mut index = 6;
     while index < args.len() {
-        let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
-        let words = match () {
+        let is = |argument: &str| args.get(index).eq_ignore_ascii_case(argument.as_bytes());
+        let arguments = match () {
             () if is("COPY") => {
                 copies = true;
                 0
@@ -60,15 +60,15 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
             () if is("KEYS") => break,
             () => return Err(errors::SYNTAX),
         };
-        if index + words >= args.len() {
+        if index + arguments >= args.len() {
             return Err(errors::SYNTAX);
         }
-        if words > 0 {
-            login = (index + 1..=index + words)
-                .map(|word| Zeroizing::new(args.get(word).to_vec()))
+        if arguments > 0 {
+            login = (index + 1..=index + arguments)
+                .map(|argument| Zeroizing::new(args.get(argument).to_vec()))
                 .collect();
         }
-        index += 1 + words;
+        index += 1 + arguments;
     }
     let timeout = number::parse_i64(args.get(5)).ok_or(errors::NOT_INTEGER)?;
     let db = number::parse_i64(args.get(4)).ok_or(errors::NOT_INTEGER)?;

@@ -26,11 +26,11 @@ pub(super) fn write_list(reply: &mut Reply<'_>) {
         reply.map(4);
         ["name", name, "ver"]
             .iter()
-            .for_each(|word| reply.bulk(word.as_bytes()));
+            .for_each(|argument| reply.bulk(argument.as_bytes()));
         reply.integer(VERSION);
         ["path", "", "args"]
             .iter()
-            .for_each(|word| reply.bulk(word.as_bytes()));
+            .for_each(|argument| reply.bulk(argument.as_bytes()));
         reply.array(0);
     }
 }

@@ -463,11 +463,11 @@ fn resolve_namespace<K: Kernel>(
 
 /// Parses the name-value pairs that start at argument `from`.
 fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
-    let words: Vec<String> = args
+    let arguments: Vec<String> = args
         .iter_from(from)
-        .map(|word| String::from_utf8_lossy(word).into_owned())
+        .map(|argument| String::from_utf8_lossy(argument).into_owned())
         .collect();
-    let pairs = words.chunks_exact(2);
+    let pairs = arguments.chunks_exact(2);
     pairs.remainder().is_empty().then(|| {
         pairs
             .map(|pair| (pair[0].clone(), pair[1].clone()))

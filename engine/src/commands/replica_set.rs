@@ -144,8 +144,8 @@ fn submit<K: Kernel>(
     }
 }
 
-fn counters_option(word: &[u8]) -> Option<Counters> {
-    match word.to_ascii_lowercase().as_slice() {
+fn counters_option(argument: &[u8]) -> Option<Counters> {
+    match argument.to_ascii_lowercase().as_slice() {
         b"keep-counters" => Some(Counters::Keep),
         b"raise-counters" => Some(Counters::Raise),
         _ => None,

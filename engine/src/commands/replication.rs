@@ -56,9 +56,9 @@ fn record_handshake<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     args: Args<'_>,
 ) -> Result<(), String> {
-    let words: Vec<&[u8]> = args.iter_from(1).collect();
+    let arguments: Vec<&[u8]> = args.iter_from(1).collect();
     let mut handshake = ctx.handshake();
-    for pair in words.chunks_exact(2) {
+    for pair in arguments.chunks_exact(2) {
         match pair[0].to_ascii_lowercase().as_slice() {
             b"listening-port" => {
                 let port = number::parse_u64(pair[1]).and_then(|port| u16::try_from(port).ok());
@@ -84,7 +84,7 @@ fn record_handshake<K: Kernel>(
                 let wants = |part: &[u8]| {
                     pair[1]
                         .split(|byte| *byte == b' ')
-                        .any(|word| word.eq_ignore_ascii_case(part))
+                        .any(|argument| argument.eq_ignore_ascii_case(part))
                 };
                 handshake.no_keys = !wants(b"data");
                 handshake.no_libraries = !wants(b"functions");
@@ -290,7 +290,7 @@ impl FailoverArgs {
         let mut aborts = false;
         let mut index = 1;
         while index < args.len() {
-            let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+            let is = |argument: &str| args.get(index).eq_ignore_ascii_case(argument.as_bytes());
             let more = args.len() - 1 - index;
             if is("TIMEOUT") && more > 0 && !options.has_timeout {
                 if number::parse_i64(args.get(index + 1)).ok_or(errors::NOT_INTEGER)? <= 0 {

@@ -87,9 +87,10 @@ pub(super) fn flush<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let is_known =
-        |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
-    if args.len() > 3 || args.iter_from(2).any(|word| !is_known(word)) {
+    let is_known = |argument: &[u8]| {
+        argument.eq_ignore_ascii_case(b"async") || argument.eq_ignore_ascii_case(b"sync")
+    };
+    if args.len() > 3 || args.iter_from(2).any(|argument| !is_known(argument)) {
         return reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
     ctx.shared().scripts.flush();

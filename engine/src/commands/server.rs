@@ -150,8 +150,8 @@ pub(super) fn shutdown<K: Kernel>(
     let mut abort = false;
     let mut now = false;
     let mut force = false;
-    for word in args.iter_from(1) {
-        match word.to_ascii_lowercase().as_slice() {
+    for argument in args.iter_from(1) {
+        match argument.to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => nosave = true,
             b"abort" => abort = true,
@@ -206,10 +206,10 @@ pub(super) fn lolwut<K: Kernel>(
     out: &mut Vec<u8>,
 ) {
     let cores = usize::from(ctx.slot_map().core_count());
-    let rim: String = "─".repeat(cores.min(16) * 4 + 1);
+    let edge: String = "─".repeat(cores.min(16) * 4 + 1);
     let hubs: String = (0..cores.min(16)).map(|_| "│ ◉ ").collect();
     let text = format!(
-        "┌{rim}┐\n│ {hubs}\n└{rim}┘\nEvery core turns its own wheel; none waits for another.\n\n\
+        "┌{edge}┐\n│ {hubs}\n└{edge}┘\nEvery core turns its own wheel; none waits for another.\n\n\
          Corewheel ver. {}, which speaks as Redis ver. {}\n",
         env!("CARGO_PKG_VERSION"),
         super::REDIS_VERSION

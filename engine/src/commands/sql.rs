@@ -150,11 +150,11 @@ pub(super) fn serve<K: Kernel>(
             reply.ok();
         }
         (b"CUSTOM", 4..) => {
-            let words: Vec<_> = args.iter_from(3).map(String::from_utf8_lossy).collect();
+            let arguments: Vec<_> = args.iter_from(3).map(String::from_utf8_lossy).collect();
             ctx.shared()
                 .custom_metrics
-                .record(words[1..].chunks_exact(3).filter_map(|sample| {
-                    let library = format!("sql:{}", words[0]);
+                .record(arguments[1..].chunks_exact(3).filter_map(|sample| {
+                    let library = format!("sql:{}", arguments[0]);
                     let name = sample[1].to_string();
                     Some(telemetry::custom::CustomSample {
                         library,

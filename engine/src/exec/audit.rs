@@ -364,7 +364,7 @@ fn words(request: &Request) -> impl Iterator<Item = String> {
     audited(request.command, request.args())
         .into_iter()
         .take(WORDS_MAX)
-        .map(|word| cut(&word))
+        .map(|argument| cut(&argument))
         .collect::<Vec<_>>()
         .into_iter()
 }

@@ -59,20 +59,20 @@ pub(crate) struct CommitQueue {
 
 impl CommitQueue {
     /// Waits until the log is durable up to `until`.
-    pub(crate) fn park(&mut self, log: &mut impl CommitLog, until: Lsn, parked: CommitWaiter) {
+    pub(crate) fn enqueue(&mut self, log: &mut impl CommitLog, until: Lsn, waiter: CommitWaiter) {
         log.request_commit(until);
-        self.answer_bytes += parked.answer_bytes();
-        self.waiting.push((until, parked));
+        self.answer_bytes += waiter.answer_bytes();
+        self.waiting.push((until, waiter));
     }
 
     /// Queues the connection if its first pending reply waits for a commit.
-    pub(crate) fn park_connection(&mut self, log: &mut impl CommitLog, conn: &mut Connection) {
+    pub(crate) fn queue_for_commit(&mut self, log: &mut impl CommitLog, conn: &mut Connection) {
         if let Some(Pending::Parked(until, _)) = conn.pending.back() {
             log.request_commit(*until);
         }
         if let Some(until) = conn.waits_until().filter(|_| !conn.parked) {
             conn.parked = true;
-            self.park(log, until, CommitWaiter::Conn(conn.id));
+            self.enqueue(log, until, CommitWaiter::Conn(conn.id));
         }
     }
 
@@ -115,12 +115,12 @@ impl CommitQueue {
         if self.waiting.is_empty() {
             return released;
         }
-        for (until, parked) in std::mem::take(&mut self.waiting) {
+        for (until, waiter) in std::mem::take(&mut self.waiting) {
             if until <= committed {
-                self.answer_bytes -= parked.answer_bytes();
-                released.push(parked);
+                self.answer_bytes -= waiter.answer_bytes();
+                released.push(waiter);
             } else {
-                self.waiting.push((until, parked));
+                self.waiting.push((until, waiter));
             }
         }
         released
@@ -152,19 +152,19 @@ mod tests {
     }
 
     #[test]
-    fn each_leaves_when_what_it_tells_of_is_durable_and_not_before() {
-        let mut parking = CommitQueue::default();
+    fn a_waiter_is_released_once_its_lsn_is_committed() {
+        let mut queue = CommitQueue::default();
         let mut log = WalBuffer::default();
         for (index, until) in [(0, 7), (1, 3), (2, 7), (3, 9)] {
-            parking.park(&mut log, Lsn(until), conn(index));
+            queue.enqueue(&mut log, Lsn(until), conn(index));
         }
         assert_eq!(log.requested(), Lsn(9));
-        let mut released = |parking: &mut CommitQueue, synced| {
+        let mut released = |queue: &mut CommitQueue, synced| {
             log.note_synced(Lsn(synced));
-            let all = parking.release(&log);
+            let all = queue.release(&log);
             all.iter()
-                .map(|parked| {
-                    if let CommitWaiter::Conn(id) = parked {
+                .map(|waiter| {
+                    if let CommitWaiter::Conn(id) = waiter {
                         id.index
                     } else {
                         u32::MAX
@@ -172,15 +172,15 @@ mod tests {
                 })
                 .collect::<Vec<_>>()
         };
-        assert_eq!(released(&mut parking, 2), [0; 0]);
-        assert_eq!(released(&mut parking, 7), [0, 1, 2]);
-        assert_eq!(released(&mut parking, 9), [3]);
-        assert!(parking.is_empty());
+        assert_eq!(released(&mut queue, 2), [0; 0]);
+        assert_eq!(released(&mut queue, 7), [0, 1, 2]);
+        assert_eq!(released(&mut queue, 9), [3]);
+        assert!(queue.is_empty());
     }
 
     #[test]
     fn answers_that_wait_have_a_bound() {
-        let mut parking = CommitQueue::default();
+        let mut queue = CommitQueue::default();
         let mut log = WalBuffer::default();
         let handle = ReplyHandle {
             conn: ConnId {
@@ -189,16 +189,16 @@ mod tests {
             },
             sequence: 0,
         };
-        while !parking.is_full() {
-            parking.park(
+        while !queue.is_full() {
+            queue.enqueue(
                 &mut log,
                 Lsn(1),
                 CommitWaiter::Answer(CoreId(1), handle, vec![0; 1000]),
             );
         }
-        assert!(parking.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
+        assert!(queue.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
         log.note_synced(Lsn(1));
-        parking.release(&log);
-        assert!(!parking.is_full() && parking.is_empty());
+        queue.release(&log);
+        assert!(!queue.is_full() && queue.is_empty());
     }
 }

@@ -223,7 +223,7 @@ impl<K: Kernel> Core<K> {
                 return;
             };
             conn.queue_reply(until, &reply, taken);
-            self.park_connection(id);
+            self.queue_for_commit(id);
         }
         self.clients.end_reply(id);
         if (self.executor.noticed.is_some() || span.is_some())
@@ -517,7 +517,7 @@ impl<K: Kernel> Core<K> {
         if conn.is_corked(0) && !conn.stalls.any() && conn.waits_until().is_none() {
             return;
         }
-        self.park_connection(handle.conn);
+        self.queue_for_commit(handle.conn);
         self.resume_ordered(handle.conn);
         let Some(conn) = self.connection(handle.conn) else {
             return;

@@ -473,8 +473,8 @@ struct Ran {
 
 /// The error prefix, such as `WRONGTYPE`; `None` if the reply is not an error.
 pub(crate) fn error_prefix(reply: &[u8]) -> Option<Box<str>> {
-    let word = wire::error::first_word(reply)?;
-    Some(String::from_utf8_lossy(word).into())
+    let argument = wire::error::first_word(reply)?;
+    Some(String::from_utf8_lossy(argument).into())
 }
 
 /// The first key of a request that was hashed before.

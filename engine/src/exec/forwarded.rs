@@ -105,7 +105,8 @@ impl<'a> Cursor<'a, '_> {
             Some(core) => CommitWaiter::Answer(core, handle, reply),
             None => CommitWaiter::Reply(handle, reply),
         };
-        self.commit_queue.park(&mut executor.journal, until, waiter);
+        self.commit_queue
+            .enqueue(&mut executor.journal, until, waiter);
     }
 }
 

@@ -49,7 +49,7 @@ impl Executor {
         } else {
             self.shard.admit_arguments(&[write], job.now)
         };
-        self.count_quota_refusal();
+        self.count_quota_rejection();
         admitted.err()
     }
 
@@ -76,7 +76,7 @@ impl Executor {
             })
             .collect();
         let admitted = self.shard.admit_arguments(&writes, now);
-        self.count_quota_refusal();
+        self.count_quota_rejection();
         admitted.err()
     }
 
@@ -90,7 +90,7 @@ impl Executor {
     }
 
     /// Counts the write that the shard has refused for its namespace's quota, if there is one.
-    pub(crate) fn count_quota_refusal(&mut self) {
+    pub(crate) fn count_quota_rejection(&mut self) {
         if let Some(db) = self.shard.take_quota_refusal() {
             self.quotas.count(db).refusals += 1;
         }

@@ -102,9 +102,9 @@ impl Monitors {
             ms / 1000,
             request.db.0
         );
-        for word in redaction::shown(request.command, request.args()) {
+        for argument in redaction::shown(request.command, request.args()) {
             self.feed.push(b' ');
-            redaction::quote(&word, &mut self.feed);
+            redaction::quote(&argument, &mut self.feed);
         }
         self.feed.extend_from_slice(b"\r\n");
     }

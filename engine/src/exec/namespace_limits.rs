@@ -41,7 +41,7 @@ impl Executor {
         let large_bytes = [Some(job.db), other]
             .map(|db| db.map(|db| (db, self.large_bytes_named(job, command, db))));
         self.perform_indexed(job, command, handler, out);
-        self.count_quota_refusal();
+        self.count_quota_rejection();
         if self.shard.changes() != changes_before {
             for (db, before) in large_bytes.into_iter().flatten() {
                 let after = self.large_bytes_named(job, command, db);
@@ -398,21 +398,21 @@ impl Executor {
 
     /// Runs an internal single-key command in the middle of a client's command. It is not counted
     /// in the statistics, and the reply waits for both to commit.
-    pub(crate) fn run_internal(&mut self, db: Db, words: &[&[u8]], now: u64) {
-        let (number, command) = find(words[0]).expect("the internal command exists");
+    pub(crate) fn run_internal(&mut self, db: Db, arguments: &[&[u8]], now: u64) {
+        let (number, command) = find(arguments[0]).expect("the internal command exists");
         let Handler::Shard(handler) = command.handler else {
             unreachable!("a single-key command has a shard handler")
         };
         let mut bytes = Vec::new();
-        let mut spans = Vec::with_capacity(words.len());
-        for word in words {
+        let mut spans = Vec::with_capacity(arguments.len());
+        for argument in arguments {
             spans.push(Span {
                 start: bytes.len() as u32,
-                len: word.len() as u32,
+                len: argument.len() as u32,
             });
-            bytes.extend_from_slice(word);
+            bytes.extend_from_slice(argument);
         }
-        let key = self.shard.key(words[1]);
+        let key = self.shard.key(arguments[1]);
         let job = Job {
             command: number,
             args: Args::new(&bytes, &spans),

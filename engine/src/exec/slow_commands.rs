@@ -43,12 +43,12 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Records a slow engine command with its secrets redacted.
     #[cold]
     pub(super) fn note_slow(&mut self, id: ConnId, request: &Request, ns: u64) {
-        let words = redaction::shown(request.command, request.args());
+        let arguments = redaction::shown(request.command, request.args());
         let shown = Request::of(
             request.command,
             request.db,
             request.proto,
-            words.iter().map(|word| &**word),
+            arguments.iter().map(|argument| &**argument),
         );
         let conn = self.clients.get(id);
         let addr = conn.map_or_else(String::new, |conn| {

@@ -88,7 +88,7 @@ async fn call_group(
         match call_at::<Survivor>(network, Some(address), request).await {
             Ok(survivor) if survivor.own == group.id => return Ok(survivor),
             Ok(_) => error = CallError::Unavailable(format!("{address} is in another group")),
-            Err(refusal @ CallError::Refused(_)) => return Err(refusal),
+            Err(rejection @ CallError::Refused(_)) => return Err(rejection),
             Err(other) => error = other,
         }
     }

@@ -20,7 +20,7 @@ const SUPPORT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) enum Upgrade {
     /// Replies with the group's [`Support`].
-    Survey,
+    QuerySupport,
     /// Logs this level, unless a higher one is in use.
     Raise(u8),
 }
@@ -94,14 +94,17 @@ async fn query_support(
     name: &str,
 ) -> Result<Support, CallError> {
     for _ in 1..SUPPORT_POLLS_MAX {
-        match Upgrade::Survey.send::<Support>(network, group, name).await {
+        match Upgrade::QuerySupport
+            .send::<Support>(network, group, name)
+            .await
+        {
             Ok(support) if support.members.iter().any(|(_, highest)| highest.is_none()) => {}
             Err(CallError::Unknown(_)) => {}
             result => return result,
         }
         network.sleep(SUPPORT_POLL_INTERVAL).await;
     }
-    Upgrade::Survey.send(network, group, name).await
+    Upgrade::QuerySupport.send(network, group, name).await
 }
 
 /// Reports the level in use and what each member supports. Unless it is a dry run, raises the level

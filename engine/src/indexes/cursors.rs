@@ -79,7 +79,7 @@ impl Cursors {
             .sum::<usize>()
             .max(CURSOR_BYTES_MIN);
         let refused =
-            |refusal: Refusal| Error::new("LIMIT", wire::error::split(&refusal.to_string()).1);
+            |rejection: Refusal| Error::new("LIMIT", wire::error::split(&rejection.to_string()).1);
         let _permit = shares.try_take(BYTES, &tenant, bytes).map_err(refused)?;
         let mut open = self.lock();
         // JavaScript reads integers of up to 53 bits exactly.

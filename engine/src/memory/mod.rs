@@ -75,8 +75,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) overhead_bytes: usize,
     /// The part of it that counts toward `maxmemory`. The rest is [transient].
     pub(crate) fixed_bytes: usize,
-    /// The part of it that spilling makes room for: the fixed part, and data on its way to or from
-    /// the disk.
+    /// The part of it that spilling must make up for: the fixed part, and data on its way to or
+    /// from the disk.
     pub(crate) storage_bytes: usize,
     /// The least that the I/O backend has used. The rest depends on the traffic.
     kernel_bytes_min: Option<usize>,

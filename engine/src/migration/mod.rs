@@ -233,7 +233,7 @@ fn requests_of(packed: &[Packed], replaces: impl Fn(&DbKey) -> bool) -> Vec<u8> 
     } in packed
     {
         let ttl_ms = Digits::of_u64(*ttl_ms);
-        let words: [&[u8]; 5] = [
+        let arguments: [&[u8]; 5] = [
             b"RESTORE",
             &watched.key.1,
             ttl_ms.as_bytes(),
@@ -243,9 +243,9 @@ fn requests_of(packed: &[Packed], replaces: impl Fn(&DbKey) -> bool) -> Vec<u8> 
         put_request(
             &mut out,
             if replaces(&watched.key) {
-                &words
+                &arguments
             } else {
-                &words[..4]
+                &arguments[..4]
             },
         );
     }

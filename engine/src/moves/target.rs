@@ -25,7 +25,7 @@ pub(super) struct Incoming {
     progress_at: MonotonicNs,
 }
 
-/// A valid call that needs memory. The event loop makes room for it, and passes it to
+/// A valid call that needs memory. The event loop frees memory for it, and passes it to
 /// [`Context::import`].
 pub(crate) struct Import<'a> {
     pub(crate) bytes: u64,
@@ -48,7 +48,7 @@ enum ImportStep<'a> {
 }
 
 impl Import<'_> {
-    /// Refuses data that would exceed `maxmemory`, unless the eviction policy can make room as it
+    /// Refuses data that would exceed `maxmemory`, unless the eviction policy can free memory as it
     /// does for a client's write.
     pub(crate) fn check_memory(
         &self,

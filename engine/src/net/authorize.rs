@@ -34,15 +34,15 @@ fn count_denial(metrics: &mut Metrics, reason: &str) {
 }
 
 impl<K: Kernel> Sessions<'_, K> {
-    /// Authenticates as `name` with the password or token `word`; without a name, as the token's
-    /// owner. Failures go to `ACL LOG`. Returns `None` if verification continues in the background.
-    /// The request then runs again, so it must have had no effect yet.
+    /// Authenticates as `name` with the password or token `credential`; without a name, as the
+    /// token's owner. Failures go to `ACL LOG`. Returns `None` if verification continues in the
+    /// background. The request then runs again, so it must have had no effect yet.
     pub(crate) fn log_in(
         &mut self,
         id: ConnId,
         request: &Request,
         name: Option<&[u8]>,
-        word: &[u8],
+        credential: &[u8],
     ) -> Option<Result<(), String>> {
         let limits = self.cx.executor.settings.login_limits;
         let now_ms = self.cx.now.wall.0;
@@ -61,7 +61,7 @@ impl<K: Kernel> Sessions<'_, K> {
                     self.cx.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
-                match self.verify_credential(origin, name, word) {
+                match self.verify_credential(origin, name, credential) {
                     Ok(found) => found,
                     Err(verdict) => {
                         let handle = ReplyHandle {
@@ -110,10 +110,12 @@ impl<K: Kernel> Sessions<'_, K> {
             .lockout()
             .forgive(origin, tried, &user.name);
         let name = user.name.clone();
-        let token = match read_token(word) {
+        let token = match read_token(credential) {
             Some(hash) => user.token(&hash).map(|_| LoginToken::Api(hash)),
             // Only a token has an expiry time, so this is no password.
-            None => until_s.map(|_| LoginToken::Jwt(String::from_utf8_lossy(word).into_owned())),
+            None => {
+                until_s.map(|_| LoginToken::Jwt(String::from_utf8_lossy(credential).into_owned()))
+            }
         };
         let conn = self.clients.get_mut(id)?;
         conn.authenticated = true;
@@ -128,9 +130,10 @@ impl<K: Kernel> Sessions<'_, K> {
         Some(Ok(()))
     }
 
-    /// Whether `word` is a token, which identifies a user without a username.
-    pub(crate) fn is_token(&self, word: &[u8]) -> bool {
-        read_token(word).is_some() || self.cx.executor.settings.jwt.trust(word).is_some()
+    /// Whether `credential` is a token, which identifies a user without a username.
+    pub(crate) fn is_token(&self, credential: &[u8]) -> bool {
+        read_token(credential).is_some()
+            || self.cx.executor.settings.jwt.trust(credential).is_some()
     }
 
     fn audit_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
@@ -236,7 +239,9 @@ impl<K: Kernel> Sessions<'_, K> {
         let settings = &self.cx.executor.settings;
         let conn = self.clients.get(id)?;
         let denial = conn
-            .check(command, args, db, &|word| settings.resolve_db(word))
+            .check(command, args, db, &|credential| {
+                settings.resolve_db(credential)
+            })
             .err()?;
         // A cluster-wide drop revokes the caller's access before it empties the groups. The node
         // that forwards it has authorized it.
@@ -288,8 +293,8 @@ impl<K: Kernel> Sessions<'_, K> {
         let denial = caller
             .user
             .rights
-            .check(request.command, args, request.db, &|word| {
-                self.cx.executor.settings.resolve_db(word)
+            .check(request.command, args, request.db, &|credential| {
+                self.cx.executor.settings.resolve_db(credential)
             })
             .err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];

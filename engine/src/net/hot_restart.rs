@@ -239,7 +239,7 @@ pub(crate) enum AcceptState {
     #[default]
     Open,
     /// Only on the gateway socket.
-    Aside,
+    GatewayOnly,
     /// Opened on the last periodic tick. By the next, all cores have claimed their listening
     /// sockets.
     Opened,

@@ -30,7 +30,7 @@ impl Listeners {
         Listeners {
             open: Vec::new(),
             state: if settings.stands_aside {
-                AcceptState::Aside
+                AcceptState::GatewayOnly
             } else {
                 AcceptState::Open
             },
@@ -153,7 +153,7 @@ impl Listeners {
             .flat_map(|gateway| [gateway.socket.clone(), gateway.core_socket(core.0)]);
         let gateway =
             gateway.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
-        if self.state == AcceptState::Aside {
+        if self.state == AcceptState::GatewayOnly {
             return gateway.collect();
         }
         shared.chain(own).chain(tls).chain(gateway).collect()

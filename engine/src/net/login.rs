@@ -111,33 +111,33 @@ impl<K> Sessions<'_, K> {
         &self,
         origin: Origin,
         name: Option<&[u8]>,
-        word: &[u8],
+        credential: &[u8],
     ) -> Result<Option<VerifiedIdentity>, Verdict> {
         let users = &self.auth.users;
         let verifier = &self.cx.shared.access.verifier;
         let now_s = self.cx.now.wall.0 / 1000;
-        if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
+        if let Some(user) = name.and_then(|name| users.log_in(name, credential)) {
             return Ok(Some(VerifiedIdentity {
                 user: user.name.clone(),
                 until_s: None,
             }));
         }
-        if let Some(proven) = users.by_token(word, now_s) {
+        if let Some(proven) = users.by_token(credential, now_s) {
             return Ok(Some(proven));
         }
-        if let Some(trust) = self.cx.executor.settings.jwt.trust(word) {
+        if let Some(trust) = self.cx.executor.settings.jwt.trust(credential) {
             return verifier
-                .recall_token(trust, word, now_s)
+                .recall_token(trust, credential, now_s)
                 .map(Some)
-                .ok_or_else(|| verifier.submit_token_from(Some(origin), trust, word, now_s));
+                .ok_or_else(|| verifier.submit_token_from(Some(origin), trust, credential, now_s));
         }
         let (Some(name), Some(decoy)) = (name, users.slow_example()) else {
             return Ok(None);
         };
         let user = users.get(name).map(|user| &**user);
-        user.and_then(|user| verifier.recall_password(user, word))
+        user.and_then(|user| verifier.recall_password(user, credential))
             .map(Some)
-            .ok_or_else(|| verifier.submit_password_from(Some(origin), user, decoy, word))
+            .ok_or_else(|| verifier.submit_password_from(Some(origin), user, decoy, credential))
     }
 }
 

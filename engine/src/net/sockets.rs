@@ -19,7 +19,7 @@ const TLS_OVERHEAD_BYTES: usize = 64;
 /// The most that one connection may read straight from its socket per iteration.
 const DIRECT_BYTES_MAX: usize = 1 << 20;
 /// The largest send buffer kept for reuse.
-const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
+const OUTPUT_BYTES_RETAINED: usize = 64 * 1024;
 
 impl<K: Kernel> Core<K> {
     /// Handles I/O completions.
@@ -156,9 +156,9 @@ impl<K: Kernel> Core<K> {
         if has_output {
             clients.mark_dirty(id);
         }
-        let came = accepts_input && !plain.is_empty();
+        let has_arrived = accepts_input && !plain.is_empty();
         plain.clear();
-        plain.shrink_to(OUTPUT_BYTES_KEPT);
+        plain.shrink_to(OUTPUT_BYTES_RETAINED);
         self.tls_buffer = plain;
         if self.knows_users() {
             self.sessions().log_in_by_certificate(id);
@@ -171,10 +171,10 @@ impl<K: Kernel> Core<K> {
                 }
                 self.close(id);
             }
-            Opened::Open if came => self.input_grew(id),
+            Opened::Open if has_arrived => self.input_grew(id),
             Opened::Open => {}
             Opened::Ended => {
-                if came {
+                if has_arrived {
                     self.input_grew(id);
                 }
                 self.end(id, false);
@@ -291,7 +291,7 @@ impl<K: Kernel> Core<K> {
             self.close(id);
             return;
         }
-        if conn.output.capacity() == 0 && bytes.capacity() <= OUTPUT_BYTES_KEPT {
+        if conn.output.capacity() == 0 && bytes.capacity() <= OUTPUT_BYTES_RETAINED {
             bytes.clear();
             conn.output = bytes;
         }

@@ -1,7 +1,7 @@
 //! Sends the pushes of one cross-shard transaction in the order that a single shard would.
 //!
 //! Each participant deposits its pushes in a shared [`PushGroup`] before it replies, and the last
-//! one sends them all, sorted. Nobody waits: a core that changes a key again while its pushes are
+//! one sends them all, sorted. No core waits: a core that changes a key again while its pushes are
 //! held sends the deposits so far, which keeps each key's pushes in order.
 
 use super::tracking::{Broadcasts, Concern, PrefixMatch, TrackingClient};

@@ -5,10 +5,10 @@
 //! subscriber gets each publisher's messages once and in order. A publish waits for the client's
 //! earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
 //!
-//! A message is encoded once per protocol version and core. Slow subscribers block nobody; they are
-//! closed at their output limit. Each event-loop iteration flushes a limited number of subscribers,
-//! so that a large fan-out does not delay other clients. Messages that accumulate meanwhile are
-//! sent together.
+//! A message is encoded once per protocol version and core. Slow subscribers block no other client;
+//! they are closed at their output limit. Each event-loop iteration flushes a limited number of
+//! subscribers, so that a large fan-out does not delay other clients. Messages that accumulate
+//! meanwhile are sent together.
 
 mod context;
 mod delivery;

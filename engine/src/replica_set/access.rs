@@ -73,8 +73,8 @@ pub(crate) fn sets_replicated_setting(request: &Request) -> bool {
     }
 }
 
-fn is_any(arg: &[u8], words: &[&str]) -> bool {
-    words
+fn is_any(arg: &[u8], arguments: &[&str]) -> bool {
+    arguments
         .iter()
-        .any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+        .any(|argument| arg.eq_ignore_ascii_case(argument.as_bytes()))
 }

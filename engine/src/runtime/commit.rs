@@ -16,14 +16,14 @@ impl<K: Kernel> Core<K> {
     /// Delivers `waiter` once the log has committed `until`.
     pub(crate) fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter) {
         self.commit_queue
-            .park(&mut self.executor.journal, until, waiter);
+            .enqueue(&mut self.executor.journal, until, waiter);
     }
 
     /// Queues a connection if its first pending reply waits for a commit.
-    pub(crate) fn park_connection(&mut self, id: ConnId) {
+    pub(crate) fn queue_for_commit(&mut self, id: ConnId) {
         if let Some(conn) = self.clients.get_mut(id) {
             self.commit_queue
-                .park_connection(&mut self.executor.journal, conn);
+                .queue_for_commit(&mut self.executor.journal, conn);
         }
     }
 
@@ -56,8 +56,8 @@ impl<K: Kernel> Core<K> {
         if !self.traces.is_empty() {
             self.traces.synced(safe, self.kernel.stamp_ns());
         }
-        for parked in self.commit_queue.release(&self.executor.journal) {
-            match parked {
+        for waiter in self.commit_queue.release(&self.executor.journal) {
+            match waiter {
                 CommitWaiter::Conn(id) => self.release_connection(id, safe),
                 CommitWaiter::Reply(handle, reply) => self.complete_reply(handle, &reply),
                 CommitWaiter::Outcome(from, handle, outcome) => self.send_message(
@@ -111,7 +111,7 @@ impl<K: Kernel> Core<K> {
         conn.parked = false;
         conn.release_ready(safe);
         self.clients.mark_dirty(id);
-        self.park_connection(id);
+        self.queue_for_commit(id);
         self.resume_ordered(id);
     }
 }

@@ -264,8 +264,8 @@ impl Server {
                 listens,
             });
             match event_receiver.recv() {
-                Ok(WorkerEvent::Listening(core, bound, ground)) => {
-                    prefaulters.push(ground);
+                Ok(WorkerEvent::Listening(core, bound, prefaulter)) => {
+                    prefaulters.push(prefaulter);
                     if core.0 == 0 {
                         port = bound.unwrap_or(port);
                     }

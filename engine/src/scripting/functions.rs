@@ -210,10 +210,10 @@ impl Change<'_> {
     /// Parses a request. The error is a reply line without its `-`.
     pub(crate) fn of(request: &Request) -> Result<Change<'_>, Vec<u8>> {
         let args = request.args();
-        let usage = |word: &[u8]| {
+        let usage = |argument: &[u8]| {
             [
                 b"ERR unknown subcommand or wrong number of arguments for '",
-                word,
+                argument,
                 b"'. Try FUNCTION HELP.",
             ]
             .concat()
@@ -235,13 +235,14 @@ impl Change<'_> {
             }
             Action::Library(LibraryAction::Delete) => Ok(Change::Delete { name: args.get(2) }),
             Action::Library(LibraryAction::Flush) => {
-                let is_known = |word: &[u8]| {
-                    word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync")
+                let is_known = |argument: &[u8]| {
+                    argument.eq_ignore_ascii_case(b"async")
+                        || argument.eq_ignore_ascii_case(b"sync")
                 };
                 if args.len() > 3 {
                     return Err(usage(args.get(1)));
                 }
-                if args.iter_from(2).any(|word| !is_known(word)) {
+                if args.iter_from(2).any(|argument| !is_known(argument)) {
                     return Err(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option".to_vec());
                 }
                 Ok(Change::Flush)
@@ -254,9 +255,9 @@ impl Change<'_> {
                     .as_slice()
                 {
                     [] => Restore::Append,
-                    [word] if word == b"append" => Restore::Append,
-                    [word] if word == b"replace" => Restore::Replace,
-                    [word] if word == b"flush" => Restore::Flush,
+                    [argument] if argument == b"append" => Restore::Append,
+                    [argument] if argument == b"replace" => Restore::Replace,
+                    [argument] if argument == b"flush" => Restore::Flush,
                     [_] => {
                         return Err(
                             b"ERR Wrong restore policy given, value should be either FLUSH, APPEND \

@@ -84,7 +84,7 @@ impl ScriptCache {
         tenant
             .map(take)
             .transpose()
-            .map_err(|refusal| refusal.to_string())
+            .map_err(|rejection| rejection.to_string())
     }
 
     /// Whether `SCRIPT LOAD` has loaded this script.

@@ -89,7 +89,7 @@ impl TransferredShard {
             transcripts.push(&mut transferred.transcript);
         }
         // A script's writes must be refused on all of its shards or on none.
-        WalBuffer::share_refusal(transcripts);
+        WalBuffer::share_write_error(transcripts);
     }
 
     /// Ends the atomic group.

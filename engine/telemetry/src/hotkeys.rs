@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_the_same_hash_are_told_apart() {
+    fn keys_with_the_same_hash_are_distinguished() {
         let mut bench = Bench::new(1);
         let key = bench.shard.key(b"a");
         for requests in 1..=3 {

@@ -15,7 +15,7 @@ const ARGS_MAX: usize = 1024;
 pub fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let properties = properties_of(command);
     let kept = args.len().min(ARGS_MAX);
-    let mut words: Vec<Cow<'a, [u8]>> = (0..kept)
+    let mut arguments: Vec<Cow<'a, [u8]>> = (0..kept)
         .map(|index| {
             if properties.is_secret(args, index) {
                 Cow::Borrowed(REDACTED)
@@ -25,25 +25,25 @@ pub fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
         })
         .collect();
     if kept < args.len() {
-        words.push(Cow::Owned(
+        arguments.push(Cow::Owned(
             format!("... ({} more arguments)", args.len() - kept).into_bytes(),
         ));
     }
-    words
+    arguments
 }
 
 /// Like [`shown`], but the audit log also gets the name and rules of an ACL change, except rules
 /// that could be passwords.
 pub fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
-    let mut words = shown(command, args);
+    let mut arguments = shown(command, args);
     if properties_of(command).has(Attribute::TakesAclRules) {
-        for (index, word) in words.iter_mut().enumerate().take(args.len()).skip(2) {
+        for (index, argument) in arguments.iter_mut().enumerate().take(args.len()).skip(2) {
             if index == 2 || is_plain_rule(args.get(index)) {
-                *word = shortened(args.get(index));
+                *argument = shortened(args.get(index));
             }
         }
     }
-    words
+    arguments
 }
 
 /// Whether a rule is a permission or a keyword without a secret. A password that lacks its `>`
@@ -57,8 +57,10 @@ fn is_plain_rule(rule: &[u8]) -> bool {
         b"reset",
         b"resetroles",
     ];
-    let is_word =
-        WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
+    let is_word = WORDS
+        .iter()
+        .any(|argument| rule.eq_ignore_ascii_case(argument))
+        || rule.starts_with(b"role=");
     is_word || Permissions::none(false).apply(rule, false).is_ok()
 }
 
@@ -120,14 +122,19 @@ mod tests {
     use wire::Proto;
 
     #[track_caller]
-    fn check(words: &str, expected: &str) {
-        let request = Request::of(0, Db(0), Proto::Resp2, words.split(' ').map(str::as_bytes));
+    fn check(arguments: &str, expected: &str) {
+        let request = Request::of(
+            0,
+            Db(0),
+            Proto::Resp2,
+            arguments.split(' ').map(str::as_bytes),
+        );
         let Resolved::Command(command) = resolve(request.args()) else {
-            panic!("{words} is not a command")
+            panic!("{arguments} is not a command")
         };
         let shown: Vec<String> = shown(command, request.args())
             .iter()
-            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .map(|argument| String::from_utf8_lossy(argument).into_owned())
             .collect();
         assert_eq!(shown.join(" "), expected);
     }
@@ -188,12 +195,12 @@ mod tests {
         let Resolved::Command(command) = resolve(request.args()) else {
             panic!("not a command")
         };
-        let words: Vec<String> = audited(command, request.args())
+        let arguments: Vec<String> = audited(command, request.args())
             .iter()
-            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .map(|argument| String::from_utf8_lossy(argument).into_owned())
             .collect();
         assert_eq!(
-            words.join(" ").replace("(redacted)", "?"),
+            arguments.join(" ").replace("(redacted)", "?"),
             "ACL SETUSER me on ? ? ? +get ~a ? ?"
         );
     }

@@ -67,7 +67,7 @@ impl Stepped {
         wire::Value::Bulk(format!("of-{}", KEYS[core]).into_bytes()).to_string()
     }
 
-    fn home_sleeps(&mut self) -> bool {
+    fn connection_core_sleeps(&mut self) -> bool {
         self.world.cores[self.home].wait() != Wait::Poll
     }
 }
@@ -80,7 +80,7 @@ fn the_connections_core_sleeps_through_a_lone_reply() {
             let reply = stepped.get(stepped.owner);
             stepped.run(stepped.owner);
             assert_eq!(stepped.replies(), [reply]);
-            assert!(stepped.home_sleeps());
+            assert!(stepped.connection_core_sleeps());
         }
     }
 }
@@ -91,7 +91,7 @@ fn it_is_woken_if_another_request_waits() {
         let mut stepped = Stepped::new(seed);
         let replies = [stepped.get(stepped.owner), stepped.get(stepped.home)];
         stepped.run(stepped.owner);
-        assert!(stepped.replies().is_empty() && !stepped.home_sleeps());
+        assert!(stepped.replies().is_empty() && !stepped.connection_core_sleeps());
         stepped.run(stepped.home);
         assert_eq!(stepped.replies(), replies);
     }

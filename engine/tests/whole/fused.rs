@@ -72,7 +72,7 @@ fn pipeline(rng: &mut Rng) -> (Vec<u8>, usize) {
     for _ in 0..=rng.below(12) {
         let template = TEMPLATES[rng.below(TEMPLATES.len() as u64) as usize];
         for _ in 0..[1, 1, 2, 5, 40][rng.below(5) as usize] {
-            let word = |word: &str| match word {
+            let argument = |argument: &str| match argument {
                 "K" => key(rng.below(KEYS)),
                 "V" if rng.one_in(150) => rng
                     .below(10)
@@ -84,12 +84,12 @@ fn pipeline(rng: &mut Rng) -> (Vec<u8>, usize) {
                     .repeat([0, 1, 8, 16, 16, 30, 300][rng.below(7) as usize]),
                 "N" => rng.below(1000).to_string(),
                 "T" => (1 + rng.below(3)).to_string(),
-                _ => word.to_owned(),
+                _ => argument.to_owned(),
             };
-            let words: Vec<String> = template.split(' ').map(word).collect();
+            let arguments: Vec<String> = template.split(' ').map(argument).collect();
             put_request(
                 &mut bytes,
-                &words.iter().map(String::as_bytes).collect::<Vec<_>>(),
+                &arguments.iter().map(String::as_bytes).collect::<Vec<_>>(),
             );
             count += 1;
         }

@@ -16,28 +16,28 @@ mod cross_shard;
 mod direct_reply;
 /// The guarantees of each durability level.
 mod durable;
-/// Client-visible behavior of a replica.
-mod following;
+/// WAL compression and encryption.
+mod encryption;
 /// Function libraries and their durability.
 mod functions;
 /// The fused path against the general one.
 mod fused;
 /// `INFO` counters.
 mod info;
-/// Replication to Redis replicas while keys change type.
-mod kinds;
+/// Keyspace notifications.
+mod keyspace_events;
 /// Large strings without copies.
 mod large_values;
 /// Changing the listen address at runtime.
-mod listening;
+mod listeners;
 /// Tokens and failed logins.
 mod logins;
 /// The permissions of every role for every command.
 mod matrix;
+/// Reply order and multi-key atomicity with several cores and clients.
+mod multi_core;
 /// Databases with names, limits and rules for their keys.
 mod namespaces;
-/// Keyspace notifications.
-mod notices;
 /// Commands and scripts see one time on all shards.
 mod one_clock;
 /// Long commands and periodic work do not delay other clients.
@@ -50,16 +50,14 @@ mod recovery;
 mod references;
 /// Replay reproduces execution, whatever the clocks do.
 mod replay_clock;
+/// Client-visible behavior of a replica.
+mod replica_clients;
 /// Replication to Redis replicas.
 mod replicas;
 /// Scripts.
 mod scripts;
-/// WAL compression and encryption.
-mod sealed;
 /// Connection and server commands.
 mod serve;
-/// Reply order and multi-key atomicity with several cores and clients.
-mod several;
 /// Limits that tenants share.
 mod shares;
 /// The snapshot that precedes a shutdown.
@@ -69,7 +67,7 @@ mod slowlog;
 /// Snapshots: concurrent writes, retention, recovery and WAL truncation.
 mod snapshots;
 /// Startup on the real kernel.
-mod starting;
+mod startup;
 /// Versioned stores and the coordination commands.
 mod stores;
 /// Users and namespaces across crashes and configuration changes.
@@ -80,3 +78,5 @@ mod traces;
 mod tracking;
 /// `MULTI`, `EXEC` and `WATCH`.
 mod transactions;
+/// Replication to Redis replicas while keys change type.
+mod type_changes;

@@ -309,21 +309,21 @@ impl Log {
 }
 
 fn encode_words(command: &str, clock_ms: u64, part: Option<Part<'_>>, payload: &mut Vec<u8>) {
-    let words = wire::split_words(command.as_bytes()).expect("balanced quotes");
+    let arguments = wire::split_words(command.as_bytes()).expect("balanced quotes");
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
-    for word in &words {
+    for argument in &arguments {
         spans.push(Span {
             start: bytes.len() as u32,
-            len: word.len() as u32,
+            len: argument.len() as u32,
         });
-        bytes.extend_from_slice(word);
+        bytes.extend_from_slice(argument);
     }
-    let everywhere = words.len() < 2;
+    let everywhere = arguments.len() < 2;
     let partition = if everywhere {
         shards::wal::PARTITION_ALL
     } else {
-        PartitionId::of(Slot::of(&words[1])).0
+        PartitionId::of(Slot::of(&arguments[1])).0
     };
     let mut buffer = Vec::new();
     let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut buffer));

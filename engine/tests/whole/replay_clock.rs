@@ -95,13 +95,16 @@ fn replay_skewed(corrects: bool, setup: &str, last: &str) -> (Option<Resolution>
         participants: Cores::write([0, 1], &mut cores),
     };
     let mut apply = |line: &str, clock_ms, part| {
-        let span = |word: &str| Span {
-            start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32,
-            len: word.len() as u32,
+        let span = |argument: &str| Span {
+            start: (argument.as_ptr().addr() - line.as_ptr().addr()) as u32,
+            len: argument.len() as u32,
         };
         let spans: Vec<Span> = line.split(' ').map(span).collect();
-        let mut words = Vec::new();
-        let body = Body::Command(Words::write(Args::new(line.as_bytes(), &spans), &mut words));
+        let mut arguments = Vec::new();
+        let body = Body::Command(Words::write(
+            Args::new(line.as_bytes(), &spans),
+            &mut arguments,
+        ));
         let entry = Entry {
             partition: key.partition().0,
             db: Db(0),

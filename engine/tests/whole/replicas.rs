@@ -585,7 +585,7 @@ fn partial_resync_works_within_the_backlog() {
         world.ask(&mut writer, "SET a 1");
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
-        for (line, refusal) in [
+        for (line, rejection) in [
             ("FAILOVER", "-ERR coordinated failover is not supported"),
             (
                 "FAILOVER TO 10.1.1.1 7",
@@ -597,7 +597,7 @@ fn partial_resync_works_within_the_backlog() {
             ),
         ] {
             let reply = world.ask(&mut writer, line).to_string();
-            assert!(reply.starts_with(refusal), "{line}: {reply}");
+            assert!(reply.starts_with(rejection), "{line}: {reply}");
         }
         client.close();
         for number in 0..20 {

@@ -444,10 +444,10 @@ fn wait_times_out_without_blocking_others() {
         assert_eq!(world.reply(&mut waiter).to_string(), "+PONG");
         // A wait without a timeout ends when the client disconnects or the server stops.
         waiter.send("WAIT 1 0");
-        let mut leaver = world.client();
-        leaver.send("WAIT 2 0");
+        let mut departing = world.client();
+        departing.send("WAIT 2 0");
         world.pass(Duration::from_secs(60));
-        leaver.close();
+        departing.close();
         world.pass(Duration::from_secs(1));
         assert!(
             world

@@ -394,9 +394,9 @@ fn use_up_descriptors(left: u64) -> Vec<File> {
     // SAFETY: `limit` outlives the call.
     let status = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
     assert_eq!(status, 0);
-    let mut ballast: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
-    ballast.truncate(ballast.len() - left as usize);
-    ballast
+    let mut filler: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    filler.truncate(filler.len() - left as usize);
+    filler
 }
 
 fn accept_resumes_after_descriptor_exhaustion<K: Kernel>(mut world: Machine<K>) {
@@ -410,7 +410,7 @@ fn accept_resumes_after_descriptor_exhaustion<K: Kernel>(mut world: Machine<K>) 
     let (mut first, first_conn, listener) = one_connection(&mut world, &mut kernel);
     let at = kernel.listener_addr(listener).unwrap();
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| world.connect(at)).collect();
-    let ballast = use_up_descriptors(5);
+    let filler = use_up_descriptors(5);
     let mut accepted = Vec::new();
     let mut events = Vec::new();
     // Some clients are accepted before descriptors run out. Existing connections are still served.
@@ -442,7 +442,7 @@ fn accept_resumes_after_descriptor_exhaustion<K: Kernel>(mut world: Machine<K>) 
         accepted.len()
     );
     // Once descriptors are available again, every waiting client is accepted.
-    drop(ballast);
+    drop(filler);
     poll_until(
         &mut world,
         &mut kernel,

@@ -101,7 +101,7 @@ pub(crate) struct Shared {
     pub(crate) has_damaged_snapshot: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
     pub(crate) providers: super::providers::Providers,
-    pub(crate) vitals: super::supervision::Vitals,
+    pub(crate) health_signals: super::supervision::HealthSignals,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -94,7 +94,7 @@ impl Voter {
 impl Handle {
     /// Publishes this node's profile. Call it about ten times a second.
     pub fn report_profile(&self, profile: Profile) {
-        *lock(&self.shared.vitals.profile) = Some(Arc::new(profile));
+        *lock(&self.shared.health_signals.profile) = Some(Arc::new(profile));
     }
 
     /// Compares the other voters with this node's `capacity`, which may be newer than its profile.
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn two_overfull_profiles_never_give_way_to_each_other() {
+    fn two_overfull_profiles_never_yield_to_each_other() {
         let sizes = [0, 1000, 1020, 2000, u64::MAX];
         let profiles: Vec<_> = sizes
             .iter()

@@ -186,7 +186,7 @@ pub enum Intervention {
 /// What one core publishes.
 #[derive(Default)]
 #[repr(align(64))]
-pub(crate) struct CoreVitals {
+pub(crate) struct CoreHealthSignals {
     /// Advances while the core can serve. A core that has never reported is not supervised.
     pub(crate) progress: AtomicU64,
     /// Its clock at its last report.
@@ -194,9 +194,9 @@ pub(crate) struct CoreVitals {
 }
 
 #[derive(Default)]
-pub(crate) struct Vitals {
+pub(crate) struct HealthSignals {
     pub(crate) limits: OnceLock<Supervision>,
-    pub(crate) cores: Box<[CoreVitals]>,
+    pub(crate) cores: Box<[CoreHealthSignals]>,
     pub(crate) diagnosis: Mutex<Arc<Diagnosis>>,
     pub(crate) profile: Mutex<Option<Arc<Profile>>>,
     /// The last reading of the system clock that agreed with the voters'.
@@ -205,11 +205,11 @@ pub(crate) struct Vitals {
     pub(crate) resets_clock: AtomicBool,
 }
 
-impl Vitals {
-    pub(crate) fn new(cores: u16) -> Vitals {
-        Vitals {
-            cores: (0..cores).map(|_| CoreVitals::default()).collect(),
-            ..Vitals::default()
+impl HealthSignals {
+    pub(crate) fn new(cores: u16) -> HealthSignals {
+        HealthSignals {
+            cores: (0..cores).map(|_| CoreHealthSignals::default()).collect(),
+            ..HealthSignals::default()
         }
     }
 
@@ -231,25 +231,25 @@ impl Vitals {
 impl Handle {
     /// Replaces the default limits. Only the first call has an effect.
     pub fn supervise(&self, limits: Supervision) {
-        self.shared.vitals.limits.get_or_init(|| limits);
+        self.shared.health_signals.limits.get_or_init(|| limits);
     }
 
     /// How far clocks may differ.
     pub fn clock_skew_ms(&self) -> u64 {
-        self.shared.vitals.limits().clock_skew.as_millis() as u64
+        self.shared.health_signals.limits().clock_skew.as_millis() as u64
     }
 
     /// Reports that `core` can serve, and what its clock reads. Call it about ten times a second.
     pub fn report_progress(&self, core: u16, clock_ms: u64) {
-        let vitals = &self.shared.vitals.cores[usize::from(core)];
-        vitals.progress.fetch_add(1, Relaxed);
-        vitals.clock_ms.store(clock_ms, Relaxed);
+        let health_signals = &self.shared.health_signals.cores[usize::from(core)];
+        health_signals.progress.fetch_add(1, Relaxed);
+        health_signals.clock_ms.store(clock_ms, Relaxed);
     }
 
     /// The latest diagnosis. Given the time on the shard's clock, it also reports a shard that has
     /// stopped publishing.
     pub fn diagnosis(&self, now_ns: Option<u64>) -> Arc<Diagnosis> {
-        let mut diagnosis = lock(&self.shared.vitals.diagnosis).clone();
+        let mut diagnosis = lock(&self.shared.health_signals.diagnosis).clone();
         if diagnosis
             .expires_ns
             .zip(now_ns)
@@ -268,22 +268,22 @@ impl Handle {
     /// The highest reading of the system clock that a core may use. A later one has not been
     /// compared with the peers' clocks.
     pub fn clock_ceiling_ms(&self) -> u64 {
-        self.shared.vitals.trusted_ms.load(Relaxed) + self.clock_skew_ms()
+        self.shared.health_signals.trusted_ms.load(Relaxed) + self.clock_skew_ms()
     }
 
     /// Whether this node has won an election, so that no other node can serve until it does.
     pub fn is_elected(&self) -> bool {
-        self.shared.vitals.is_elected.load(Relaxed)
+        self.shared.health_signals.is_elected.load(Relaxed)
     }
 
     /// Whether the drain in progress is for [`Intervention::ResetClock`].
     pub fn resets_clock(&self) -> bool {
-        self.shared.vitals.resets_clock.load(SeqCst)
+        self.shared.health_signals.resets_clock.load(SeqCst)
     }
 
     /// Makes the reset in progress fail, because a snapshot or partition move depends on the clock.
     pub fn refuse_clock_reset(&self) {
-        self.shared.vitals.resets_clock.store(false, SeqCst);
+        self.shared.health_signals.resets_clock.store(false, SeqCst);
     }
 
     /// Like [`Handle::admin`].

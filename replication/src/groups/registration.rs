@@ -6,7 +6,7 @@ use super::message::{Answer, Envelope};
 use crate::encoding::Encoding;
 use crate::node::Node;
 use crate::peer::handshake::dial;
-use crate::peer::message::{Purpose, Standing};
+use crate::peer::message::{FoundingPriority, Purpose};
 use crate::peer::{PeerError, within};
 use crate::{Admission, CallError, Directory, GroupId, REGISTRATION_SERVICE, Registration};
 use shards::wal::FeatureLevel;
@@ -26,7 +26,7 @@ impl Node {
             member: self.id,
             address: self.config.node.peer_address.clone(),
             can_found: self.cluster().is_none() && !self.config.node.permanent_learner,
-            has_data: self.standing() == Standing::HasData,
+            has_data: self.founding_priority() == FoundingPriority::HasData,
         };
         let (mut connection, welcome) = dial(self, address, name, None, Purpose::Groups).await?;
         let answer: Answer = within(
@@ -190,6 +190,6 @@ impl Network {
     /// Whether this node waits to found a replica set on standalone data.
     #[doc(hidden)]
     pub fn has_standalone_data(&self) -> bool {
-        self.0.standing() == Standing::HasData
+        self.0.founding_priority() == FoundingPriority::HasData
     }
 }

@@ -524,7 +524,7 @@ impl Leader<'_> {
     /// The cores reset their clocks at the end of a drain, when no message carries the old time.
     async fn reset_clock(&self) -> Outcome<MemberId> {
         let node = self.node;
-        let is_requested = &self.node.shared.vitals.resets_clock;
+        let is_requested = &self.node.shared.health_signals.resets_clock;
         if node.feature_level() < FeatureLevel::V4 {
             return refuse(
                 "older releases cannot replay a clock reset; run `corewheel cluster \
@@ -554,7 +554,7 @@ impl Leader<'_> {
             let time_ms = node
                 .platform
                 .wall_ms()
-                .max(node.shared.vitals.core_clock_ms());
+                .max(node.shared.health_signals.core_clock_ms());
             let proposal = node
                 .raft()
                 .propose(self.term, Command::Digest { time_ms })

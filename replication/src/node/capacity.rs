@@ -31,7 +31,7 @@ pub(super) struct PeerProfiles(RefCell<BTreeMap<MemberId, Reported>>);
 impl Node {
     /// Transfers leadership whenever this node leads and is undersized, and a larger voter can
     /// lead.
-    pub(super) async fn give_way_when_undersized(self: Rc<Self>) {
+    pub(super) async fn step_down_when_undersized(self: Rc<Self>) {
         loop {
             let successor = self
                 .ticked
@@ -120,7 +120,7 @@ impl Node {
 
     pub(crate) fn profile_of(&self, id: MemberId) -> Option<Arc<Profile>> {
         if id == self.id {
-            return lock(&self.shared.vitals.profile).clone();
+            return lock(&self.shared.health_signals.profile).clone();
         }
         match self.profiles.0.borrow().get(&id)? {
             Reported::Profile(profile) => Some(profile.clone()),

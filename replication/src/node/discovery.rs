@@ -13,7 +13,7 @@
 use super::Node;
 use crate::log::record::{Checkpoint, ClusterId, Membership, Position, StoredSnapshot, Vote};
 use crate::peer::handshake::dial;
-use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
+use crate::peer::message::{Call, FoundingPriority, Purpose, Reply, Welcome};
 use crate::peer::{PeerError, within};
 use crate::runtime::{Instant, now, race, random, random_bytes, sleep};
 use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, check_address};
@@ -89,15 +89,15 @@ impl Probe {
 }
 
 impl Node {
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn founding_priority(&self) -> FoundingPriority {
         if self.cluster().is_some() {
-            Standing::Member
+            FoundingPriority::Member
         } else if self.joining.initial_snapshot.is_some() {
-            Standing::HasData
+            FoundingPriority::HasData
         } else if self.joins_only() {
-            Standing::JoinsOnly
+            FoundingPriority::JoinsOnly
         } else {
-            Standing::Empty
+            FoundingPriority::Empty
         }
     }
 
@@ -110,7 +110,7 @@ impl Node {
         Welcome {
             id: self.id,
             info: self.config.node.clone(),
-            standing: self.standing(),
+            founding_priority: self.founding_priority(),
             election_ms,
         }
     }
@@ -213,9 +213,9 @@ impl Node {
     async fn contact(&self, address: &str, name: &str) -> Result<Welcome, PeerError> {
         let (mut connection, welcome) = dial(self, address, name, None, Purpose::Calls).await?;
         welcome.info.validate().map_err(PeerError::Refused)?;
-        if welcome.standing != Standing::Member
+        if welcome.founding_priority != FoundingPriority::Member
             || welcome.id == self.id
-            || self.standing() == Standing::HasData
+            || self.founding_priority() == FoundingPriority::HasData
         {
             return Ok(welcome);
         }
@@ -356,9 +356,9 @@ impl Node {
         let has_rival = probe
             .nodes
             .values()
-            .any(|node| node.id != self.id && node.standing >= Standing::HasData);
+            .any(|node| node.id != self.id && node.founding_priority >= FoundingPriority::HasData);
         let joins_only = self.joins_only() && !probe.is_founder;
-        if self.standing() == Standing::HasData
+        if self.founding_priority() == FoundingPriority::HasData
             && (has_rival || joins_only)
             && self.config.discovery.group.is_none()
         {
@@ -371,7 +371,7 @@ impl Node {
         let founder = probe
             .nodes
             .values()
-            .map(|node| (node.standing, node.id))
+            .map(|node| (node.founding_priority, node.id))
             .max();
         if found < expected || found > MEMBERS_MAX {
             probe.problems.push(format!(
@@ -386,13 +386,17 @@ impl Node {
         let has_member = probe
             .nodes
             .values()
-            .any(|node| node.standing == Standing::Member);
+            .any(|node| node.founding_priority == FoundingPriority::Member);
         if !has_member && let Err(problem) = self.check_not_lost_group() {
             probe.problems = vec![problem];
         }
         self.joining.report(probe.problem());
-        let may_found = has_listened && !joins_only && self.standing() != Standing::Member;
-        if !may_found || !probe.problems.is_empty() || founder != Some((self.standing(), self.id)) {
+        let may_found =
+            has_listened && !joins_only && self.founding_priority() != FoundingPriority::Member;
+        if !may_found
+            || !probe.problems.is_empty()
+            || founder != Some((self.founding_priority(), self.id))
+        {
             return Ok(false);
         }
         // The log starts after a snapshot that only the founder has, so only it can win the first

@@ -8,7 +8,7 @@
 
 use super::Node;
 use crate::log::record::{Position, Vote};
-use crate::peer::evidence::{Commit, Evidence, Location, Sighting};
+use crate::peer::evidence::{Commit, Evidence, Location, Observation};
 use crate::peer::handshake::{dial_member, has_same_id};
 use crate::peer::message::{Ballot, Call, Purpose, Reply};
 use crate::peer::{PeerError, within};
@@ -200,7 +200,7 @@ impl Node {
                 reporter: self.id,
                 reporter_address,
             }];
-            evidence.sighting = self.location_of(member).map(|location| Sighting {
+            evidence.observation = self.location_of(member).map(|location| Observation {
                 location,
                 synced_index,
             });
@@ -224,9 +224,9 @@ impl Node {
             self.note_commit(commit);
         }
         if evidence.cluster == Some(cluster) {
-            if let Some(sighting) = evidence.sighting {
-                self.note_location(sighting.location);
-                self.note_watermark(sighting.synced_index);
+            if let Some(observation) = evidence.observation {
+                self.note_location(observation.location);
+                self.note_watermark(observation.synced_index);
             }
             let mut state = self.identity.state.borrow_mut();
             state.preferred_tail = state
@@ -351,7 +351,7 @@ impl Node {
             let (count, unchecked) = self.ticked.wait_for(pending).await;
             self.step_down("its identity is in doubt");
             if let Some(address) = unchecked {
-                self.look_for_original(&address).await;
+                self.check_for_duplicate(&address).await;
                 continue;
             }
             let Some(term) = self.ask_members().await else {
@@ -381,7 +381,7 @@ impl Node {
     }
 
     /// Halts if another process at `address` has this node's ID.
-    pub(super) async fn look_for_original(&self, address: &str) {
+    pub(super) async fn check_for_duplicate(&self, address: &str) {
         if has_same_id(self, address).await {
             self.halt(format!(
                 "this node's directory is a copy of member {}, which runs at {address}; use an \

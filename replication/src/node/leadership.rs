@@ -319,7 +319,7 @@ impl Node {
 
     pub(super) fn check_leadership(self: &Rc<Self>) {
         self.shared
-            .vitals
+            .health_signals
             .is_elected
             .store(self.active_term().is_some(), Relaxed);
         let is_electable = self.may_elect(self.log.state().tail.position);

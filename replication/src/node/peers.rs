@@ -40,7 +40,7 @@ struct Peer {
     awaited_since: Cell<Option<Instant>>,
     /// How long each member had been silent towards this peer, and when it said so. Only the quorum
     /// detector asks.
-    testimony: RefCell<Option<(Instant, Silences)>>,
+    reported_silences: RefCell<Option<(Instant, Silences)>>,
 }
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl Peers {
                 broadcasts: BroadcastQueue::default(),
                 delays: RefCell::default(),
                 awaited_since: Cell::new(None),
-                testimony: RefCell::default(),
+                reported_silences: RefCell::default(),
             });
             let node = node.clone();
             let monitored = peer.clone();
@@ -125,10 +125,10 @@ impl Peer {
             let expected = std::mem::replace(&mut earlier_commit, node.log.state().last_boundary());
             let round = node.peers.rounds.get();
             self.ping(node, id).await;
-            if node.needs_testimony(id)
+            if node.needs_silence_report(id)
                 && let Ok(Reply::Silences(silences)) = self.link.call(Call::Silences).await
             {
-                self.testimony.replace(Some((now(), silences)));
+                self.reported_silences.replace(Some((now(), silences)));
             }
             let is_steady = {
                 let observed = &mut *self.observed.borrow_mut();
@@ -375,12 +375,12 @@ impl Node {
         let phi = peer.awaited_since.get().map_or(0.0, |since| {
             peer.delays.borrow().phi(now() - since, timeouts.heartbeat)
         });
-        let testimony = |voter: MemberId| {
+        let reported_silences = |voter: MemberId| {
             if voter == self.id {
                 return Some(self.silence(id));
             }
-            let testimony = peers.get(&voter)?.testimony.borrow();
-            let (_, silences) = testimony
+            let reported_silences = peers.get(&voter)?.reported_silences.borrow();
+            let (_, silences) = reported_silences
                 .as_ref()
                 .filter(|(given, _)| now() - *given < timeouts.suspect)?;
             silences
@@ -394,7 +394,7 @@ impl Node {
             .keys()
             .copied()
             .filter(|&other| other != id && membership.is_voter(other))
-            .map(testimony)
+            .map(reported_silences)
             .collect();
         detector.judge(
             timeouts,
@@ -407,7 +407,7 @@ impl Node {
     }
 
     /// Whether to ask `voter` about the others, because one of them may soon be suspect.
-    fn needs_testimony(&self, voter: MemberId) -> bool {
+    fn needs_silence_report(&self, voter: MemberId) -> bool {
         let is_late =
             |&id: &MemberId| id != voter && self.silence(id) >= self.config.timeouts.suspect / 2;
         self.supervision().detector == Detector::Quorum

@@ -7,9 +7,9 @@ use super::identity::Identity;
 use super::leadership::Leadership;
 use super::ticker::Ticker;
 use crate::api::handle::{Input, Shared};
-use crate::api::supervision::Vitals;
+use crate::api::supervision::HealthSignals;
 use crate::log::Log;
-use crate::peer::message::Standing;
+use crate::peer::message::FoundingPriority;
 use crate::peer::{server, tunnel};
 use crate::platform::Platform;
 use crate::raft::Raft;
@@ -39,7 +39,7 @@ impl Shard {
             (0..config.cores).map(|_| flume::unbounded()).unzip();
         let fresh_until_ns = config.node.staleness_max().map(|_| 0.into());
         let shared = Arc::new(Shared {
-            vitals: Vitals::new(config.cores),
+            health_signals: HealthSignals::new(config.cores),
             fresh_until_ns,
             ..Shared::default()
         });
@@ -136,7 +136,7 @@ impl Shard {
         // founded a replica set.
         let may_write = || {
             node.changed
-                .wait_until(|| node.standing() != Standing::HasData)
+                .wait_until(|| node.founding_priority() != FoundingPriority::HasData)
         };
         let tasks: [LocalBoxFuture<Result<(), Error>>; _] = [
             Box::pin(node.read_inbox(inbox)),
@@ -162,7 +162,7 @@ impl Shard {
 impl Node {
     /// Finds or founds the replica set, then runs Raft.
     async fn participate(self: &Rc<Self>) -> Result<(), Error> {
-        if self.standing() != Standing::HasData {
+        if self.founding_priority() != FoundingPriority::HasData {
             self.log.sync().await;
         }
         spawn(server::listen(self.clone()));
@@ -171,7 +171,10 @@ impl Node {
             // Nothing waits for the answer, because some networks drop a node's connections to
             // itself.
             let node = self.clone();
-            spawn(async move { node.look_for_original(&node.config.node.peer_address).await });
+            spawn(async move {
+                node.check_for_duplicate(&node.config.node.peer_address)
+                    .await
+            });
         }
         let founded = self.discover().await?;
         self.log.sync().await;
@@ -189,8 +192,8 @@ impl Node {
             spawn(self.clone().locate_groups(group.clone()));
         }
         spawn(self.clone().maintain_membership());
-        spawn(self.clone().give_way_when_impaired());
-        spawn(self.clone().give_way_when_undersized());
+        spawn(self.clone().step_down_when_impaired());
+        spawn(self.clone().step_down_when_undersized());
         if let Some(bound) = self.config.node.staleness_max() {
             spawn(self.clone().track_freshness(bound));
         }
@@ -231,7 +234,7 @@ impl Node {
             self.changed.wait_until(|| self.has_committed_everything()),
         )
         .await;
-        if self.standing() != Standing::HasData {
+        if self.founding_priority() != FoundingPriority::HasData {
             timeout(self.bulk_timeout(), self.log.sync())
                 .await
                 .ok_or_else(|| Error::runtime("the log could not be synced in time"))?;

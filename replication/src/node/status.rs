@@ -96,7 +96,7 @@ impl Node {
             .problem
             .filter(|&problem| problem != Problem::Learner)
             .map(|problem| problem.description().to_owned());
-        *lock(&self.shared.vitals.diagnosis) = Arc::new(diagnosis);
+        *lock(&self.shared.health_signals.diagnosis) = Arc::new(diagnosis);
         let state = self.log.state();
         let writer = self.log.stats();
         let mut counters = *self.counters.borrow();

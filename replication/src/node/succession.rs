@@ -11,7 +11,7 @@ use std::rc::Rc;
 impl Node {
     /// Gives way whenever this node leads, cannot serve, and has a successor. Without one, it keeps
     /// serving what it can.
-    pub(super) async fn give_way_when_impaired(self: Rc<Self>) {
+    pub(super) async fn step_down_when_impaired(self: Rc<Self>) {
         loop {
             let (term, problem) = self
                 .ticked

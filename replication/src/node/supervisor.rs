@@ -111,7 +111,7 @@ pub(super) struct Supervisor {
 
 impl Node {
     pub(super) fn supervision(&self) -> Supervision {
-        self.shared.vitals.limits()
+        self.shared.health_signals.limits()
     }
 
     fn busy_limit(&self) -> Duration {
@@ -152,7 +152,7 @@ impl Node {
 
     fn sample_progress(&self, elapsed: Duration) {
         let watches = &mut *self.supervisor.watches.borrow_mut();
-        let vitals = &self.shared.vitals;
+        let health_signals = &self.shared.health_signals;
         let applied = self.cores.applied();
         let commit = self.log.state().commit;
         let is_elected = self.active_term().is_some();
@@ -161,8 +161,10 @@ impl Node {
             (self.log.unsynced_bytes() > 0).then_some(self.log.stats().syncs),
             elapsed,
         );
-        watches.cores.resize(vitals.cores.len(), Watch::default());
-        for (watch, core) in watches.cores.iter_mut().zip(&vitals.cores) {
+        watches
+            .cores
+            .resize(health_signals.cores.len(), Watch::default());
+        for (watch, core) in watches.cores.iter_mut().zip(&health_signals.cores) {
             watch.sample(
                 Some(core.progress.load(Relaxed)).filter(|&progress| progress > 0),
                 elapsed,
@@ -200,7 +202,7 @@ impl Node {
         let is_wrong = self.is_clock_wrong_at(wall_ms);
         watches.wrong_clock.sample(is_wrong.then_some(0), elapsed);
         if !is_wrong {
-            vitals.trusted_ms.store(wall_ms, Relaxed);
+            health_signals.trusted_ms.store(wall_ms, Relaxed);
         }
     }
 
@@ -233,7 +235,7 @@ impl Node {
             && (!is_serving || watches.wrong_clock.stalled >= self.busy_limit());
         let clock_lead_ms = self
             .shared
-            .vitals
+            .health_signals
             .core_clock_ms()
             .saturating_sub(self.platform.wall_ms());
         let is_shifted = is_serving
@@ -259,13 +261,13 @@ impl Node {
 
     /// Whether a member that is meant to vote does not count in every majority yet.
     fn awaits_promotion(&self, id: MemberId) -> bool {
-        let is_meant_to_vote = self
+        let should_vote = self
             .membership()
             .nodes
             .get(&id)
             .is_some_and(|info| !info.permanent_learner);
         let committed = self.log.state().committed().membership;
-        is_meant_to_vote
+        should_vote
             && !(committed.is_voter(id)
                 && committed.voters.iter().all(|voters| voters.contains(&id)))
     }

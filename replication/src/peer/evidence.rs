@@ -22,7 +22,7 @@ pub(crate) struct Evidence {
     /// that the sender watches.
     pub(crate) commits: Vec<Commit>,
     /// Only for a member.
-    pub(crate) sighting: Option<Sighting>,
+    pub(crate) observation: Option<Observation>,
     /// Only for a member: where the sender's log ends, if it knows no leader.
     pub(crate) leaderless_tail: Option<Position>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Commit {
 
 /// What the sender remembers of the member whose ID the receiver has.
 #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
-pub(crate) struct Sighting {
+pub(crate) struct Observation {
     pub(crate) location: Location,
     /// The highest committed index that the member had synced.
     pub(crate) synced_index: u64,

@@ -8,7 +8,7 @@
 use super::evidence::Evidence;
 use super::frame::{Cipher, Connection};
 use super::levels::Levels;
-use super::message::{Hello, Purpose, Standing, Welcome};
+use super::message::{FoundingPriority, Hello, Purpose, Welcome};
 use super::{PeerError, compression, within};
 use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
@@ -127,7 +127,7 @@ pub(crate) async fn dial(
     connection.set_between_regions(answer.compresses);
     connection.writer.sends_credentials = purpose == Purpose::Tunnel;
     connection.peer = cluster.map(|cluster| (cluster, welcome.id));
-    connection.is_peer_joining = welcome.standing != Standing::Member;
+    connection.is_peer_joining = welcome.founding_priority != FoundingPriority::Member;
     if to.is_some() {
         node.learn_level(welcome.id, answer.levels.highest);
         node.learn_alias(welcome.id, address, &welcome.info.peer_address);
@@ -283,7 +283,7 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
             "wrong node ID: {address} is {}, not {to}; it was wiped or replaced",
             node.id
         )),
-        Some(_) if node.standing() == Standing::HasData => Err(format!(
+        Some(_) if node.founding_priority() == FoundingPriority::HasData => Err(format!(
             "{address} has standalone data and cannot join a replica set"
         )),
         Some(_) if hello.cluster.is_some() && hello.from != node.id => Ok(()),

@@ -101,11 +101,11 @@ mod tests {
         let finalized = Levels::starting_at(FeatureLevel::V4);
         assert_eq!(upgraded.check("a", Levels::UNSTATED, "b"), Ok(()));
         assert_eq!(upgraded.check("a", finalized, "b"), Ok(()));
-        let refusal = Err(
+        let rejection = Err(
             "b supports feature levels up to 3, but the cluster is at level 4; upgrade that node"
                 .to_owned(),
         );
-        assert_eq!(finalized.check("a", Levels::UNSTATED, "b"), refusal);
-        assert_eq!(Levels::UNSTATED.check("b", finalized, "a"), refusal);
+        assert_eq!(finalized.check("a", Levels::UNSTATED, "b"), rejection);
+        assert_eq!(Levels::UNSTATED.check("b", finalized, "a"), rejection);
     }
 }

@@ -44,14 +44,14 @@ pub(crate) struct Hello {
 pub(crate) struct Welcome {
     pub(crate) id: MemberId,
     pub(crate) info: NodeInfo,
-    pub(crate) standing: Standing,
+    pub(crate) founding_priority: FoundingPriority,
     /// How long the node withholds its vote after hearing from a leader.
     pub(crate) election_ms: u32,
 }
 
-/// A node's part in founding a replica set. The highest standing, then the highest ID, founds it.
+/// A node's part in founding a replica set. The highest priority, then the highest ID, founds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum FoundingPriority {
     JoinsOnly,
     Empty,
     HasData,

@@ -1,6 +1,6 @@
 //! Seeded fuzzing of the frame, message and peer list parsers.
 
-use super::evidence::{Evidence, Location, Sighting};
+use super::evidence::{Evidence, Location, Observation};
 use super::frame::{Cipher, Connection};
 use super::message::{Append, Call, Hello, Reply, SnapshotOffer};
 use super::{PeerError, compression};
@@ -140,7 +140,7 @@ fn altered_messages_are_refused_or_consistent() {
 
 #[test]
 fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
-    let sighting = Sighting {
+    let observation = Observation {
         location: Location {
             address: "east.example:7379".into(),
             index: 3,
@@ -150,7 +150,7 @@ fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
     let evidence = Evidence {
         run_id: 1,
         cluster: Some([2; 32]),
-        sighting: Some(sighting),
+        observation: Some(observation),
         ..Evidence::default()
     };
     let parse = |frame: &[u8]| Evidence::parse(compression::after_offer(frame));

@@ -128,7 +128,7 @@ impl Raft {
             return;
         };
         // After a restart, openraft delays a pre-vote for the lease of the last leader. A sole
-        // voter has nobody to ask and no lease to respect.
+        // voter has no peer to ask and no lease to respect.
         let is_only_voter = matches!(&voter_sets[..], [voters] if voters.len() == 1);
         let needs_pre_vote = !is_only_voter;
         let _ = self.inner.trigger().elect(needs_pre_vote).await;

@@ -15,8 +15,8 @@ const READ_ALL: &str = "MGET a b c d";
 const READ_GROUP: &str = "MGET p q r s";
 /// Errors that promise that nothing ran. `BUSY` follows when a core is paused for long in the
 /// middle of a script, and `MISCONF` when a leader's log has no space.
-const REFUSALS: [&str; 5] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY", "MISCONF"];
-const SHARDED_REFUSALS: [&str; 4] = ["MOVED", "CROSSSLOT", "TRYAGAIN", "non local key"];
+const REJECTIONS: [&str; 5] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY", "MISCONF"];
+const SHARDED_REJECTIONS: [&str; 4] = ["MOVED", "CROSSSLOT", "TRYAGAIN", "non local key"];
 const CHECKER_STATES_MAX: usize = 1_000_000;
 
 /// What a client sends.
@@ -326,8 +326,8 @@ impl Session {
             {
                 reply = split(reply.trim_end_matches(']')).swap_remove(1);
             }
-            let mut refusals = REFUSALS.iter().chain(
-                SHARDED_REFUSALS
+            let mut refusals = REJECTIONS.iter().chain(
+                SHARDED_REJECTIONS
                     .iter()
                     .filter(|_| matches!(self.mix, Mix::Sharded | Mix::Regional)),
             );

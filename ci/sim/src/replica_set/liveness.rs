@@ -21,7 +21,7 @@ const WRITE: &str = "MSET probe:a 1 probe:b 1 probe:c 1 probe:d 1 probe:e 1 prob
 
 /// What is wrong with a node.
 #[derive(Clone, Copy, Debug)]
-pub enum Sickness {
+pub enum Impairment {
     /// Its log writes do not complete.
     StalledDisk,
     /// One of its cores does not run.
@@ -36,11 +36,11 @@ pub enum Sickness {
 #[derive(Clone, Copy, Debug)]
 pub enum Case {
     /// The leader gives way in time.
-    Leader(Sickness),
+    Leader(Impairment),
     /// A follower accepts no transfer, and does not succeed a leader that shuts down.
-    Follower(Sickness),
+    Follower(Impairment),
     /// No successor would do better, so the leader stays.
-    Everyone(Sickness),
+    Everyone(Impairment),
     /// Every disk is slow but makes progress, so the leader stays.
     SlowDisks,
     /// A transfer is forced before a stuck core is even noticed.
@@ -64,10 +64,10 @@ pub fn run(seed: u64, case: Case, report: &mut Report) -> Result<(), String> {
         let leader = world.leader().ok_or("no leader")?;
         world.note(format!("{case:?} with leader {leader}"));
         match case {
-            Case::Leader(sickness) => world.replace_sick_leader(leader, sickness),
-            Case::Follower(sickness) => world.avoid_sick_follower(leader, sickness),
-            Case::Everyone(sickness) => {
-                world.keep_leader(leader, |world, node| world.infect(node, sickness))
+            Case::Leader(impairment) => world.replace_impaired_leader(leader, impairment),
+            Case::Follower(impairment) => world.avoid_impaired_follower(leader, impairment),
+            Case::Everyone(impairment) => {
+                world.keep_leader(leader, |world, node| world.impair(node, impairment))
             }
             Case::SlowDisks => world.keep_leader(leader, |world, node| {
                 world.nodes[node].disk.set_options(DiskOptions {
@@ -83,25 +83,36 @@ pub fn run(seed: u64, case: Case, report: &mut Report) -> Result<(), String> {
 }
 
 impl World {
-    fn replace_sick_leader(&mut self, sick: usize, sickness: Sickness) -> Result<(), String> {
-        self.infect(sick, sickness);
+    fn replace_impaired_leader(
+        &mut self,
+        impaired: usize,
+        impairment: Impairment,
+    ) -> Result<(), String> {
+        self.impair(impaired, impairment);
         // An idle disk cannot be seen to stall.
-        self.send(sick, WRITE);
-        let successor = self.await_successor(sick, FAILOVER_NS_MAX)?;
-        self.expect_diagnosis(successor, sick, sickness)?;
+        self.send(impaired, WRITE);
+        let successor = self.await_successor(impaired, FAILOVER_NS_MAX)?;
+        self.expect_diagnosis(successor, impaired, impairment)?;
         self.check_expiry(successor, "probe:")?;
         self.keep_leader(successor, |_, _| {})
     }
 
-    fn avoid_sick_follower(&mut self, leader: usize, sickness: Sickness) -> Result<(), String> {
-        let sick = (leader + 1) % 3;
-        self.infect(sick, sickness);
+    fn avoid_impaired_follower(
+        &mut self,
+        leader: usize,
+        impairment: Impairment,
+    ) -> Result<(), String> {
+        let impaired = (leader + 1) % 3;
+        self.impair(impaired, impairment);
         self.expect(leader, WRITE, "+OK")?;
-        self.expect_diagnosis(leader, sick, sickness)?;
+        self.expect_diagnosis(leader, impaired, impairment)?;
         for force in ["", " FORCE"] {
             let reply = self.ask(
                 leader,
-                &format!("REPLICASET TRANSFER-LEADER {}{force}", peer_address(sick)),
+                &format!(
+                    "REPLICASET TRANSFER-LEADER {}{force}",
+                    peer_address(impaired)
+                ),
             )?;
             if !reply.contains("cannot lead") {
                 return Err(format!("a transfer to the sick node gave {reply}"));
@@ -110,7 +121,7 @@ impl World {
         // The former leader restarts at once, so a healthy majority exists.
         self.crash(leader, false);
         self.nodes[leader].start_ns = self.network.now_ns();
-        let successor = self.await_successor(sick, 2 * FAILOVER_NS_MAX)?;
+        let successor = self.await_successor(impaired, 2 * FAILOVER_NS_MAX)?;
         self.check_expiry(successor, "probe:")
     }
 
@@ -132,14 +143,14 @@ impl World {
         }
     }
 
-    fn force_transfer(&mut self, sick: usize) -> Result<(), String> {
-        self.infect(sick, Sickness::StuckCore);
-        let asked = (sick + 1) % 3;
-        let target = (sick + 2) % 3;
+    fn force_transfer(&mut self, impaired: usize) -> Result<(), String> {
+        self.impair(impaired, Impairment::StuckCore);
+        let asked = (impaired + 1) % 3;
+        let target = (impaired + 2) % 3;
         let id = self.statuses().nth(target).unwrap_or_default().id;
         let reply = self.ask(asked, &format!("REPLICASET TRANSFER-LEADER {id} FORCE"))?;
         let successor = self
-            .await_successor(sick, SUPERVISION_STALL_NS / 2)
+            .await_successor(impaired, SUPERVISION_STALL_NS / 2)
             .map_err(|why| format!("{why} after {reply}"))?;
         if successor == target && reply.contains(&id.to_string()) {
             Ok(())
@@ -178,19 +189,19 @@ impl World {
         self.expect(successor, "HLEN probe:hash", ":1")
     }
 
-    fn infect(&mut self, node: usize, sickness: Sickness) {
+    fn impair(&mut self, node: usize, impairment: Impairment) {
         let process = self.nodes[node].process.as_mut().expect("the node runs");
         let core = self.rng.below(process.cores().count() as u64) as usize;
-        match sickness {
-            Sickness::StalledDisk => process.set_pause(Some(Pause::Disk)),
-            Sickness::StuckCore => process.set_pause(Some(Pause::Core(core))),
-            Sickness::ClockAhead => self.set_clock_error(node, HOUR_MS),
-            Sickness::ClockBehind => self.set_clock_error(node, -HOUR_MS),
+        match impairment {
+            Impairment::StalledDisk => process.set_pause(Some(Pause::Disk)),
+            Impairment::StuckCore => process.set_pause(Some(Pause::Core(core))),
+            Impairment::ClockAhead => self.set_clock_error(node, HOUR_MS),
+            Impairment::ClockBehind => self.set_clock_error(node, -HOUR_MS),
         }
     }
 
-    /// Waits until a node other than `sick` acknowledges a write.
-    fn await_successor(&mut self, sick: usize, limit_ns: u64) -> Result<usize, String> {
+    /// Waits until a node other than `impaired` acknowledges a write.
+    fn await_successor(&mut self, impaired: usize, limit_ns: u64) -> Result<usize, String> {
         let deadline_ns = self.network.now_ns() + limit_ns;
         let serving = |world: &World| {
             let is_serving = |&node: &usize| {
@@ -201,7 +212,7 @@ impl World {
             };
             world
                 .leader()
-                .filter(|&node| node != sick)
+                .filter(|&node| node != impaired)
                 .filter(is_serving)
         };
         self.wait_until("a successor", limit_ns, |world| serving(world).is_some())?;
@@ -218,18 +229,18 @@ impl World {
     fn expect_diagnosis(
         &mut self,
         observer: usize,
-        sick: usize,
-        sickness: Sickness,
+        impaired: usize,
+        impairment: Impairment,
     ) -> Result<(), String> {
-        let id = self.statuses().nth(sick).unwrap_or_default().id;
-        let problem = match sickness {
-            Sickness::StalledDisk => Problem::DiskStalled,
-            Sickness::StuckCore => Problem::CoreStalled,
-            Sickness::ClockAhead | Sickness::ClockBehind => Problem::WrongClock,
+        let id = self.statuses().nth(impaired).unwrap_or_default().id;
+        let problem = match impairment {
+            Impairment::StalledDisk => Problem::DiskStalled,
+            Impairment::StuckCore => Problem::CoreStalled,
+            Impairment::ClockAhead | Impairment::ClockBehind => Problem::WrongClock,
         };
         self.wait_until(&format!("{problem:?}"), FAILOVER_NS_MAX, |world| {
             world.diagnosis(observer).problems.get(&id) == Some(&problem)
-                && world.diagnosis(sick).not_ready.is_some()
+                && world.diagnosis(impaired).not_ready.is_some()
         })
     }
 

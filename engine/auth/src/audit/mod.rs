@@ -34,7 +34,7 @@ pub const FILE_BYTES_MAX: u64 = 64 << 20;
 const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// The number of rotated files to retain.
-const FILES_KEPT: u32 = 8;
+const FILES_RETAINED: u32 = 8;
 
 /// One completed or attempted action.
 #[derive(Debug, Serialize)]
@@ -259,7 +259,7 @@ impl Writer {
             }
             PathBuf::from(name)
         };
-        for number in (0..FILES_KEPT)
+        for number in (0..FILES_RETAINED)
             .rev()
             .filter(|number| name(*number).exists())
         {

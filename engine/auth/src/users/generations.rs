@@ -53,8 +53,9 @@ impl Users {
             .collect();
         if unused.len() > UNUSED_NAMES_MAX {
             let excess = unused.len() - UNUSED_NAMES_MAX;
-            let oldest_kept = *unused.select_nth_unstable(excess).1;
-            generations.retain(|name, generation| *generation >= oldest_kept || !is_unused(name));
+            let oldest_retained = *unused.select_nth_unstable(excess).1;
+            generations
+                .retain(|name, generation| *generation >= oldest_retained || !is_unused(name));
         }
     }
 }

@@ -224,14 +224,14 @@ mod tests {
             from: Lsn(17),
             known: Lsn(41),
         };
-        let refusal = RecoveryError::lost(
+        let rejection = RecoveryError::lost(
             Path::new("/data"),
             PathBuf::from("/data/log/x.log"),
             8192,
             "the checksum does not hold",
             loss,
         );
-        let text = refusal.to_string();
+        let text = rejection.to_string();
         for words in [
             "/data/log/x.log is damaged at byte 8192",
             "Entries 17 to 41 of generation 2 core 1",

@@ -162,9 +162,9 @@ impl Inventory {
             }
             match read_manifest(ctx, directory, self.node, id, &files).await {
                 Ok(manifest) => self.snapshots.push(manifest),
-                Err(refusal @ RecoveryError::Damaged(_)) => {
-                    tracing::warn!("snapshot {id} cannot be used: {}", refusal.summary());
-                    self.unusable.get_or_insert(refusal);
+                Err(rejection @ RecoveryError::Damaged(_)) => {
+                    tracing::warn!("snapshot {id} cannot be used: {}", rejection.summary());
+                    self.unusable.get_or_insert(rejection);
                 }
                 Err(other) => return Err(other),
             }

@@ -142,8 +142,8 @@ impl Recovery {
             async move {
                 let server = start.server.clone();
                 start.recover().await.map_err(|failed| match failed {
-                    Failed::Here(refusal) => {
-                        server.recovery().refuse(refusal);
+                    Failed::Here(rejection) => {
+                        server.recovery().refuse(rejection);
                         Refused
                     }
                     Failed::There(refused) => refused,
@@ -171,8 +171,8 @@ enum Failed {
 }
 
 impl From<RecoveryError> for Failed {
-    fn from(refusal: RecoveryError) -> Failed {
-        Failed::Here(refusal)
+    fn from(rejection: RecoveryError) -> Failed {
+        Failed::Here(rejection)
     }
 }
 

@@ -7,8 +7,8 @@
 //! [`Reads::take`] cancels a read at any earlier stage. A failed read stays incomplete until its
 //! entry is released.
 //!
-//! The log does not know who waits. It only tells the event loop when
-//! [a retry is due](Reads::take_retry), and every waiter then prefetches its entries again.
+//! The log does not know who waits. It only reports when [a retry is due](Reads::take_retry), and
+//! every waiter then prefetches its entries again.
 
 use shards::cold::{Reader, SpillId};
 use std::collections::{BTreeMap, VecDeque};

@@ -36,7 +36,7 @@ const WRITE_AGE_NS: u64 = 10_000_000;
 const GATHER_NS: u64 = 2_000_000;
 
 /// The largest write buffer kept for reuse.
-const BUFFER_BYTES_KEPT: usize = 512 * 1024;
+const BUFFER_BYTES_RETAINED: usize = 512 * 1024;
 
 /// The delay after the last frame before a marker frame records that it is durable.
 const MARK_AFTER_NS: u64 = 100_000_000;
@@ -623,7 +623,7 @@ impl Writer {
                 .is_err_and(|failure| failure.step == "sync");
         match (outcome, in_flight) {
             (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
-                if buffer.capacity() <= BUFFER_BYTES_KEPT {
+                if buffer.capacity() <= BUFFER_BYTES_RETAINED {
                     self.buffer = Some(buffer);
                 }
                 self.note_written(frame, kernel, wal);

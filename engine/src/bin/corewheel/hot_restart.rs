@@ -284,7 +284,7 @@ pub(crate) fn end(
 }
 
 /// Starts the replacement server. The caller must start the gateway and then call
-/// [`Predecessor::dismiss`].
+/// [`Predecessor::release_predecessor`].
 pub(crate) fn start(
     mut config: ServerConfig,
     baseline: &SettingsBaseline,
@@ -405,7 +405,7 @@ impl Predecessor {
     }
 
     /// Lets the old process exit.
-    pub(crate) fn dismiss(self) {
+    pub(crate) fn release_predecessor(self) {
         let _ = RestartMessage::Serving {
             pid: std::process::id(),
         }

@@ -444,7 +444,7 @@ fn serve(
     };
     let listening = listening.flatten().unwrap_or_default();
     if let Some(predecessor) = predecessor {
-        predecessor.dismiss();
+        predecessor.release_predecessor();
     }
     print!("{}", gateway_process::banner(&server, &listening));
     sd_notify::notify_when_ready(server.shared.clone());

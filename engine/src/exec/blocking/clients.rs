@@ -73,7 +73,7 @@ pub(super) enum Action {
     ReleasePushes(ReplyHandle),
 }
 
-/// The context of the steps on a blocked client's home core.
+/// The context of the steps on the core of a blocked client's connection.
 pub(crate) struct Waits<'a> {
     pub(super) id: CoreId,
     pub(super) blocked: &'a mut Blocked,

@@ -24,7 +24,7 @@ pub(super) enum Retry {
     Finished,
     /// The waiter stays blocked.
     NoData,
-    /// The waiter's home core must get an offer.
+    /// The core of the waiter's connection must get an offer.
     Offer(Client),
     /// The waiter has disconnected.
     Gone(Client),
@@ -177,14 +177,14 @@ fn try_once(
 
 /// Replaces relative stream IDs such as `$` with their current values. Only valid for local keys.
 pub(crate) fn pin(shard: &Shard, request: &Request, now: u64) -> Request {
-    let words = streams::pinned(shard, request.db, request.args(), now);
+    let arguments = streams::pinned(shard, request.db, request.args(), now);
     Request {
         no_touch: request.no_touch,
         ..Request::of(
             request.command,
             request.db,
             request.proto,
-            words.iter().map(|word| &**word),
+            arguments.iter().map(|argument| &**argument),
         )
     }
 }

@@ -158,7 +158,7 @@ impl<K: Kernel> Core<K> {
             let args = request.args();
             let keys: Vec<usize> =
                 keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
-            let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
+            let mut arguments: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
             for response in responses {
                 let CoreResponse::Pinned(owner, pinned_args) = response else {
                     unreachable!("a Pin query returns pinned arguments")
@@ -167,14 +167,14 @@ impl<K: Kernel> Core<K> {
                     .iter()
                     .filter(|index| core.placement.core_of(Slot::of(args.get(**index))) == owner)
                 {
-                    words[index + keys.len()].clone_from(&pinned_args[index + keys.len()]);
+                    arguments[index + keys.len()].clone_from(&pinned_args[index + keys.len()]);
                 }
             }
             let pinned = Request::of(
                 request.command,
                 request.db,
                 request.proto,
-                words.iter().map(|word| &word[..]),
+                arguments.iter().map(|argument| &argument[..]),
             );
             core.unstall(id, Stalls::JOINT);
             core.begin_wait(

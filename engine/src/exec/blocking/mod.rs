@@ -1,29 +1,29 @@
 //! Blocking commands such as `BLPOP`.
 //!
 //! The command first runs normally. On a null reply the client blocks: its connection stalls and
-//! its reply slot stays reserved. The *home core* (`conn_core`) is the one that owns the
-//! connection.
+//! its reply slot stays reserved. The *connection's core* (`conn_core`) is the one that owns the
+//! client's socket.
 //!
 //! - **Keys on one core.** That core stores the request (see [`waitlist`]), owns the timeout, and
 //!   reruns the request when a key changes, before any other command. It ends the wait with exactly
-//!   one response to the home core. It also decides `CLIENT UNBLOCK` and disconnects, so either the
-//!   client was already served or nothing more is popped for it.
-//! - **Keys on several cores.** The home core coordinates (see [`clients`]). When a key changes,
-//!   its owner sends an *offer* and suspends that key's queue. The home core retries the request as
-//!   a cross-shard operation, and declines the offer if it finds no data. Only the home core pops
-//!   for the client, so pops cannot race. It registers the client before the first attempt, and
-//!   mesh queues are FIFO, so no change is missed. Offers received during an attempt cause one more
-//!   attempt.
+//!   one response to the connection's core. It also decides `CLIENT UNBLOCK` and disconnects, so
+//!   either the client was already served or nothing more is popped for it.
+//! - **Keys on several cores.** The connection's core coordinates (see [`clients`]). When a key
+//!   changes, its owner sends an *offer* and suspends that key's queue. The connection's core
+//!   retries the request as a cross-shard operation, and declines the offer if it finds no data.
+//!   Only the connection's core pops for the client, so pops cannot race. It registers the client
+//!   before the first attempt, and mesh queues are FIFO, so no change is missed. Offers received
+//!   during an attempt cause one more attempt.
 //!
 //! In the first case no command can run between a push and the blocked pop. In the second, a plain
 //! `LPOP` can take the offered element, and the client stays blocked. New blocking commands queue
-//! behind the offer, and do not time out before their turn.
+//! behind the offer, and do not time out before their first attempt.
 //!
 //! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
 //!
-//! [`clients`], [`keys`] and [`stores`] decide what happens next. [`lifecycle`] (on the home core)
-//! and [`serve`] (on the owner) carry that out, since a reply or a local message can re-enter the
-//! event loop.
+//! [`clients`], [`keys`] and [`stores`] decide what happens next. [`lifecycle`] (on the
+//! connection's core) and [`serve`] (on the owner) carry that out, since a reply or a local message
+//! can re-enter the event loop.
 
 mod clients;
 mod keys;
@@ -144,9 +144,9 @@ pub enum WaitStep {
     Pass(ReplyHandle),
     /// To a key owner: deregisters the client. An owner of all the keys sends the final reply.
     Leave(ReplyHandle, UnblockReason),
-    /// To the client's home core: one of its keys has changed.
+    /// To the connection's core: one of its keys has changed.
     Offer(ReplyHandle),
-    /// To the client's home core, as a push: the reply is on its way, and later pushes must follow
+    /// To the connection's core, as a push: the reply is on its way, and later pushes must follow
     /// it.
     Served(ReplyHandle),
     /// To the owner of all the keys, as a push: sets or clears the error that the client gets

@@ -92,7 +92,7 @@ impl<K: Kernel> Core<K> {
             (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply)),
         }
         if let Some(mut sample) = sample {
-            // The home core adds the client to the slow log entry.
+            // The connection's core adds the client to the slow log entry.
             sample.is_syncing = until > Lsn(0);
             self.send_message(
                 conn_core,

@@ -1,7 +1,7 @@
 //! The sockets of clients that are blocked on other cores' keys.
 //!
-//! Only the home core sees a disconnect. Until it reports that, the key's owner could pop an
-//! element for the client and lose it, even one pushed after the disconnect. The owner therefore
+//! Only the connection's core sees a disconnect. Until it reports that, the key's owner could pop
+//! an element for the client and lose it, even one pushed after the disconnect. The owner therefore
 //! checks the socket before popping.
 
 use super::waitlist::Client;
@@ -18,8 +18,8 @@ const VACANT: u64 = 1 << 31;
 /// any.
 type Table = [OnceLock<Box<[AtomicU64]>>; 32];
 
-/// A slot per connection, holding its generation and descriptor. Only the home core writes it, and
-/// vacates it before closing.
+/// A slot per connection, holding its generation and descriptor. Only the connection's core writes
+/// it, and vacates it before closing.
 #[derive(Debug)]
 pub(crate) struct Sockets(Box<[Table]>);
 

@@ -2,7 +2,7 @@
 //!
 //! A changed key becomes ready, and its waiters are retried in arrival order until no data is left.
 //! If all of a client's keys are local, a retry reruns its command. Otherwise it is an offer to the
-//! client's home core, which suspends the queue until answered.
+//! connection's core, which suspends the queue until answered.
 //!
 //! This module touches no shard or connection; [`super`] does. Its size is bounded because a
 //! connection blocks on one request at a time.
@@ -49,7 +49,7 @@ pub(crate) struct Waiter {
 pub(crate) enum WaitScope {
     /// All: this request is run again. With its first key's hash and slot.
     Whole(Request, u32, Slot),
-    /// Some: its home core makes the attempt.
+    /// Some: the connection's core makes the attempt.
     Part,
 }
 
@@ -324,7 +324,7 @@ impl Waitlist {
         }
     }
 
-    /// Records an offer to the client's home core and suspends the queue.
+    /// Records an offer to the connection's core and suspends the queue.
     pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| {
             queue.next_waiter = number + 1;
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_one_turn_for_every_change_in_the_order_of_coming() {
+    fn each_waiter_is_tried_once_per_change_in_arrival_order() {
         let mut list = Waitlist::default();
         list.join(waiter(1, &["a", "b"], Kind::List, None));
         list.join(waiter(2, &["a"], Kind::SortedSet, None));
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_leaves_leaves_nothing_behind() {
+    fn a_departing_waiter_leaves_no_state() {
         let mut list = Waitlist::default();
         for number in 0..100 {
             list.join(waiter(
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_gone_is_a_matter_for_those_who_mind() {
+    fn a_deleted_key_wakes_only_waiters_that_need_it() {
         let mut list = Waitlist::default();
         list.join(waiter(1, &["a"], Kind::List, None));
         list.join(waiter(2, &["a"], Kind::Hash, None));

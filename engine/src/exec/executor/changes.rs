@@ -130,8 +130,8 @@ impl Executor {
         }
     }
 
-    /// See [`Executor::report_removals`]. `is_settled` is false if an executed command has yet to be
-    /// propagated.
+    /// See [`Executor::report_removals`]. `is_settled` is false if an executed command has yet to
+    /// be propagated.
     fn propagate_removals(&mut self, now: u64, is_settled: bool) {
         let mut victims: Vec<DbKey> = Vec::new();
         let mut expired: Vec<DbKey> = Vec::new();

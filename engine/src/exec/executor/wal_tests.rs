@@ -63,12 +63,12 @@ fn run(executor: &mut Executor, db: u16, line: &str, now: u64) -> Lsn {
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
     let mut out = Vec::new();
-    for word in split_words(line.as_bytes()).expect("balanced quotes") {
+    for argument in split_words(line.as_bytes()).expect("balanced quotes") {
         spans.push(Span {
             start: bytes.len() as u32,
-            len: word.len() as u32,
+            len: argument.len() as u32,
         });
-        bytes.extend_from_slice(&word);
+        bytes.extend_from_slice(&argument);
     }
     let args = Args::new(&bytes, &spans);
     let Resolved::Command(command) = resolve(args) else {
@@ -112,7 +112,7 @@ fn take_logged(journal: &mut WalBuffer) -> Vec<String> {
         for entry in entries(&payload.bytes, &header(&payload)) {
             let (lsn, entry) = entry.expect("a valid entry");
             let body = match entry.body {
-                Body::Command(words) => words
+                Body::Command(arguments) => arguments
                     .iter()
                     .map(String::from_utf8_lossy)
                     .collect::<Vec<_>>()

@@ -14,7 +14,7 @@ use shards::stores::ServiceCommand;
 use wire::put_request;
 
 /// The largest buffer that is kept for the next `MGET` that spans shards.
-const SPLIT_BYTES_KEPT: usize = 16 * 1024;
+const SPLIT_BYTES_RETAINED: usize = 16 * 1024;
 
 /// Less output than this is sent after the other connections' requests have run, because sends cost
 /// less back to back. Fused requests are too quick for that to outweigh the copy.
@@ -235,7 +235,7 @@ impl Requests {
         let keys = &self.split_keys[parsed.first_key as usize..][..parsed.spans.len() - 1];
         let is_sent = core.try_one_hop(run.conn, std::slice::from_ref(&request), keys, false);
         self.split_request
-            .set(Some(request).filter(|request| request.bytes.capacity() <= SPLIT_BYTES_KEPT));
+            .set(Some(request).filter(|request| request.bytes.capacity() <= SPLIT_BYTES_RETAINED));
         if let Some(conn) = core.clients.get_mut(run.conn).filter(|_| is_sent) {
             conn.totals.commands += 1;
             conn.last_command = Some(command);
@@ -317,14 +317,14 @@ impl Requests {
                 rest.len() + partial.missing_bytes_min(rest.as_slice())
             });
             // Input received later in this iteration goes after the unexecuted input.
-            let more_came = !conn.input.is_empty();
+            let has_more_input = !conn.input.is_empty();
             if !rest.is_empty() {
                 rest.extend(conn.input.as_slice());
                 rest.came_ns = run.came_ns;
                 conn.input = rest;
             }
             if !conn.stalls.any() {
-                let waits = conn.input.is_empty() || (all_ran && run.incomplete && !more_came);
+                let waits = conn.input.is_empty() || (all_ran && run.incomplete && !has_more_input);
                 // Resume reading if more input is needed or the backlog has drained.
                 if conn.paused && (waits || conn.input.len() <= conn.input_bytes_piled_max()) {
                     conn.paused = false;

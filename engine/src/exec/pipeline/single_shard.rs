@@ -83,7 +83,7 @@ impl<'a> Cursor<'a, '_> {
             .queue_reply(until, &output[from..], executor.journal.taken());
         output.truncate(from);
         self.commit_queue
-            .park_connection(&mut executor.journal, self.conn);
+            .queue_for_commit(&mut executor.journal, self.conn);
         until
     }
 

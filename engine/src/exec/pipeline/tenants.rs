@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_alone_has_the_turn_and_others_share_it() {
+    fn a_lone_tenant_gets_the_whole_iteration_and_several_share_it() {
         let mut tenants = Tenants::default();
         let noted =
             |tenants: &mut Tenants, db, count| (0..count).for_each(|_| tenants.note(Db(db)));

@@ -32,7 +32,7 @@ const SLICE_NS: u64 = 5_000_000;
 const SLICE_PULSES: u32 = 100;
 
 /// The largest request buffer kept between a script's commands.
-const REQUEST_BYTES_KEPT: usize = 64 * 1024;
+const REQUEST_BYTES_RETAINED: usize = 64 * 1024;
 
 /// Starts or resumes a request's script.
 pub(crate) fn run(server: &mut impl Server, progress: &mut Progress, request: &Request) -> Pause {
@@ -90,8 +90,8 @@ fn run_slice(
         Some(run) => run.resume(&mut host, reply),
         None => match vm.resolve(&host.worker().shared.scripts, request) {
             Ok((named, count)) => {
-                let words: Vec<&[u8]> = args.iter_from(3).collect();
-                let (keys, args) = words.split_at(count);
+                let arguments: Vec<&[u8]> = args.iter_from(3).collect();
+                let (keys, args) = arguments.split_at(count);
                 let call = Call {
                     keys,
                     args,
@@ -163,7 +163,7 @@ pub(super) struct ScriptHost<'a, S> {
 }
 
 impl<S: Server> Host for ScriptHost<'_, S> {
-    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
+    fn call(&mut self, arguments: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
         let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
         let db = self.scope.db.expect("a script is running");
         let mut request = self
@@ -173,7 +173,7 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             .request
             .take()
             .unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
-        request.fill(words);
+        request.fill(arguments);
         request.db = db;
         request.proto = proto;
         let from = reply.len();
@@ -228,18 +228,18 @@ impl<S: Server> Host for ScriptHost<'_, S> {
             );
         }
         scripts.request =
-            Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+            Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_RETAINED);
         answer
     }
 
-    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
+    fn permits(&mut self, arguments: &[&[u8]]) -> Option<bool> {
         let db = self.scope.db.expect("a script is running");
-        let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
+        let request = Request::of(0, db, Proto::Resp2, arguments.iter().copied());
         let Resolved::Command(command) = resolve(request.args()) else {
             return None;
         };
         let settings = &self.server.context().worker.executor.settings;
-        let resolve_db = |word: &[u8]| settings.resolve_db(word);
+        let resolve_db = |argument: &[u8]| settings.resolve_db(argument);
         Some(self.caller.is_none_or(|caller| {
             caller
                 .user
@@ -262,9 +262,9 @@ impl<S: Server> Host for ScriptHost<'_, S> {
         });
     }
 
-    fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {
+    fn has_wrong_arity(&mut self, arguments: &[&[u8]]) -> bool {
         matches!(
-            resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()),
+            resolve(Request::of(0, Db(0), Proto::Resp2, arguments.iter().copied()).args()),
             Resolved::WrongArity { .. }
         )
     }

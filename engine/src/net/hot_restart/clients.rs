@@ -14,15 +14,17 @@ use wire::Proto;
 impl<K: Kernel> Core<K> {
     /// Advances the new server's takeover on each periodic tick.
     pub(crate) fn poll_hot_restart(&mut self) {
-        if matches!(self.listeners.state(), AcceptState::Aside) && self.transfer.is_available() {
+        if matches!(self.listeners.state(), AcceptState::GatewayOnly)
+            && self.transfer.is_available()
+        {
             super::stores::adopt_stores(&mut context!(self));
         }
         match self.listeners.state() {
             AcceptState::Open => {}
-            AcceptState::Aside
+            AcceptState::GatewayOnly
                 if self.shared.succession.is_on_standby.load(Ordering::Acquire)
                     || !self.knows_users() => {}
-            AcceptState::Aside => {
+            AcceptState::GatewayOnly => {
                 self.listeners.set_state(AcceptState::Opened);
                 self.listeners.sync(&mut context!(self));
                 self.sessions()

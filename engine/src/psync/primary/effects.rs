@@ -386,7 +386,9 @@ impl Effects {
                 field: None,
             });
         } else if self.may_emit() {
-            shard.remake_deadlines(db, &shard.key(key), now, &mut |words| self.emit(db, words));
+            shard.remake_deadlines(db, &shard.key(key), now, &mut |arguments| {
+                self.emit(db, arguments)
+            });
         }
     }
 
@@ -515,7 +517,7 @@ impl Effects {
     }
 
     fn emit_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
-        shard.remake(db, key, now, &mut |words| self.emit(db, words));
+        shard.remake(db, key, now, &mut |arguments| self.emit(db, arguments));
     }
 
     fn emit_expiry(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
@@ -537,9 +539,9 @@ impl Effects {
         put_args(change.args, &mut self.chunk.bytes);
     }
 
-    fn emit(&mut self, db: Db, words: &[&[u8]]) {
+    fn emit(&mut self, db: Db, arguments: &[&[u8]]) {
         self.select(db);
-        put_array(words, &mut self.chunk.bytes);
+        put_array(arguments, &mut self.chunk.bytes);
     }
 
     fn select(&mut self, db: Db) {
@@ -605,7 +607,7 @@ impl Effects {
         }
         let fields = args
             .iter_from(2)
-            .skip_while(|word| !word.eq_ignore_ascii_case(b"FIELDS"))
+            .skip_while(|argument| !argument.eq_ignore_ascii_case(b"FIELDS"))
             .skip(2);
         self.deferred.extend(fields.map(|field| DeferredExpiry {
             db,
@@ -654,19 +656,22 @@ fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
 }
 
 /// Appends a command as a RESP array.
-pub(super) fn put_array(words: &[&[u8]], out: &mut Vec<u8>) {
-    put_head(b'*', words.len(), out);
-    words.iter().for_each(|word| put_bulk(word, out));
+pub(super) fn put_array(arguments: &[&[u8]], out: &mut Vec<u8>) {
+    put_head(b'*', arguments.len(), out);
+    arguments
+        .iter()
+        .for_each(|argument| put_bulk(argument, out));
 }
 
 fn put_args(args: Args<'_>, out: &mut Vec<u8>) {
     put_head(b'*', args.len(), out);
-    args.iter_from(0).for_each(|word| put_bulk(word, out));
+    args.iter_from(0)
+        .for_each(|argument| put_bulk(argument, out));
 }
 
-fn put_bulk(word: &[u8], out: &mut Vec<u8>) {
-    put_head(b'$', word.len(), out);
-    out.extend_from_slice(word);
+fn put_bulk(argument: &[u8], out: &mut Vec<u8>) {
+    put_head(b'$', argument.len(), out);
+    out.extend_from_slice(argument);
     out.extend_from_slice(b"\r\n");
 }
 

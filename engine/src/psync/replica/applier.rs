@@ -242,7 +242,8 @@ impl Applier {
     pub(super) fn make_durable(&mut self) -> Result<(), UpstreamError> {
         self.drain()?;
         if let Answer::Error(why) = self.peer.call(&[b"WAITAOF", b"1", b"0", b"0"])? {
-            // A log that has just begun has no moment from which on anything is safe.
+            // A log that has just begun has no time after which its entries are known to be
+            // durable.
             tracing::debug!("cannot sync replicated data to disk: {why}");
         }
         Ok(())

@@ -83,7 +83,7 @@ impl Link {
             pause = Duration::ZERO;
             let followed = self.follow(&config);
             let was_up = self.server.control().is_up();
-            self.server.control().disengage();
+            self.server.control().deactivate();
             self.server.control().update_report(|report| {
                 report.down_ms = if was_up { now_ms() } else { report.down_ms };
                 report.stage = Stage::Waiting;
@@ -221,7 +221,7 @@ impl Link {
         self.save_state(config, self.server.control().is_half())?;
         self.saved_config = Some(config.number);
         drop(applier);
-        self.server.control().disengage();
+        self.server.control().deactivate();
         Ok(())
     }
 
@@ -241,7 +241,7 @@ impl Link {
         let socket = self
             .server
             .control()
-            .engage(config.number)
+            .activate(config.number)
             .map_err(UpstreamError::step("cannot create a socket pair"))?;
         Ok(socket.map(Applier::new))
     }

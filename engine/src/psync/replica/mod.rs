@@ -118,7 +118,7 @@ struct LinkState {
     /// A promotion has stopped the link, regardless of the settings.
     is_released: bool,
     /// The thread may change data.
-    is_engaged: bool,
+    is_activated: bool,
     /// `Some` once the link thread exists, with the directory of its state file, if any.
     state_dir: Option<Option<PathBuf>>,
     number: u64,
@@ -270,7 +270,7 @@ impl ReplicaControl {
 
     fn stop_link(&self) -> Result<(), String> {
         let mut state = self.lock();
-        while state.is_engaged {
+        while state.is_activated {
             state = self
                 .changed
                 .wait(state)
@@ -282,7 +282,7 @@ impl ReplicaControl {
         let state_dir = state.state_dir.clone().flatten();
         let logs = state.config.as_ref().is_some_and(|config| config.logs);
         if self.is_half() {
-            let caller = state.engage().map_err(|error| error.to_string())?;
+            let caller = state.activate().map_err(|error| error.to_string())?;
             drop(state);
             let mut applier = applier::Applier::new(caller);
             // The deletion must be durable before the state file is removed, or partial data would
@@ -295,7 +295,7 @@ impl ReplicaControl {
                 self.remember(false);
             }
             // Disengage last, so that a concurrent promotion finds nothing left to delete.
-            self.disengage();
+            self.deactivate();
             emptied.map_err(|error| error.to_string())?;
         } else {
             drop(state);
@@ -371,19 +371,19 @@ impl ReplicaControl {
 
     /// Opens the socket through which the link may change data. `None` if the configuration is no
     /// longer current.
-    fn engage(&self, number: u64) -> std::io::Result<Option<UnixStream>> {
+    fn activate(&self, number: u64) -> std::io::Result<Option<UnixStream>> {
         let mut state = self.lock();
         if state.is_current(number) {
-            state.engage().map(Some)
+            state.activate().map(Some)
         } else {
             Ok(None)
         }
     }
 
     /// Records that the link no longer changes data, and closes its connection.
-    fn disengage(&self) {
+    fn deactivate(&self) {
         let mut state = self.lock();
-        state.is_engaged = false;
+        state.is_activated = false;
         state.cut();
         drop(state);
         self.changed.notify_all();
@@ -423,10 +423,10 @@ impl LinkState {
             .is_some_and(|stream| stream.shutdown(Shutdown::Both).is_ok())
     }
 
-    fn engage(&mut self) -> std::io::Result<UnixStream> {
+    fn activate(&mut self) -> std::io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
         self.caller = Some(theirs);
-        self.is_engaged = true;
+        self.is_activated = true;
         Ok(ours)
     }
 }
@@ -455,8 +455,8 @@ mod tests {
         let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let first = following.next(Duration::ZERO);
-        assert!(following.engage(first.number).expect("sockets").is_some());
-        following.disengage();
+        assert!(following.activate(first.number).expect("sockets").is_some());
+        following.deactivate();
         following.apply(
             &Settings {
                 replica_timeout_s: 7,
@@ -469,14 +469,19 @@ mod tests {
             "the primary is unchanged"
         );
         following.apply(&settings(Some(2)), 1);
-        assert!(following.engage(first.number).expect("sockets").is_none());
+        assert!(following.activate(first.number).expect("sockets").is_none());
         let second = following.next(Duration::ZERO);
         assert_eq!(second.origin.port, 2);
         following.lock().is_released = true;
-        assert!(following.engage(second.number).expect("sockets").is_none());
+        assert!(
+            following
+                .activate(second.number)
+                .expect("sockets")
+                .is_none()
+        );
         following.resume();
         let third = following.next(Duration::ZERO);
-        assert!(following.engage(third.number).expect("sockets").is_some());
+        assert!(following.activate(third.number).expect("sockets").is_some());
         assert_eq!(
             (third.origin, third.primary_epoch),
             (second.origin, second.primary_epoch),

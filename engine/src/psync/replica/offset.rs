@@ -28,8 +28,8 @@ pub(super) enum SyncStart {
 impl SyncStart {
     /// Parses the reply to a `PSYNC` for `position`. The error is the reply's text.
     pub(super) fn of(answer: &str, position: Option<&StreamPosition>) -> Result<SyncStart, String> {
-        let words: Vec<&str> = answer.split(' ').collect();
-        match (&words[..], position) {
+        let arguments: Vec<&str> = answer.split(' ').collect();
+        match (&arguments[..], position) {
             (["+CONTINUE"], Some(position)) => Ok(SyncStart::Partial(position.clone())),
             (["+CONTINUE", id], Some(position)) => Ok(SyncStart::Partial(StreamPosition {
                 id: (*id).to_owned(),

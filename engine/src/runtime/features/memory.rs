@@ -104,9 +104,9 @@ impl<K: Kernel> Core<K> {
             self.executor.ensure_capacity(now);
             self.run_key_hooks();
         }
-        while let Some(debtor) = self.executor.shard.take_new_debtor() {
+        while let Some(evicting_core) = self.executor.shard.take_new_debtor() {
             self.mesh.send(
-                CoreId(debtor as u16),
+                CoreId(evicting_core as u16),
                 Channel::REQUESTS,
                 CoreMessage::ReclaimMemory,
             );
@@ -125,10 +125,10 @@ impl<K: Kernel> Core<K> {
             self.executor.report_removals(now);
             self.run_key_hooks();
         }
-        for debtor in self.shared.headroom.take_new_debtors() {
-            if debtor != usize::from(self.id.0) {
+        for evicting_core in self.shared.headroom.take_new_debtors() {
+            if evicting_core != usize::from(self.id.0) {
                 self.mesh.send(
-                    CoreId(debtor as u16),
+                    CoreId(evicting_core as u16),
                     Channel::REQUESTS,
                     CoreMessage::ReclaimMemory,
                 );

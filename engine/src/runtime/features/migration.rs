@@ -206,7 +206,7 @@ impl<K: Kernel> Core<K> {
             |watched: &&Watched| self.placement.core_of(Slot::of(&watched.key.1)) == self.id;
         let mine: Vec<Watched> = watched.iter().filter(is_mine).cloned().collect();
         let mut stayed = Vec::new();
-        let mut refusal = None;
+        let mut rejection = None;
         let mut until = Lsn(0);
         for watched in &mine {
             // Make the previous deletions visible to the watch check.
@@ -229,14 +229,14 @@ impl<K: Kernel> Core<K> {
                 });
                 until = until.max(executor.take_depends());
                 if let Some(why) = reply.strip_prefix(b"-") {
-                    refusal = Some(text_of(why));
+                    rejection = Some(text_of(why));
                 }
             }
         }
         self.run_key_hooks();
         self.release_watches(&mine);
         self.executor.depends = until;
-        refusal.map_or(CoreResponse::NotRemoved(stayed), CoreResponse::Failed)
+        rejection.map_or(CoreResponse::NotRemoved(stayed), CoreResponse::Failed)
     }
 }
 

@@ -15,7 +15,7 @@ use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys};
 use shards::{Eviction, PartitionId, Slot};
 
-/// Each evicts up to 128 keys, so these make room for a chunk of the smallest records.
+/// Each evicts up to 128 keys, so these free memory for a chunk of the smallest records.
 const EVICTION_SLICES_MAX: usize = 64;
 
 impl<K: Kernel> Core<K> {

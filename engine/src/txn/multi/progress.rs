@@ -503,8 +503,8 @@ impl<K: Kernel> Core<K> {
             .expect("a transaction with all shards never restarts");
         undo.roll_back(&mut self.executor, transcript, removed, now);
         self.run_key_hooks();
-        // A script without declared keys ran here by chance. The owner of its first key may have
-        // all that it needs, which is much cheaper than taking every shard.
+        // A script without declared keys ran here only because its connection is here. The owner of
+        // its first key may have all that it needs, which is much cheaper than taking every shard.
         if let Some(owner) = scope.first_owner
             && owner != self.id
             && transaction.is_unplaced(self.placement)

@@ -210,7 +210,7 @@ impl Clients {
         multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<wire::Span>();
         let bytes = multi.queued_bytes;
         let adds_data = command.flags.has(Flags::DENYOOM);
-        let refusal = if !has_room
+        let rejection = if !has_room
             && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
         {
             // Reads and deletions are still queued when memory is full, but the queue itself takes
@@ -238,7 +238,7 @@ impl Clients {
         } else {
             (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             multi.is_aborted = true;
             multi.queued = Vec::new();
             multi.queued_bytes = 0;

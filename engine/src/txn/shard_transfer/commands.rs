@@ -92,11 +92,11 @@ impl<K: Kernel> Runner<'_, K> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
             // One shard's refusal must not come after another has been flushed.
-            let refusal = shards.iter_mut().find_map(|(_, each)| {
+            let rejection = shards.iter_mut().find_map(|(_, each)| {
                 each.shard()
                     .backlog_refusal(command, request.args(), request.db, now)
             });
-            if let Some(error) = refusal {
+            if let Some(error) = rejection {
                 self.executor.count_rejection(request.command, error);
                 return out.extend_from_slice(error);
             }

@@ -17,7 +17,7 @@ const KEYS: [&str; 3] = ["first", "second", "third"];
 /// What an operator does.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-pub enum Mishap {
+pub enum Incident {
     /// A copy of a running follower starts at another address.
     LiveCopy,
     /// The same, but the copy cannot reach the original.
@@ -54,39 +54,39 @@ pub enum Mishap {
 
 /// Runs one seed and adds to `report`. An error describes the violation.
 #[doc(hidden)]
-pub fn run_mishap(seed: u64, mishap: Mishap, report: &mut Report) -> Result<(), String> {
-    run_cluster(seed, &format!("{mishap:?}"), report, |cluster| {
+pub fn run_incident(seed: u64, incident: Incident, report: &mut Report) -> Result<(), String> {
+    run_cluster(seed, &format!("{incident:?}"), report, |cluster| {
         cluster.world.settings = cluster
             .world
             .settings
             .changed(&[("durability".into(), "batch".into())])
             .expect("a valid setting");
-        match mishap {
-            Mishap::LiveCopy | Mishap::IsolatedCopy | Mishap::CopyWithSameAddress => {
-                cluster.copy_running_member(mishap)
+        match incident {
+            Incident::LiveCopy | Incident::IsolatedCopy | Incident::CopyWithSameAddress => {
+                cluster.copy_running_member(incident)
             }
-            Mishap::StaleCopy { has_moved } => cluster.start_stale_copy(has_moved),
-            Mishap::UnseenRollback => cluster.roll_back_unseen(),
-            Mishap::OriginalReturns => cluster.return_original(),
-            Mishap::OriginalReturnsAtOnce => cluster.return_original_at_once(),
-            Mishap::CopiedGroup(group) => cluster.copy_group(group),
-            Mishap::RolledBackGroup(group) => cluster.roll_back_group(group),
-            Mishap::WipedFirstGroup { size, is_watched } => {
+            Incident::StaleCopy { has_moved } => cluster.start_stale_copy(has_moved),
+            Incident::UnseenRollback => cluster.roll_back_unseen(),
+            Incident::OriginalReturns => cluster.return_original(),
+            Incident::OriginalReturnsAtOnce => cluster.return_original_at_once(),
+            Incident::CopiedGroup(group) => cluster.copy_group(group),
+            Incident::RolledBackGroup(group) => cluster.roll_back_group(group),
+            Incident::WipedFirstGroup { size, is_watched } => {
                 cluster.wipe_first_group(size, is_watched)
             }
-            Mishap::NewAddresses => cluster.change_all_addresses(),
+            Incident::NewAddresses => cluster.change_all_addresses(),
         }
     })
 }
 
 /// Scenarios.
 impl Cluster {
-    fn copy_running_member(&mut self, mishap: Mishap) -> Result<(), String> {
+    fn copy_running_member(&mut self, incident: Incident) -> Result<(), String> {
         let [leader, original, lagging] = self.start_three()?;
         let copy = self.copy_node(original);
-        match mishap {
-            Mishap::IsolatedCopy => self.world.network.partition([(copy, original)].into()),
-            Mishap::CopyWithSameAddress => {
+        match incident {
+            Incident::IsolatedCopy => self.world.network.partition([(copy, original)].into()),
+            Incident::CopyWithSameAddress => {
                 self.world.nodes[copy].config.node.peer_address = peer_address(original)
             }
             _ => {}
@@ -97,7 +97,7 @@ impl Cluster {
         self.write(0, "new")?;
         self.power_off(&[leader, original]);
         self.power_on(&[lagging]);
-        self.check_refusals(&[lagging, copy], KEYS[0])?;
+        self.check_rejections(&[lagging, copy], KEYS[0])?;
         self.power_on(&[leader, original]);
         self.check_value(0, "new")
     }
@@ -118,7 +118,7 @@ impl Cluster {
             copy = original;
         }
         self.power_on(&[lagging, copy]);
-        self.check_refusals(&[lagging, copy], KEYS[0])?;
+        self.check_rejections(&[lagging, copy], KEYS[0])?;
         self.wait_for_problem(copy, "waits for the other members")?;
         self.power_on(&[leader]);
         self.check_value(0, "new")?;
@@ -171,7 +171,7 @@ impl Cluster {
         let before = self.map();
         let copy = self.copy_node(usize::from(group));
         self.power_on(&[copy]);
-        self.check_refusals(&[copy], KEYS[usize::from(group)])?;
+        self.check_rejections(&[copy], KEYS[usize::from(group)])?;
         self.wait_for_problem(copy, "is a copy of")?;
         if self.map() != before {
             return Err("the copy changed the map".into());
@@ -197,7 +197,7 @@ impl Cluster {
         self.power_on(&others);
         self.check_value(1 - group, "old")?;
         self.power_on(&members);
-        self.check_refusals(&members, KEYS[usize::from(group)])?;
+        self.check_rejections(&members, KEYS[usize::from(group)])?;
         self.wait_for_problem(members[0], "lacks committed writes")?;
         self.power_off(&members);
         self.replace(group, if group == 0 { "main" } else { "g1" })?;
@@ -225,7 +225,7 @@ impl Cluster {
         wiped
             .iter()
             .try_for_each(|&node| self.wait_for_problem(node, problem))?;
-        self.check_refusals(&wiped, KEYS[1])?;
+        self.check_rejections(&wiped, KEYS[1])?;
         self.power_off(&wiped);
         self.replace(0, "main")?;
         self.check_value(1, "old")
@@ -337,7 +337,7 @@ impl Cluster {
         self.verify(group)
     }
 
-    fn check_refusals(&mut self, nodes: &[usize], key: &str) -> Result<(), String> {
+    fn check_rejections(&mut self, nodes: &[usize], key: &str) -> Result<(), String> {
         let until_ns = self.now_ns() + ELECTION_NS;
         while self.now_ns() < until_ns {
             for &node in nodes {

@@ -11,7 +11,7 @@ mod scaling;
 pub(super) mod workload;
 
 #[doc(hidden)]
-pub use identity::{Mishap, run_mishap};
+pub use identity::{Incident, run_incident};
 pub use recovery::{run_clock_reset, run_replacement};
 pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};

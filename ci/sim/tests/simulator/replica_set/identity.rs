@@ -2,16 +2,16 @@
 
 use super::{FAILURES_MAX, number};
 use simulation::replica_set::Report;
-use simulation::replica_set::sharding::{Mishap, run_mishap};
+use simulation::replica_set::sharding::{Incident, run_incident};
 
 /// By default, each mishap runs with one seed of its own.
-fn check(mishaps: &[Mishap]) {
+fn check(mishaps: &[Incident]) {
     let first = number("COREWHEEL_SIM_SEED", 1);
     let count = number("COREWHEEL_SIM_SEEDS", 1)
         .div_ceil(10)
         .max(mishaps.len() as u64);
     let run = |seed| {
-        run_mishap(
+        run_incident(
             seed,
             mishaps[seed as usize % mishaps.len()],
             &mut Report::default(),
@@ -31,33 +31,33 @@ fn check(mishaps: &[Mishap]) {
 #[test]
 fn a_copy_of_a_running_member_is_refused() {
     check(&[
-        Mishap::LiveCopy,
-        Mishap::IsolatedCopy,
-        Mishap::CopyWithSameAddress,
+        Incident::LiveCopy,
+        Incident::IsolatedCopy,
+        Incident::CopyWithSameAddress,
     ]);
 }
 
 #[test]
 fn an_older_copy_votes_no_write_away() {
     check(&[
-        Mishap::StaleCopy { has_moved: true },
-        Mishap::StaleCopy { has_moved: false },
-        Mishap::UnseenRollback,
+        Incident::StaleCopy { has_moved: true },
+        Incident::StaleCopy { has_moved: false },
+        Incident::UnseenRollback,
     ]);
 }
 
 #[test]
 fn a_member_moves_and_its_old_disk_is_refused() {
-    check(&[Mishap::OriginalReturns, Mishap::OriginalReturnsAtOnce]);
+    check(&[Incident::OriginalReturns, Incident::OriginalReturnsAtOnce]);
 }
 
 #[test]
 fn a_copy_of_a_group_does_not_serve() {
     check(&[
-        Mishap::CopiedGroup(0),
-        Mishap::CopiedGroup(1),
-        Mishap::RolledBackGroup(0),
-        Mishap::RolledBackGroup(1),
+        Incident::CopiedGroup(0),
+        Incident::CopiedGroup(1),
+        Incident::RolledBackGroup(0),
+        Incident::RolledBackGroup(1),
     ]);
 }
 
@@ -66,14 +66,14 @@ fn a_copy_of_a_group_does_not_serve() {
 #[test]
 fn a_rollback_of_a_new_group_is_recognized() {
     assert_eq!(
-        run_mishap(87, Mishap::RolledBackGroup(1), &mut Report::default()),
+        run_incident(87, Incident::RolledBackGroup(1), &mut Report::default()),
         Ok(())
     );
 }
 
 #[test]
 fn a_wiped_first_group_waits_to_be_replaced() {
-    check(&[1, 3].map(|size| Mishap::WipedFirstGroup {
+    check(&[1, 3].map(|size| Incident::WipedFirstGroup {
         size,
         is_watched: true,
     }));
@@ -81,7 +81,7 @@ fn a_wiped_first_group_waits_to_be_replaced() {
 
 #[test]
 fn a_second_cluster_stops_when_the_first_reaches_it() {
-    check(&[1, 3].map(|size| Mishap::WipedFirstGroup {
+    check(&[1, 3].map(|size| Incident::WipedFirstGroup {
         size,
         is_watched: false,
     }));
@@ -89,5 +89,5 @@ fn a_second_cluster_stops_when_the_first_reaches_it() {
 
 #[test]
 fn groups_survive_new_addresses() {
-    check(&[Mishap::NewAddresses]);
+    check(&[Incident::NewAddresses]);
 }

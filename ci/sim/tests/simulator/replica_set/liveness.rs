@@ -2,7 +2,7 @@
 
 use super::{FAILURES_MAX, number};
 use simulation::replica_set::Report;
-use simulation::replica_set::liveness::Sickness::{
+use simulation::replica_set::liveness::Impairment::{
     ClockAhead, ClockBehind, StalledDisk, StuckCore,
 };
 use simulation::replica_set::liveness::{Case, run};
@@ -25,12 +25,12 @@ fn check(cases: &[Case]) {
 }
 
 #[test]
-fn a_sick_leader_gives_way_in_time() {
+fn an_impaired_leader_steps_down_in_time() {
     check(&[StalledDisk, StuckCore, ClockAhead, ClockBehind].map(Case::Leader));
 }
 
 #[test]
-fn a_sick_follower_does_not_become_leader() {
+fn an_impaired_follower_does_not_become_leader() {
     check(&[StalledDisk, StuckCore, ClockAhead].map(Case::Follower));
 }
 

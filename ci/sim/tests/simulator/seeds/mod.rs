@@ -40,7 +40,7 @@ fn command(rng: &mut Rng, number: usize) -> Vec<String> {
             .collect()
     };
     let keys = |rng: &mut Rng| -> Vec<String> { (0..1 + rng.below(4)).map(|_| key(rng)).collect() };
-    let (name, words) = match rng.below(13) {
+    let (name, arguments) = match rng.below(13) {
         0 | 1 => ("GET", vec![key(rng)]),
         2 => ("SET", vec![key(rng), format!("v{number}")]),
         3 => ("APPEND", vec![key(rng), format!("+{number}")]),
@@ -54,14 +54,14 @@ fn command(rng: &mut Rng, number: usize) -> Vec<String> {
         _ if rng.one_in(2) => ("COPY", vec![key(rng), "k9".to_owned()]),
         _ => ("RENAME", vec![key(rng), key(rng)]),
     };
-    std::iter::once(name.to_owned()).chain(words).collect()
+    std::iter::once(name.to_owned()).chain(arguments).collect()
 }
 
 /// Commands that span all cores or the whole keyspace, mixed with narrower ones that reveal their
 /// order.
 fn wide_command(rng: &mut Rng, number: usize) -> Vec<String> {
     let all = || (0..KEYS).map(|number| format!("k{number}"));
-    let (name, words): (&str, Vec<String>) = match rng.below(16) {
+    let (name, arguments): (&str, Vec<String>) = match rng.below(16) {
         0..4 => (
             "MSET",
             all().flat_map(|key| [key, format!("v{number}")]).collect(),
@@ -78,7 +78,7 @@ fn wide_command(rng: &mut Rng, number: usize) -> Vec<String> {
         14 => ("RENAME", vec![key(rng), key(rng)]),
         _ => ("SET", vec![key(rng), format!("v{number}")]),
     };
-    std::iter::once(name.to_owned()).chain(words).collect()
+    std::iter::once(name.to_owned()).chain(arguments).collect()
 }
 
 /// Transactions, scripts with and without declared keys, blocking pops, and plain commands.
@@ -117,19 +117,20 @@ const SCRIPT: &str = "local replies = {}
     return replies";
 
 /// Sends an operation, and returns the number of replies that precede its result.
-fn send(client: &mut Client, words: &[String]) -> usize {
-    match words[0].as_str() {
+fn send(client: &mut Client, arguments: &[String]) -> usize {
+    match arguments[0].as_str() {
         "MULTI" => {
             client.send("MULTI");
-            words[1..].iter().for_each(|line| client.send(line));
+            arguments[1..].iter().for_each(|line| client.send(line));
             client.send("EXEC");
-            words.len()
+            arguments.len()
         }
         name @ ("EVAL" | "EVAL UNDECLARED") => {
             // Any two-character argument that ends in a digit is treated as a key.
-            let is_key =
-                |word: &&str| word.len() == 2 && word.ends_with(|last: char| last.is_ascii_digit());
-            let keys: Vec<&str> = words[1..]
+            let is_key = |argument: &&str| {
+                argument.len() == 2 && argument.ends_with(|last: char| last.is_ascii_digit())
+            };
+            let keys: Vec<&str> = arguments[1..]
                 .iter()
                 .flat_map(|line| line.split(' '))
                 .filter(is_key)
@@ -142,14 +143,19 @@ fn send(client: &mut Client, words: &[String]) -> usize {
             let count = keys.len().to_string();
             let front = ["EVAL", SCRIPT, &count].into_iter().chain(keys);
             let parts: Vec<&[u8]> = front
-                .chain(words[1..].iter().map(String::as_str))
+                .chain(arguments[1..].iter().map(String::as_str))
                 .map(str::as_bytes)
                 .collect();
             client.send_words(&parts);
             0
         }
         _ => {
-            client.send_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+            client.send_words(
+                &arguments
+                    .iter()
+                    .map(|argument| argument.as_bytes())
+                    .collect::<Vec<_>>(),
+            );
             0
         }
     }
@@ -213,22 +219,23 @@ fn histories_are_linearizable(
                 step += 1;
                 client.pump();
                 if let Some(reply) = client.take_reply() {
-                    let (called, words, before) = in_flight.take().expect("a request is in flight");
+                    let (called, arguments, before) =
+                        in_flight.take().expect("a request is in flight");
                     if before > 0 {
-                        *in_flight = Some((called, words, before - 1));
+                        *in_flight = Some((called, arguments, before - 1));
                         continue;
                     }
                     history.push(Operation {
                         called,
                         returned: step,
                         db: *db,
-                        words,
+                        words: arguments,
                         reply: reply.to_string(),
                     });
                 } else if in_flight.is_none() && sent < OPERATIONS && rng.one_in(3) {
-                    let words = command(&mut rng, sent);
-                    let before = send(client, &words);
-                    *in_flight = Some((step, words, before));
+                    let arguments = command(&mut rng, sent);
+                    let before = send(client, &arguments);
+                    *in_flight = Some((step, arguments, before));
                     sent += 1;
                 }
             }
@@ -260,16 +267,19 @@ fn a_pipeline_sees_its_own_effects_in_order() {
         let mut model = simulation::history::State::new();
         let mut expected = Vec::new();
         for number in 0..300 {
-            let words = command(&mut rng, number);
-            let parts: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+            let arguments = command(&mut rng, number);
+            let parts: Vec<&[u8]> = arguments
+                .iter()
+                .map(|argument| argument.as_bytes())
+                .collect();
             client.send_words(&parts);
-            expected.push((apply(&mut model, 0, &words), words));
+            expected.push((apply(&mut model, 0, &arguments), arguments));
         }
-        for (position, (expected_reply, words)) in expected.iter().enumerate() {
+        for (position, (expected_reply, arguments)) in expected.iter().enumerate() {
             let got = world.reply(&mut client).to_string();
             assert_eq!(
                 &got, expected_reply,
-                "reply {position} to {words:?}; seed {seed}, {cores} cores"
+                "reply {position} to {arguments:?}; seed {seed}, {cores} cores"
             );
         }
     }

@@ -95,7 +95,7 @@ impl WalBuffer {
     /// Makes all transcripts of one transaction refuse writes if one does. Cores learn of a full
     /// disk at different times, and a script must not be refused on one shard after it has written
     /// to another.
-    pub fn share_refusal(mut transcripts: Vec<&mut WalBuffer>) {
+    pub fn share_write_error(mut transcripts: Vec<&mut WalBuffer>) {
         if let Some(is_replicated) = transcripts
             .iter()
             .find(|transcript| transcript.refuses)
@@ -205,8 +205,8 @@ impl WalBuffer {
                 nth < count,
             );
             match entry.body {
-                Body::Command(words) => {
-                    let args = words.spans(&mut spans);
+                Body::Command(arguments) => {
+                    let args = arguments.spans(&mut spans);
                     let Resolved::Command(number) = resolve(args) else {
                         unreachable!("only commands are logged")
                     };

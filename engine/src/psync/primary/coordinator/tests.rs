@@ -62,20 +62,20 @@ fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
 
 /// Returns a summary of the control messages, and replica 1's stream.
 fn drain(coordinator: &mut Coordinator) -> (String, String) {
-    let mut words = Vec::new();
+    let mut arguments = Vec::new();
     let mut stream = Vec::new();
     for core in 0..coordinator.core_count {
         while let Some(message) = coordinator.next(CoreId(core)) {
             match message {
-                PsyncMessage::Prepare(number) => words.push(format!("{core}:prepare{number}")),
-                PsyncMessage::Go { number, .. } => words.push(format!("{core}:go{number}")),
-                PsyncMessage::Cancel(number) => words.push(format!("{core}:cancel{number}")),
-                PsyncMessage::Off => words.push(format!("{core}:off")),
+                PsyncMessage::Prepare(number) => arguments.push(format!("{core}:prepare{number}")),
+                PsyncMessage::Go { number, .. } => arguments.push(format!("{core}:go{number}")),
+                PsyncMessage::Cancel(number) => arguments.push(format!("{core}:cancel{number}")),
+                PsyncMessage::Off => arguments.push(format!("{core}:off")),
                 PsyncMessage::Begin { conn, id, offset } => {
-                    words.push(format!("begin{}:{id}@{offset}", conn.index))
+                    arguments.push(format!("begin{}:{id}@{offset}", conn.index))
                 }
                 PsyncMessage::Continue { conn, chunks, .. } => {
-                    words.push(format!(
+                    arguments.push(format!(
                         "continue{}:{}",
                         conn.index,
                         String::from_utf8_lossy(&chunks.concat())
@@ -85,12 +85,12 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
                     stream.extend_from_slice(&bytes)
                 }
                 PsyncMessage::Stream { .. } => {}
-                PsyncMessage::Drop { conn, .. } => words.push(format!("drop{}", conn.index)),
+                PsyncMessage::Drop { conn, .. } => arguments.push(format!("drop{}", conn.index)),
                 PsyncMessage::Reached {
                     replicas,
                     is_enough,
                     ..
-                } => words.push(format!(
+                } => arguments.push(format!(
                     "{core}:reached{replicas}{}",
                     if is_enough { "!" } else { "" }
                 )),
@@ -102,7 +102,7 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
         .expect("text")
         .replace("*2\r\n$6\r\nSELECT\r\n$1\r\n", "@")
         .replace("\r\n", " ");
-    (words.join(" "), stream)
+    (arguments.join(" "), stream)
 }
 
 /// A coordinator with replica 1 online.
@@ -266,9 +266,9 @@ fn wait_completes_when_replicas_acknowledge_earlier_writes() {
     );
     coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), handle)]);
     coordinator.poll(MonotonicNs(1));
-    let (words, stream) = drain(&mut coordinator);
+    let (arguments, stream) = drain(&mut coordinator);
     assert_eq!(
-        words, "1:reached1!",
+        arguments, "1:reached1!",
         "an acknowledged offset is capped at the stream's end: {stream}"
     );
     coordinator.on_wait(CoreId(1), handle, 2);
@@ -277,10 +277,10 @@ fn wait_completes_when_replicas_acknowledge_earlier_writes() {
         coordinator.on_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), handle)]);
     }
     coordinator.poll(MonotonicNs(1));
-    let (words, stream) = drain(&mut coordinator);
+    let (arguments, stream) = drain(&mut coordinator);
     assert!(
-        words.is_empty() && stream.ends_with("GETACK $1 * "),
-        "{words} {stream}"
+        arguments.is_empty() && stream.ends_with("GETACK $1 * "),
+        "{arguments} {stream}"
     );
     coordinator.on_ack(replica(1), coordinator.status().offset);
     assert_eq!(drain(&mut coordinator).0, "1:reached1");
@@ -307,9 +307,9 @@ fn swapdb_aborts_a_full_sync_but_keeps_online_replicas() {
     drain(&mut coordinator);
     coordinator.on_pieces(CoreId(0), everywhere(1, true));
     coordinator.poll(MonotonicNs(1));
-    let (words, stream) = drain(&mut coordinator);
+    let (arguments, stream) = drain(&mut coordinator);
     assert_eq!(
-        (words.as_str(), stream.as_str()),
+        (arguments.as_str(), stream.as_str()),
         ("drop2 0:cancel2", "@0 ALL ")
     );
 }

@@ -59,12 +59,12 @@ fn run(executor: &mut Executor, db: u16, line: &str, after_ms: u64) {
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
     let mut out = Vec::new();
-    for word in split_words(line.as_bytes()).expect("balanced quotes") {
+    for argument in split_words(line.as_bytes()).expect("balanced quotes") {
         spans.push(Span {
             start: bytes.len() as u32,
-            len: word.len() as u32,
+            len: argument.len() as u32,
         });
-        bytes.extend_from_slice(&word);
+        bytes.extend_from_slice(&argument);
     }
     let args = Args::new(&bytes, &spans);
     let Resolved::Command(command) = resolve(args) else {
@@ -98,10 +98,10 @@ fn propagated(executor: &mut Executor) -> String {
         let bytes = String::from_utf8(chunk.bytes).expect("text");
         let mut lines = bytes.split("\r\n");
         while let Some(count) = lines.next().and_then(|head| head.strip_prefix('*')) {
-            let words: Vec<&str> = (0..count.parse().expect("a number"))
+            let arguments: Vec<&str> = (0..count.parse().expect("a number"))
                 .filter_map(|_| lines.nth(1))
                 .collect();
-            text += &(words.join(" ") + "; ");
+            text += &(arguments.join(" ") + "; ");
         }
     }
     text

@@ -381,7 +381,7 @@ impl<K: Kernel> Core<K> {
             return conn.output.extend_from_slice(bytes);
         }
         conn.queue_reply(until, bytes, taken);
-        self.park_connection(id);
+        self.queue_for_commit(id);
     }
 }
 

@@ -110,15 +110,15 @@ fn contents(world: &mut World, client: &mut Client) -> (Strings, Hashes) {
             );
             continue;
         }
-        let words: Vec<Vec<u8>> = world
+        let arguments: Vec<Vec<u8>> = world
             .ask(client, &format!("HGETALL {key}"))
             .parts()
             .iter()
-            .map(|word| word.text().into_bytes())
+            .map(|argument| argument.text().into_bytes())
             .collect();
         hashes.insert(
             (0, key.into_bytes()),
-            words
+            arguments
                 .chunks(2)
                 .map(|pair| (pair[0].clone(), pair[1].clone()))
                 .collect(),

@@ -121,8 +121,8 @@ fn similar_pipelined_requests_match_sequential_execution() {
         while lines.len() < 2000 {
             let form = FORMS[rng.below(FORMS.len() as u64) as usize];
             for _ in 0..=rng.below(8) {
-                let word = "7".repeat(1 + rng.below(12) as usize);
-                lines.push(form.replace('#', &word));
+                let argument = "7".repeat(1 + rng.below(12) as usize);
+                lines.push(form.replace('#', &argument));
             }
         }
         let mut together = World::new(Recipe::new(seed, cores));
