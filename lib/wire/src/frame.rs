@@ -93,8 +93,8 @@ pub enum Aggregate {
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the frame at offset `at`. It is always inlined, so that its dispatch on the type merges
-    /// with the caller's.
+    /// Reads the frame at offset `at`. It is always inlined, so that its dispatch on the type
+    /// merges with the caller's.
     #[inline(always)]
     pub fn read(bytes: &'a [u8], at: usize, limits: &Limits) -> Scanned<'a, Frame<'a>> {
         let (Header { kind, text }, next) = Header::read(bytes, at, limits)?;
