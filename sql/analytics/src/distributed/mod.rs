@@ -22,8 +22,8 @@ pub(crate) use self::worker::serve;
 use crate::error::Failure;
 
 /// Plans name functions by their position in a table, so all nodes of a query must have the same
-/// release.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// release. The suffix separates builds between releases whose stages or reports differ.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+2");
 
 /// What the distributed queries of a process share.
 #[derive(Default)]
