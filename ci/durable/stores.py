@@ -19,7 +19,7 @@ import urllib.request
 
 from judge.server import free_port
 
-MOTO = "moto[server]==5.2.5"
+MOTO = "moto[s3]==5.2.5 flask flask-cors"
 HOME = pathlib.Path(__file__).resolve().parents[2] / "target" / "s3-server"
 START_SECONDS_MAX = 60
 
@@ -129,7 +129,7 @@ def program():
             print(f"installing {MOTO} from PyPI into {os.path.relpath(HOME)}", flush=True)
             shutil.rmtree(HOME, ignore_errors=True)
             subprocess.run([sys.executable, "-m", "venv", str(HOME)], check=True)
-            subprocess.run([str(HOME / "bin" / "pip"), "install", "--quiet", MOTO], check=True)
+            subprocess.run([str(HOME / "bin" / "pip"), "install", "--quiet", *MOTO.split()], check=True)
             wanted.write_text(MOTO, encoding="ascii")
     return found
 
