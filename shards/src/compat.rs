@@ -3,6 +3,8 @@
 
 #![allow(missing_docs)]
 
+mod shard;
+
 pub mod log {
     pub use crate::wal::{
         Blocks, Body, Cores, Entries, Entry, FRAME_HEADER_BYTES, FRAME_VOUCHED_BYTES, FoundPart,
@@ -17,7 +19,8 @@ pub mod log {
 }
 
 pub mod retold {
-    pub use crate::propagation::{Propagation as Retold, key_of};
+    pub use crate::command::changes::key_of;
+    pub use crate::propagation::Propagation as Retold;
 }
 
 pub mod rights {
@@ -60,6 +63,11 @@ pub mod wire {
 /// Re-exported by [`crate::command`].
 pub(crate) mod in_command {
     pub use crate::command::{blocking as patience, errors as texts, hash_expire as fields};
+}
+
+/// Re-exported by [`crate::propagation`].
+pub(crate) mod in_propagation {
+    pub use crate::command::changes::key_of;
 }
 
 pub use crate::Prefaulter as Ground;

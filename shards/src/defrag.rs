@@ -13,11 +13,12 @@
 //! and hashes, never handles, so they are unaffected. Any command may run between two steps; an
 //! allocation that is missed as a result waits for the next cycle.
 
-use crate::expire::handle_of;
-use crate::key::{Key, PartitionId};
-use crate::shard::Shard;
-use crate::storage::heap::{Handle, Relocation};
-use crate::storage::record::{self, Record};
+use crate::collection::Larges;
+use crate::expire::Expirer;
+use crate::indexing::Indexing;
+use crate::key::{Key, KeySeed, PartitionId};
+use crate::keyspace::Keyspace;
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::value::{Large, LargeValue, with_large};
 use crate::wheel::BATCH;
 
@@ -46,7 +47,7 @@ impl DefragCounts {
 #[derive(Default)]
 pub(crate) struct Defrag {
     pass: Option<Box<Pass>>,
-    pub(crate) counts: DefragCounts,
+    counts: DefragCounts,
 }
 
 struct Pass {
@@ -75,151 +76,157 @@ enum Position {
     },
 }
 
-impl Shard {
-    /// Starts a defragmentation cycle, replacing the current one.
-    pub fn defrag_begin(&mut self) {
-        self.begin_pass(None);
+/// The parts of a shard that hold or refer to allocations.
+pub(crate) struct Context<'a> {
+    pub(crate) heap: &'a mut Heap,
+    pub(crate) dbs: &'a mut [Keyspace],
+    pub(crate) larges: &'a mut Larges,
+    pub(crate) expirer: &'a mut Expirer,
+    pub(crate) indexing: &'a mut Indexing,
+    pub(crate) key_seed: &'a KeySeed,
+}
+
+impl Defrag {
+    /// Starts a cycle, replacing the current one.
+    pub(crate) fn begin(&mut self, expirer: &mut Expirer) {
+        expirer.start_sweep();
+        self.pass = Some(Box::new(Pass {
+            relocation: Relocation::new(None),
+            position: Position::Sweep {
+                entries: 2 * expirer.wheel().len(),
+            },
+            is_last: false,
+        }));
     }
 
-    /// Abandons the current cycle.
-    pub fn defrag_abort(&mut self) {
-        self.defrag.pass = None;
+    pub(crate) fn abort(&mut self) {
+        self.pass = None;
+    }
+
+    pub(crate) fn counts(&self) -> DefragCounts {
+        self.counts
+    }
+
+    pub(crate) fn reset_counts(&mut self) {
+        self.counts = DefragCounts::default();
     }
 
     /// Visits about `budget` allocations, or fewer large ones. Returns whether the cycle has more
     /// work.
-    pub fn defrag_step(&mut self, budget: usize) -> bool {
+    pub(crate) fn step(&mut self, cx: &mut Context<'_>, budget: usize) -> bool {
         let mut work = 0;
-        while let Some(pass) = &mut self.defrag.pass {
+        while let Some(pass) = &mut self.pass {
             work += std::mem::take(&mut pass.relocation.work);
-            self.defrag.counts.hits += std::mem::take(&mut pass.relocation.hits);
-            self.defrag.counts.misses += std::mem::take(&mut pass.relocation.misses);
+            self.counts.hits += std::mem::take(&mut pass.relocation.hits);
+            self.counts.misses += std::mem::take(&mut pass.relocation.misses);
             if work >= budget {
                 return true;
             }
             work += 1;
-            let (position, is_last) = (pass.position, pass.is_last);
-            match (self.defrag_at(position), &mut self.defrag.pass) {
-                (Some(next), Some(pass)) => pass.position = next,
-                _ => match self.heap.trim() {
-                    Some(frontier) if !is_last => self.begin_pass(Some(frontier)),
-                    _ => self.defrag_abort(),
-                },
+            if let Some(next) =
+                relocate_at(cx, pass.position, &mut pass.relocation, &mut self.counts)
+            {
+                pass.position = next;
+                continue;
             }
+            self.pass = match cx.heap.trim() {
+                Some(frontier) if !pass.is_last => Some(Box::new(Pass {
+                    relocation: Relocation::new(Some(frontier)),
+                    position: Position::Wheel { cursor: 0 },
+                    is_last: true,
+                })),
+                _ => None,
+            };
         }
         false
     }
+}
 
-    /// The defragmentation counters.
-    pub fn defrag_counts(&self) -> DefragCounts {
-        self.defrag.counts
-    }
-
-    fn begin_pass(&mut self, frontier: Option<u32>) {
-        let position = if frontier.is_some() {
+/// Processes a few allocations. Returns the next position, or `None` at the end of the pass.
+fn relocate_at(
+    cx: &mut Context<'_>,
+    position: Position,
+    pass: &mut Relocation,
+    counts: &mut DefragCounts,
+) -> Option<Position> {
+    Some(match position {
+        Position::Sweep { entries } if entries == 0 || !cx.expirer.is_sweeping() => {
             Position::Wheel { cursor: 0 }
-        } else {
-            self.wheel.start_sweep();
+        }
+        Position::Sweep { entries } => {
+            pass.work += BATCH;
+            cx.expirer.sweep(cx.heap, BATCH);
             Position::Sweep {
-                entries: 2 * self.wheel.len(),
+                entries: entries.saturating_sub(BATCH),
             }
-        };
-        self.defrag.pass = Some(Box::new(Pass {
-            relocation: Relocation::new(frontier),
-            position,
-            is_last: frontier.is_some(),
-        }));
-    }
-
-    /// Processes a few allocations. Returns the next position, or `None` at the end of the pass.
-    fn defrag_at(&mut self, position: Position) -> Option<Position> {
-        let pass = &mut self.defrag.pass.as_mut()?.relocation;
-        Some(match position {
-            Position::Sweep { entries } if entries == 0 || !self.wheel.is_sweeping() => {
-                Position::Wheel { cursor: 0 }
-            }
-            Position::Sweep { entries } => {
-                pass.work += BATCH;
-                self.sweep(BATCH);
-                Position::Sweep {
-                    entries: entries.saturating_sub(BATCH),
-                }
-            }
-            Position::Wheel { cursor } => {
-                let next = self.wheel.update_at(cursor, |id| {
-                    let handle = handle_of(*id);
-                    if record::is_dead(self.heap.bytes(handle)) {
-                        return;
-                    }
-                    let key = Key::new(
-                        Record::trusted(self.heap.bytes(handle)).key(),
-                        &self.config.key_seed,
-                    );
-                    let (hash, partition) = (key.hash, key.partition());
-                    let moved = self.dbs.iter_mut().find_map(|keyspace| {
-                        let (place, _) = keyspace
-                            .table(partition)?
-                            .find(hash, |other| other == handle)?;
-                        self.heap.relocate(pass, handle, |_, new| {
-                            keyspace.replace(partition, place, new)
-                        })
-                    });
-                    *id = self.defrag.counts.count_key(moved).unwrap_or(handle).bits();
+        }
+        Position::Wheel { cursor } => {
+            let next = cx.expirer.relocate_armed(cx.heap, cursor, |heap, handle| {
+                let key = Key::new(heap.record(handle).key(), cx.key_seed);
+                let hash = key.hash;
+                let partition = key.partition();
+                let moved = cx.dbs.iter_mut().find_map(|keyspace| {
+                    let (place, _) = keyspace
+                        .table(partition)?
+                        .find(hash, |other| other == handle)?;
+                    heap.relocate(pass, handle, |_, new| {
+                        keyspace.relocate(partition, place, new)
+                    })
                 });
-                next.map_or(
-                    Position::Keys {
-                        db: 0,
-                        partition: 0,
-                        hash: 0,
-                    },
-                    |cursor| Position::Wheel { cursor },
-                )
-            }
+                counts.count_key(moved).unwrap_or(handle)
+            });
+            next.map_or(
+                Position::Keys {
+                    db: 0,
+                    partition: 0,
+                    hash: 0,
+                },
+                |cursor| Position::Wheel { cursor },
+            )
+        }
+        Position::Keys {
+            db,
+            partition,
+            hash,
+        } => {
+            let Some(keyspace) = cx.dbs.get_mut(db) else {
+                return Some(Position::Collections {
+                    index: 0,
+                    cursor: 0,
+                });
+            };
+            let Some(table) = keyspace.table_mut(PartitionId(partition)) else {
+                return Some(Position::Keys {
+                    db: db + 1,
+                    partition: 0,
+                    hash: 0,
+                });
+            };
+
+            let next = table.defrag(cx.heap, pass, hash, |heap, pass, handle| {
+                if heap.record(handle).is_armed() {
+                    pass.work += 1;
+                    return None;
+                }
+                counts.count_key(heap.relocate(pass, handle, |_, _| {}))
+            });
             Position::Keys {
                 db,
-                partition,
-                hash,
-            } => {
-                let Some(keyspace) = self.dbs.get_mut(db) else {
-                    return Some(Position::Collections {
-                        index: 0,
-                        cursor: 0,
-                    });
-                };
-                let Some(table) = keyspace.table_mut(PartitionId(partition)) else {
-                    return Some(Position::Keys {
-                        db: db + 1,
-                        partition: 0,
-                        hash: 0,
-                    });
-                };
-                let counts = &mut self.defrag.counts;
-                let next = table.defrag(&mut self.heap, pass, hash, |heap, pass, handle| {
-                    if Record::trusted(heap.bytes(handle)).is_armed() {
-                        pass.work += 1;
-                        return None;
-                    }
-                    counts.count_key(heap.relocate(pass, handle, |_, _| {}))
-                });
-                Position::Keys {
-                    db,
-                    partition: partition + u16::from(next.is_none()),
-                    hash: next.unwrap_or(0),
-                }
+                partition: partition + u16::from(next.is_none()),
+                hash: next.unwrap_or(0),
             }
-            Position::Collections { index, cursor } => {
-                let large = self.larges.slot_mut(index)?.as_mut();
-                if matches!(large, Some(Large::Hash(_))) {
-                    self.indexing.invalidate_addresses();
-                }
-                let next = large.and_then(
-                    |large| with_large!(large, large => large.defrag(&mut self.heap, pass, cursor)),
-                );
-                Position::Collections {
-                    index: index + usize::from(next.is_none()),
-                    cursor: next.unwrap_or(0),
-                }
+        }
+        Position::Collections { index, cursor } => {
+            let large = cx.larges.slot_mut(index)?.as_mut();
+            if matches!(large, Some(Large::Hash(_))) {
+                cx.indexing.invalidate_addresses();
             }
-        })
-    }
+            let next = large
+                .and_then(|large| with_large!(large, large => large.defrag(cx.heap, pass, cursor)));
+            Position::Collections {
+                index: index + usize::from(next.is_none()),
+                cursor: next.unwrap_or(0),
+            }
+        }
+    })
 }

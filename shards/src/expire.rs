@@ -1,4 +1,4 @@
-//! Key expiry: the timer wheel's entries, and the periodic tick.
+//! Active expiry: the timers of the records that have an expiry time.
 //!
 //! Every *armed* record has exactly one wheel entry, its handle, and entries cannot be cancelled.
 //! Extending a TTL therefore changes only the record, and the entry is rescheduled when it fires.
@@ -6,241 +6,105 @@
 //! or a sweep finds it. A sweep starts when dead slots exceed an eighth of the wheel's entries.
 //!
 //! A hash with field TTLs is armed for the earliest expiry time of the key or any field.
+//!
+//! The [`Expirer`] finds the records that are due. The shard removes them, in `shard/expiry.rs`.
 
 mod dead;
+mod reports;
 
-pub(crate) use dead::DeadSlots;
+pub use reports::ExpiredField;
+pub(crate) use reports::ExpiryReports;
 
-use crate::evict::Victims;
-use crate::key::{Db, Key, PartitionId};
-use crate::shard::Shard;
-use crate::storage::heap::Handle;
-use crate::storage::record::{self, Deadline, Record};
+use crate::key::{Db, Key, KeySeed, PartitionId};
+use crate::keyspace::Keyspace;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{self, Deadline};
 use crate::storage::table::Place;
-use crate::wheel::{BATCH, Batch};
+use crate::wheel::{BATCH, Batch, Wheel};
+use dead::DeadSlots;
 
-/// The number and size of dead slots that are tolerated without a sweep.
+/// A sweep starts when the number of dead slots exceeds this slack plus this fraction of the
+/// wheel's entries.
 const DEAD_COUNT_SLACK: usize = 4096;
+const DEAD_COUNT_DIVISOR: usize = 8;
+/// The same for their size, as a fraction of all records.
 const DEAD_BYTES_SLACK: usize = 1 << 20;
+const DEAD_BYTES_DIVISOR: usize = 16;
 
-/// The TTL of an expired key that is revived for a write, unless the write sets another.
-const REVIVED_MS: u64 = 1000;
-
-/// A hash field that has expired.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ExpiredField<'a> {
-    /// The database of its hash.
-    pub db: Db,
-    /// The key of its hash.
-    pub key: &'a [u8],
-    /// The field's name.
-    pub name: &'a [u8],
+/// A shard's timers, and what they have expired.
+pub(crate) struct Expirer {
+    wheel: Wheel,
+    /// Slots of deleted records whose handles are still in the wheel.
+    dead: DeadSlots,
+    /// Expired keys are hidden instead of removed, because a primary decides when they go.
+    keeps_expired: bool,
+    reports: ExpiryReports,
 }
 
-impl Shard {
-    /// Sets whether expired keys are hidden instead of removed, because a primary decides when to
-    /// delete or extend them. An expiry time in the past then removes nothing either.
-    pub fn keep_expired(&mut self, on: bool) {
-        self.keeps_expired = on;
+/// The outcome of firing one batch of timers.
+pub(crate) struct Fired {
+    /// The number of timers, including those that were only rescheduled or dropped.
+    pub(crate) timer_count: usize,
+    due: [Option<DueRecord>; BATCH],
+}
+
+/// A disarmed record in which the key or a field has expired.
+#[derive(Clone, Copy)]
+pub(crate) struct DueRecord {
+    pub(crate) handle: Handle,
+    pub(crate) partition: PartitionId,
+    hash: u32,
+}
+
+impl Expirer {
+    pub(crate) fn new() -> Expirer {
+        Expirer {
+            wheel: Wheel::new(),
+            dead: DeadSlots::default(),
+            keeps_expired: false,
+            reports: ExpiryReports::default(),
+        }
     }
 
-    /// See [`Shard::keep_expired`].
-    #[inline]
-    pub fn keeps_expired(&self) -> bool {
+    #[inline(always)]
+    pub(crate) fn keeps_expired(&self) -> bool {
         self.keeps_expired
     }
 
-    /// Keeps read commands from changing any value, as a follower requires. Implies
-    /// [`Shard::keep_expired`].
-    pub fn set_passive(&mut self, on: bool) {
-        (self.is_passive, self.keeps_expired) = (on, on);
+    pub(crate) fn set_keeps_expired(&mut self, keeps_expired: bool) {
+        self.keeps_expired = keeps_expired;
     }
 
-    /// Whether setting this expiry time deletes the key immediately.
-    pub(crate) fn ends_at_once(&self, deadline: Deadline, now: u64) -> bool {
-        deadline.0 <= now && !self.keeps_expired
+    /// For measuring and sampling.
+    #[inline(always)]
+    pub(crate) fn wheel(&self) -> &Wheel {
+        &self.wheel
     }
 
-    /// Briefly makes an expired but retained key visible again, because the primary is about to
-    /// modify it. Returns whether it had expired.
-    pub fn revive(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
-        let Some((_, handle)) = self.locate(db, key) else {
-            return false;
-        };
-        let record = self.raw_record(handle);
-        if !record.is_over(now) {
-            return false;
-        }
-        let last_field = record.field_ends().and_then(|ends| ends.last);
-        let [key_end, last_field] =
-            [record.deadline(), last_field].map(|end| end.filter(|end| end.0 <= now));
-        let extended = Some(Deadline(now + REVIVED_MS));
-        // A time at which neither the key nor any of its fields had expired.
-        let before =
-            self.changes_hash_at(db, key, key_end.map_or(now, |end| end.0.saturating_sub(1)));
-        let mut revived = key_end.is_some() && self.set_deadline(db, key, extended, before);
-        // A hash whose fields are all overdue needs one live field, or RENAME, COPY and PEXPIREAT
-        // would not find it.
-        if last_field.is_some()
-            && let Ok(Some(view)) = self.peek_view(db, key, crate::Kind::Hash, before)
-        {
-            let mut name = None;
-            view.visit_fields(&mut |field| {
-                if name.is_none() && field.deadline == last_field {
-                    name = Some(field.name.to_vec());
-                }
-            });
-            if let Some(name) = name
-                && let Ok(mut editor) = self.edit_fields(db, *key, before)
-            {
-                editor.set_deadline(&name, extended);
-                editor.close();
-                revived = true;
-            }
-        }
-        revived
+    /// The memory of dead slots, which counts as free.
+    #[inline(always)]
+    pub(crate) fn dead_bytes(&self) -> usize {
+        self.dead.bytes
     }
 
-    /// Like [`Shard::revive`], for those of `names` that are overdue fields of a hash. Returns
-    /// whether there were any.
-    pub fn revive_fields<'n>(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        names: impl Iterator<Item = &'n [u8]>,
-        now: u64,
-    ) -> bool {
-        if self.changes_hash_at(db, key, now) == now {
-            return false;
-        }
-        let Ok(mut editor) = self.edit_fields(db, *key, now) else {
-            return false;
-        };
-        let mut revived = false;
-        for name in names {
-            if editor.get(name).is_some_and(|field| field.is_over(now)) {
-                editor.set_deadline(name, Some(Deadline(now + REVIVED_MS)));
-                revived = true;
-            }
-        }
-        editor.close();
-        revived
+    #[cfg(test)]
+    pub(crate) fn dead_count(&self) -> usize {
+        self.dead.count
     }
 
-    /// Removes what has expired by `now` and continues deferred work, processing at most about
-    /// `budget` records. Returns the number still overdue.
-    pub fn tick(&mut self, now: u64, budget: usize) -> usize {
-        let mut left = budget;
-        if !self.keeps_expired {
-            left = self.expire_due(now, budget);
-        }
-        if left > 0 {
-            left = left.saturating_sub(self.free_pending_larges(left));
-            left = left.saturating_sub(self.free_pending_dbs(left));
-        }
-        if self.wheel.is_sweeping() {
-            self.sweep(left);
-        }
-        self.evict_in_background(now);
-        if self.keeps_expired {
-            0
-        } else {
-            self.wheel.due_len()
-        }
+    #[inline(always)]
+    pub(crate) fn reports(&self) -> &ExpiryReports {
+        &self.reports
     }
 
-    /// Removes every key and field of a partition that has expired by `now`, so that the clock may
-    /// go back afterwards. It scans the whole partition.
-    #[doc(hidden)]
-    pub fn expire_partition(&mut self, partition: PartitionId, now: u64) {
-        for db in (0..self.db_count()).map(Db) {
-            let mut due = Vec::new();
-            if let Some(table) = self.dbs[usize::from(db.0)].table(partition) {
-                table.visit(&mut |entry| {
-                    let record = self.raw_record(entry.handle);
-                    due.extend(
-                        record
-                            .first_expiry()
-                            .filter(|at| at.0 <= now)
-                            .map(|_| record.key().to_vec()),
-                    );
-                });
-            }
-            for key in due {
-                match self.locate(db, &self.key(&key)) {
-                    Some((place, handle)) if self.raw_record(handle).is_over(now) => {
-                        self.expire_at(db, partition, place, handle)
-                    }
-                    Some(found) => _ = self.expire_fields(db, partition, found, usize::MAX, now),
-                    None => {}
-                }
-            }
-        }
-        self.rewind_expiry();
+    #[inline(always)]
+    pub(crate) fn reports_mut(&mut self) -> &mut ExpiryReports {
+        &mut self.reports
     }
 
-    /// Lets [`Shard::tick`] continue from an earlier time than it has seen.
-    #[doc(hidden)]
-    pub fn rewind_expiry(&mut self) {
-        self.wheel.rewind();
-    }
-
-    /// Returns the remaining budget.
-    fn expire_due(&mut self, now: u64, budget: usize) -> usize {
-        self.wheel.advance(now);
-        if self.wheel.due_len() + self.wheel.opening_len() == 0 {
-            self.wheel.refresh_next_at();
-            return budget;
-        }
-        let mut left = budget;
-        let mut batch = Batch::EMPTY;
-        while left > 0 && self.wheel.take_due(&mut batch, left) {
-            left = left.saturating_sub(self.fire(&batch, left, now));
-        }
-        while left > 0 && self.wheel.take_opening(&mut batch, left) {
-            left -= batch.ids().len();
-            self.reschedule(&batch);
-        }
-        // Entries that were cascaded late may already be due.
-        while left > 0 && self.wheel.take_due(&mut batch, left) {
-            left = left.saturating_sub(self.fire(&batch, left, now));
-        }
-        self.wheel.refresh_next_at();
-        left
-    }
-
-    /// The earliest time at which [`Shard::tick`] has work; it may be early, but never late. In the
-    /// past if deferred work is pending.
-    pub fn next_deadline(&self) -> Option<Deadline> {
-        if self.has_deferred_work() {
-            Some(Deadline(0))
-        } else {
-            self.next_expiry().map(Deadline)
-        }
-    }
-
+    /// A lower bound on the expiry times that have yet to fire.
     #[inline]
-    fn has_deferred_work(&self) -> bool {
-        !self.pending_free.is_empty()
-            || self.larges.has_pending_free()
-            || self.wheel.is_sweeping()
-            || self.pace.is_behind()
-    }
-
-    /// A cheaper [`Shard::next_deadline`], in Unix milliseconds, which may be earlier still.
-    #[doc(hidden)]
-    #[inline]
-    pub fn next_work_ms(&self) -> u64 {
-        match self.has_deferred_work() {
-            true => 0,
-            false if self.keeps_expired => u64::MAX,
-            false => self.wheel.next_at_min(),
-        }
-    }
-
-    /// A lower bound on the expiry times of the keys and fields that active expiry has yet to
-    /// remove.
-    pub fn next_expiry(&self) -> Option<u64> {
+    pub(crate) fn next_expiry(&self) -> Option<u64> {
         if self.keeps_expired || self.wheel.is_empty() {
             None
         } else {
@@ -248,278 +112,278 @@ impl Shard {
         }
     }
 
-    /// The earliest expiry time of a key or any of its fields, even if that time has passed.
-    pub fn first_expiry(&self, db: Db, key: &Key<'_>) -> Option<u64> {
-        let (_, handle) = self.locate(db, key)?;
-        self.raw_record(handle).first_expiry().map(|at| at.0)
+    /// A cheaper [`Expirer::next_expiry`], which may be earlier still.
+    #[inline(always)]
+    pub(crate) fn next_expiry_min(&self) -> u64 {
+        if self.keeps_expired {
+            u64::MAX
+        } else {
+            self.wheel.next_at_min()
+        }
     }
 
-    /// The number of records that deferred work has yet to process, such as those of flushed
-    /// databases and cascading wheel entries.
-    pub fn backlog(&self) -> usize {
-        self.wheel.due_len()
-            + self.wheel.opening_len()
-            + self.larges.pending_free_len()
-            + self
-                .pending_free
-                .iter()
-                .map(|keyspace| keyspace.len())
-                .sum::<usize>()
-    }
-
-    /// Sets whether expired keys are buffered for [`Shard::drain_expired`]. If enabled, the caller
-    /// must drain after every command, which adds at most one entry per key, and after every
-    /// [`Shard::tick`], which adds at most its budget.
-    ///
-    /// This also covers hash fields; see [`Shard::drain_expired_fields`]. A command adds at most
-    /// the fields of one packed hash, plus those that it names.
-    pub fn note_expired(&mut self, noted: bool) {
-        self.expired = Victims::noted(noted);
-        self.expired_fields = Victims::noted(noted);
-    }
-
-    /// Reports each expired key once, in order, for replicas that do not expire keys themselves.
-    /// The expiry precedes any change that the command made to the key.
+    /// The number of timers that are due and will fire.
     #[inline]
-    pub fn drain_expired(&mut self, take: &mut dyn FnMut(Db, &[u8])) {
-        self.expired.drain(take);
+    pub(crate) fn overdue_count(&self) -> usize {
+        if self.keeps_expired {
+            0
+        } else {
+            self.wheel.due_len()
+        }
     }
 
-    /// Reports each expired hash field once, in order. Fields that expired together with their hash
-    /// are reported as one key instead.
+    /// The number of timers that have yet to fire or to cascade.
     #[inline]
-    pub fn drain_expired_fields(&mut self, take: &mut dyn FnMut(ExpiredField<'_>)) {
-        let mut key: Option<Vec<u8>> = None;
-        self.expired_fields
-            .drain(&mut |db, bytes| match key.take() {
-                None => key = Some(bytes.to_vec()),
-                Some(key) => take(ExpiredField {
-                    db,
-                    key: &key,
-                    name: bytes,
-                }),
-            });
+    pub(crate) fn backlog(&self) -> usize {
+        self.wheel.due_len() + self.wheel.opening_len()
     }
 
-    /// Records that a field has expired.
-    pub(crate) fn note_expired_field(&mut self, db: Db, key: &[u8], field: &[u8]) {
-        self.counts.expired_fields += 1;
-        self.expired_fields.note(db, key);
-        self.expired_fields.note(db, field);
+    /// Asserts the invariants, given the number of armed records.
+    pub(crate) fn check(&self, heap: &Heap, armed_count: usize) {
+        assert_eq!(
+            self.wheel.len(),
+            armed_count + self.dead.count,
+            "one entry for each armed or dead handle"
+        );
+        self.dead.check(heap);
+    }
+}
+
+// The life of a record's timer.
+impl Expirer {
+    /// Allocates memory for a record. Also returns whether it comes with a timer that fires by
+    /// `first_expiry`.
+    #[inline]
+    pub(crate) fn allocate(
+        &mut self,
+        heap: &mut Heap,
+        bytes: usize,
+        first_expiry: Option<Deadline>,
+        now: u64,
+    ) -> (Handle, bool) {
+        match self.dead.reuse(heap, bytes, first_expiry, now) {
+            Some(handle) => (handle, true),
+            None => (heap.take(bytes), false),
+        }
     }
 
     /// Adds a record with an expiry time to the wheel, unless it is already armed.
     #[inline]
-    pub(crate) fn arm(&mut self, handle: Handle, now: u64) {
-        let record = self.raw_record(handle);
+    pub(crate) fn arm(&mut self, heap: &mut Heap, handle: Handle, now: u64) {
+        let record = heap.record(handle);
         if !record.is_armed()
             && let Some(deadline) = record.first_expiry()
         {
-            self.arm_at(handle, deadline, now);
+            self.arm_at(heap, handle, deadline, now);
         }
     }
 
     /// Adds an unarmed record to the wheel.
-    pub(crate) fn arm_at(&mut self, handle: Handle, deadline: Deadline, now: u64) {
+    pub(crate) fn arm_at(&mut self, heap: &mut Heap, handle: Handle, deadline: Deadline, now: u64) {
+        // An empty wheel may not have been advanced for a long time.
         if self.wheel.is_empty() {
             self.wheel.advance(now);
         }
-        self.wheel.insert(handle.bits(), deadline.0);
-        record::set_armed(self.heap.head_mut(handle), true);
+        self.schedule_at(heap, handle, deadline.0);
+    }
+
+    /// Arms a record whose timer has fired, for any time.
+    #[inline(always)]
+    pub(crate) fn schedule_at(&mut self, heap: &mut Heap, handle: Handle, at_ms: u64) {
+        self.wheel.insert(handle.bits(), at_ms);
+        record::set_armed(heap.head_mut(handle), true);
     }
 
     /// Frees a record that is no longer in any table. If it is armed, its slot becomes dead.
     #[inline]
-    pub(crate) fn release(&mut self, handle: Handle) {
-        if !self.raw_record(handle).is_armed() {
-            return self.heap.free(handle);
+    pub(crate) fn release(&mut self, heap: &mut Heap, handle: Handle) {
+        if !heap.record(handle).is_armed() {
+            return heap.free(handle);
         }
-        let first_expiry = self.raw_record(handle).first_expiry();
-        self.dead.add(&mut self.heap, handle, first_expiry);
-        if self.dead.count > DEAD_COUNT_SLACK + self.wheel.len() / 8
-            || self.dead.bytes > DEAD_BYTES_SLACK + self.heap.bytes_records() / 16
+        let first_expiry = heap.record(handle).first_expiry();
+        self.dead.add(heap, handle, first_expiry);
+        if self.dead.count > DEAD_COUNT_SLACK + self.wheel.len() / DEAD_COUNT_DIVISOR
+            || self.dead.bytes > DEAD_BYTES_SLACK + heap.bytes_records() / DEAD_BYTES_DIVISOR
         {
             self.wheel.start_sweep();
         }
     }
 
-    /// Removes an expired record.
-    pub(crate) fn expire_at(
+    /// Call when `new` has replaced `old` in its table.
+    #[inline(always)]
+    pub(crate) fn replace(&mut self, heap: &mut Heap, old: Handle, new: Handle, now: u64) {
+        self.arm(heap, new, now);
+        self.release(heap, old);
+    }
+
+    /// Offers the records of a few timers to `relocate`, which returns the handle that a record has
+    /// afterwards. Returns the next cursor, or `None` at the end.
+    pub(crate) fn relocate_armed(
         &mut self,
-        db: Db,
-        partition: PartitionId,
-        place: Place,
-        handle: Handle,
-    ) {
-        self.counts.expired += 1;
-        let record = Record::trusted(self.heap.bytes(handle));
-        self.expired.note(db, record.key());
-        if self.touches_noted {
-            self.touched
-                .note(db, record.key(), Some(Shard::fate_of(record)));
-        }
-        self.remove_at(db, partition, place, handle);
+        heap: &mut Heap,
+        cursor: u64,
+        relocate: impl FnOnce(&mut Heap, Handle) -> Handle,
+    ) -> Option<u64> {
+        self.wheel.update_at(cursor, |id| {
+            let handle = handle_of(*id);
+            if !record::is_dead(heap.bytes(handle)) {
+                *id = relocate(heap, handle).bits();
+            }
+        })
+    }
+}
+
+// The steps of a tick.
+impl Expirer {
+    /// Moves the wheel to `now`. Returns whether any timers have to fire or to cascade. Call
+    /// [`Expirer::end_tick`] afterwards.
+    #[inline]
+    pub(crate) fn begin_tick(&mut self, now: u64) -> bool {
+        self.wheel.advance(now);
+        self.backlog() > 0
     }
 
-    /// Removes a key if it has expired, unless [`Shard::keep_expired`] is on.
-    pub(crate) fn expire_if_over(&mut self, db: Db, key: &Key<'_>, now: u64) {
-        if let Some((place, handle)) = self.locate(db, key)
-            && self.raw_record(handle).is_over(now)
-            && !self.keeps_expired
-        {
-            self.expire_at(db, key.partition(), place, handle);
-        }
+    #[inline]
+    pub(crate) fn end_tick(&mut self) {
+        self.wheel.refresh_next_at();
     }
 
-    /// Processes due wheel entries: removes expired records and about `budget` expired fields at
-    /// most, and reschedules the rest. Returns the number of records and fields processed.
-    fn fire(&mut self, batch: &Batch, budget: usize, now: u64) -> usize {
-        self.prefetch_records(batch);
-        // Two passes, so that all buckets are prefetched before the first is read.
-        let mut expired = [None; BATCH];
-        for (index, &id) in batch.ids().iter().enumerate() {
-            let handle = handle_of(id);
-            if !self.disarm(handle) {
-                continue;
-            }
-            if self
-                .raw_record(handle)
-                .first_expiry()
-                .is_none_or(|at| at.0 > now)
-            {
-                self.schedule(handle);
-                continue;
-            }
-            let key = self.key(self.raw_record(handle).key());
-            let (hash, partition) = (key.hash, key.partition());
-            for keyspace in self.dbs.iter().filter(|keyspace| keyspace.len() > 0) {
-                if let Some(table) = keyspace.table(partition) {
-                    table.prefetch(hash);
-                }
-            }
-            expired[index] = Some((hash, partition));
-        }
-        let mut touched = batch.ids().len();
-        for (index, &id) in batch.ids().iter().enumerate() {
-            if let Some((hash, partition)) = expired[index] {
-                touched += self.expire(
-                    handle_of(id),
-                    hash,
-                    partition,
-                    budget.saturating_sub(touched).max(1),
-                    now,
-                );
-            }
-        }
-        touched
+    /// Lets the next tick continue from an earlier time than the last.
+    pub(crate) fn rewind(&mut self) {
+        self.wheel.rewind();
     }
 
-    /// Removes a disarmed record if it has expired, or else its expired fields. Returns the number
-    /// of fields processed.
-    fn expire(
+    /// Fires one batch of at most `budget` due timers, or returns `None` if there are none. The
+    /// caller must remove or rearm each due record.
+    pub(crate) fn fire(
         &mut self,
-        handle: Handle,
-        hash: u32,
-        partition: PartitionId,
+        heap: &mut Heap,
+        dbs: &[Keyspace],
+        key_seed: &KeySeed,
         budget: usize,
         now: u64,
-    ) -> usize {
-        // A record does not store its database. The tables reveal it without another memory access.
-        let found = self
-            .dbs
-            .iter()
-            .enumerate()
-            .filter(|(_, keyspace)| keyspace.len() > 0)
-            .find_map(|(db, keyspace)| {
-                let (place, _) = keyspace
-                    .table(partition)?
-                    .find(hash, |other| other == handle)?;
-                Some((Db(db as u16), place))
-            });
-        // Otherwise it belongs to a flushed database, which will free it, or to a partition that is
-        // being imported.
-        let Some((db, place)) = found else {
-            self.postpone_hidden_timer(partition, handle, now);
-            return 0;
-        };
-        if !self.raw_record(handle).is_over(now) {
-            return self.expire_fields(db, partition, (place, handle), budget, now);
+    ) -> Option<Fired> {
+        let mut batch = Batch::EMPTY;
+        if !self.wheel.take_due(&mut batch, budget) {
+            return None;
         }
-        self.expire_at(db, partition, place, handle);
-        0
+        prefetch_records(heap, &batch);
+        let mut due = [None; BATCH];
+        for (index, &id) in batch.ids().iter().enumerate() {
+            let handle = handle_of(id);
+            if !self.disarm(heap, handle) {
+                continue;
+            }
+            // The TTL was extended or cleared after the timer was set.
+            let first_expiry = heap.record(handle).first_expiry();
+            if first_expiry.is_none_or(|at| at.0 > now) {
+                self.schedule(heap, handle);
+                continue;
+            }
+            // All buckets of the batch are prefetched before the caller reads the first.
+            let key = Key::new(heap.record(handle).key(), key_seed);
+            for keyspace in dbs.iter().filter(|keyspace| keyspace.len() > 0) {
+                if let Some(table) = keyspace.table(key.partition()) {
+                    table.prefetch(key.hash);
+                }
+            }
+            due[index] = Some(DueRecord {
+                handle,
+                partition: key.partition(),
+                hash: key.hash,
+            });
+        }
+        Some(Fired {
+            timer_count: batch.ids().len(),
+            due,
+        })
     }
 
-    fn reschedule(&mut self, batch: &Batch) {
-        self.prefetch_records(batch);
+    /// Moves timers from a coarse level of the wheel to finer ones. Returns the remaining budget.
+    pub(crate) fn cascade(&mut self, heap: &mut Heap, mut budget: usize) -> usize {
+        let mut batch = Batch::EMPTY;
+        while budget > 0 && self.wheel.take_opening(&mut batch, budget) {
+            budget -= batch.ids().len();
+            self.reschedule(heap, &batch);
+        }
+        budget
+    }
+
+    pub(crate) fn start_sweep(&mut self) {
+        self.wheel.start_sweep();
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_sweeping(&self) -> bool {
+        self.wheel.is_sweeping()
+    }
+
+    /// Continues a running sweep, which frees dead slots.
+    pub(crate) fn sweep(&mut self, heap: &mut Heap, mut budget: usize) {
+        let mut batch = Batch::EMPTY;
+        while budget > 0 && self.wheel.take_sweep(&mut batch, budget) {
+            budget -= batch.ids().len();
+            self.reschedule(heap, &batch);
+        }
+    }
+
+    fn reschedule(&mut self, heap: &mut Heap, batch: &Batch) {
+        prefetch_records(heap, batch);
         for &id in batch.ids() {
             let handle = handle_of(id);
-            if self.disarm(handle) {
-                self.schedule(handle);
+            if self.disarm(heap, handle) {
+                self.schedule(heap, handle);
             }
         }
     }
 
     /// Handles an entry that has left the wheel: disarms its record, or frees its slot if it is
     /// dead. Returns whether the record exists.
-    fn disarm(&mut self, handle: Handle) -> bool {
-        let bytes = self.heap.bytes(handle);
-        if record::is_dead(bytes) {
-            self.dead.remove(&mut self.heap, handle);
-            self.heap.free(handle);
+    fn disarm(&mut self, heap: &mut Heap, handle: Handle) -> bool {
+        if record::is_dead(heap.bytes(handle)) {
+            self.dead.remove(heap, handle);
+            heap.free(handle);
             return false;
         }
-        record::set_armed(self.heap.head_mut(handle), false);
+        record::set_armed(heap.head_mut(handle), false);
         true
     }
 
-    fn schedule(&mut self, handle: Handle) {
-        if let Some(deadline) = self.raw_record(handle).first_expiry() {
-            self.wheel.insert(handle.bits(), deadline.0);
-            record::set_armed(self.heap.head_mut(handle), true);
+    fn schedule(&mut self, heap: &mut Heap, handle: Handle) {
+        if let Some(deadline) = heap.record(handle).first_expiry() {
+            self.schedule_at(heap, handle, deadline.0);
         }
-    }
-
-    /// Frees flushed databases incrementally. Returns the number of records processed.
-    pub(crate) fn free_pending_dbs(&mut self, budget: usize) -> usize {
-        let (mut handles, mut done) = (Vec::new(), 0);
-        while done < budget {
-            let Some(keyspace) = self.pending_free.last_mut() else {
-                break;
-            };
-            if !keyspace.take_segment(&mut self.heap, &mut handles) {
-                self.pending_free.pop();
-                continue;
-            }
-            done += handles.len().max(1);
-            for index in 0..handles.len() {
-                if let Some(ahead) = handles.get(index + BATCH) {
-                    self.heap.prefetch(*ahead);
-                }
-                self.free_outside_record(None, handles[index]);
-                self.release(handles[index]);
-            }
-            handles.clear();
-        }
-        done
-    }
-
-    /// Continues a running sweep, which frees dead slots.
-    pub(crate) fn sweep(&mut self, mut budget: usize) {
-        let mut batch = Batch::EMPTY;
-        while budget > 0 && self.wheel.take_sweep(&mut batch, budget) {
-            budget -= batch.ids().len();
-            self.reschedule(&batch);
-        }
-    }
-
-    fn prefetch_records(&self, batch: &Batch) {
-        batch
-            .ids()
-            .iter()
-            .for_each(|id| self.heap.prefetch(handle_of(*id)));
     }
 }
 
+impl Fired {
+    pub(crate) fn due_records(&self) -> impl Iterator<Item = DueRecord> {
+        self.due[..self.timer_count].iter().flatten().copied()
+    }
+}
+
+impl DueRecord {
+    /// The record's database and position, or `None` if it is in none of `dbs`. A record does not
+    /// store its database, but the tables reveal it without another memory access.
+    pub(crate) fn locate(self, dbs: &[Keyspace]) -> Option<(Db, Place)> {
+        dbs.iter()
+            .enumerate()
+            .filter(|(_, keyspace)| keyspace.len() > 0)
+            .find_map(|(db, keyspace)| {
+                let table = keyspace.table(self.partition)?;
+                let (place, _) = table.find(self.hash, |other| other == self.handle)?;
+                Some((Db(db as u16), place))
+            })
+    }
+}
+
+fn prefetch_records(heap: &Heap, batch: &Batch) {
+    for &id in batch.ids() {
+        heap.prefetch(handle_of(id));
+    }
+}
+
+/// The record that a wheel entry refers to.
 pub(crate) fn handle_of(id: u32) -> Handle {
     Handle::from_bits(id).expect("only handles are armed")
 }

@@ -2,10 +2,10 @@
 //!
 //! An unused database costs a few machine words. Its tables are allocated with the first key.
 
-use crate::cold::stub::charged_bytes;
-use crate::key::{PARTITION_COUNT, PartitionId};
+use crate::key::{Db, PARTITION_COUNT, PartitionId};
 use crate::storage::heap::{Handle, Heap};
-use crate::storage::record::{Deadline, Record};
+use crate::storage::record::Deadline;
+use crate::storage::stub::charged_bytes;
 use crate::storage::table::{Entry, Place, Table};
 
 /// The size of one database's tables, excluding their directories.
@@ -29,6 +29,16 @@ pub(crate) struct Keyspace {
     deadline_sum: u128,
     /// Memory used by records, excluding the elements of large collections. A cold value counts as
     /// if it were in memory.
+    record_bytes: usize,
+}
+
+/// One table's part of the totals in a [`Keyspace`].
+#[derive(Default)]
+struct TableTotals {
+    len: usize,
+    timed: usize,
+    hashes_timed: usize,
+    deadline_sum: u128,
     record_bytes: usize,
 }
 
@@ -97,32 +107,16 @@ impl Keyspace {
         partition: PartitionId,
     ) {
         let index = usize::from(partition.0);
-        let len =
-            |keyspace: &Keyspace| keyspace.lens.get(index).copied().unwrap_or_default() as usize;
-        if len(self) + len(other) == 0 {
+        let is_empty = |keyspace: &Keyspace| keyspace.lens.get(index).is_none_or(|len| *len == 0);
+        if is_empty(self) && is_empty(other) {
             return;
         }
         self.make_tables(heap);
         other.make_tables(heap);
-        let (own, others) = (self.sums_of(heap, index), other.sums_of(heap, index));
-        (self.timed, other.timed) = (
-            self.timed - own.0 + others.0,
-            other.timed - others.0 + own.0,
-        );
-        (self.deadline_sum, other.deadline_sum) = (
-            self.deadline_sum - own.1 + others.1,
-            other.deadline_sum - others.1 + own.1,
-        );
-        (self.record_bytes, other.record_bytes) = (
-            self.record_bytes - own.2 + others.2,
-            other.record_bytes - others.2 + own.2,
-        );
-        (self.hashes_timed, other.hashes_timed) = (
-            self.hashes_timed - own.3 + others.3,
-            other.hashes_timed - others.3 + own.3,
-        );
-        let (own, others) = (len(self), len(other));
-        (self.len, other.len) = (self.len - own + others, other.len - others + own);
+        let own_totals = self.totals_of(heap, index);
+        let other_totals = other.totals_of(heap, index);
+        self.exchange_totals(&own_totals, &other_totals);
+        other.exchange_totals(&other_totals, &own_totals);
         std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
     }
@@ -153,20 +147,29 @@ impl Keyspace {
         self.record_bytes += other.record_bytes;
     }
 
-    /// A table's totals: keys with a TTL, the sum of their expiry times, record memory, and hashes
-    /// with field TTLs.
-    fn sums_of(&self, heap: &Heap, index: usize) -> (usize, u128, usize, usize) {
-        let (mut timed, mut sum, mut bytes, mut hashes_timed) = (0, 0, 0, 0);
+    fn totals_of(&self, heap: &Heap, index: usize) -> TableTotals {
+        let mut totals = TableTotals {
+            len: self.lens[index] as usize,
+            ..TableTotals::default()
+        };
         self.tables[index].visit(&mut |entry| {
-            let record = Record::trusted(heap.bytes(entry.handle));
-            bytes += charged_bytes(record, heap.bytes_of(entry.handle));
-            hashes_timed += usize::from(record.has_field_deadlines());
+            let record = heap.record(entry.handle);
+            totals.record_bytes += charged_bytes(record, heap.bytes_of(entry.handle));
+            totals.hashes_timed += usize::from(record.has_field_deadlines());
             if let Some(deadline) = record.deadline() {
-                timed += 1;
-                sum += u128::from(deadline.0);
+                totals.timed += 1;
+                totals.deadline_sum += u128::from(deadline.0);
             }
         });
-        (timed, sum, bytes, hashes_timed)
+        totals
+    }
+
+    fn exchange_totals(&mut self, removed: &TableTotals, added: &TableTotals) {
+        self.len = self.len - removed.len + added.len;
+        self.timed = self.timed - removed.timed + added.timed;
+        self.hashes_timed = self.hashes_timed - removed.hashes_timed + added.hashes_timed;
+        self.deadline_sum = self.deadline_sum - removed.deadline_sum + added.deadline_sum;
+        self.record_bytes = self.record_bytes - removed.record_bytes + added.record_bytes;
     }
 
     /// Reserves capacity for `entries` in an empty partition.
@@ -231,9 +234,24 @@ impl Keyspace {
         self.record_bytes -= heap.bytes_of(handle);
     }
 
+    /// Points an entry at the same record in another allocation of the same size.
     #[inline]
-    pub(crate) fn replace(&mut self, partition: PartitionId, place: Place, handle: Handle) {
+    pub(crate) fn relocate(&mut self, partition: PartitionId, place: Place, handle: Handle) {
         self.tables[usize::from(partition.0)].replace(place, handle);
+    }
+
+    /// Points an entry at another record of the same key.
+    #[inline(always)]
+    pub(crate) fn replace(
+        &mut self,
+        heap: &Heap,
+        partition: PartitionId,
+        place: Place,
+        old: Handle,
+        new: Handle,
+    ) {
+        self.relocate(partition, place, new);
+        self.note_bytes(heap.bytes_of(old), heap.bytes_of(new));
     }
 
     /// Updates the totals when a record's expiry time is set, changed or cleared.
@@ -342,5 +360,53 @@ impl Keyspace {
             self.lens.iter().map(|len| *len as usize).sum::<usize>(),
             self.len
         );
+    }
+}
+
+/// The position of a scan over all tables of a shard, in hash order.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ScanPosition {
+    db: u16,
+    partition: u16,
+    hash: u32,
+}
+
+impl ScanPosition {
+    /// The database that the scan is in, or `None` if it has passed all of them.
+    pub(crate) fn db(&self, dbs: &[Keyspace]) -> Option<Db> {
+        (usize::from(self.db) < dbs.len()).then_some(Db(self.db))
+    }
+
+    pub(crate) fn skip_db(&mut self) {
+        *self = ScanPosition {
+            db: self.db + 1,
+            partition: 0,
+            hash: 0,
+        };
+    }
+
+    /// Visits the next home bucket of the current database, and returns its partition. If there is
+    /// none, it moves to the next database instead.
+    pub(crate) fn visit_bucket(
+        &mut self,
+        dbs: &[Keyspace],
+        mut visit: impl FnMut(PartitionId, Entry),
+    ) -> Option<PartitionId> {
+        let keyspace = &dbs[usize::from(self.db)];
+        let Some(partition) = keyspace.partition_from(self.partition) else {
+            self.skip_db();
+            return None;
+        };
+        if partition.0 != self.partition {
+            self.partition = partition.0;
+            self.hash = 0;
+        }
+        let table = &keyspace.tables[usize::from(partition.0)];
+        let next_hash = table.visit_range(self.hash, &mut |entry| visit(partition, entry));
+        self.hash = next_hash.unwrap_or(0);
+        if next_hash.is_none() {
+            self.partition += 1;
+        }
+        Some(partition)
     }
 }

@@ -23,11 +23,13 @@ pub mod headroom;
 pub mod hyperloglog;
 pub mod indexing;
 pub mod key;
+mod key_queue;
 mod keyspace;
 mod libraries;
 pub mod long_double;
 pub mod modified_keys;
 pub mod number;
+mod ownership;
 pub mod partitions;
 pub mod propagation;
 mod quota;
@@ -35,24 +37,24 @@ pub mod rdb;
 pub mod replay;
 mod rng;
 pub mod savepoint;
-mod scan;
 pub mod shard;
 #[doc(hidden)]
 pub mod share;
 pub mod snapshot;
 mod storage;
+mod store_host;
 pub mod stores;
 pub mod system;
+mod undo;
 mod value;
 pub mod wal;
 pub mod wheel;
 
-#[doc(hidden)]
-pub use collection::excerpt::Excerpt;
 pub use compat::*;
+#[doc(hidden)]
+pub use shard::excerpt::Excerpt;
 
 pub use collection::PackLimits;
-pub use collection::prefetch::SoughtIn;
 pub use collection::stream::id::{EntryId, IdText};
 pub use collection::stream::row::NodeLimits;
 pub use defrag::DefragCounts;
@@ -61,6 +63,7 @@ pub use expire::ExpiredField;
 pub use key::{Db, Key, KeySeed, PartitionId};
 pub use libraries::{LIBRARIES, LIBRARIES_AT, Libraries, LibraryStep};
 pub use quota::{Bound, Full};
+pub use shard::SoughtIn;
 pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use storage::arena::Prefaulter;
 pub use storage::table::TableStats;

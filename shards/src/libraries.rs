@@ -4,9 +4,6 @@
 //! owner's shard, WAL and snapshot section.
 
 use crate::key::{Db, PartitionId};
-use crate::replay::refused;
-use crate::shard::Shard;
-use crate::wal::{Body, Entry, LogError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -43,50 +40,12 @@ impl Libraries {
             .chain(put.map(|(name, code)| ((*name).into(), Some(*code))))
             .collect()
     }
-}
-
-impl Shard {
-    /// The node's libraries; none unless this shard owns [`LIBRARIES_AT`].
-    pub fn libraries(&self) -> &Libraries {
-        &self.libraries
-    }
 
     /// Stores or replaces a library, or deletes it if `code` is `None`.
-    pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>) {
-        self.changes += 1;
+    pub(crate) fn set(&mut self, name: &[u8], code: Option<&[u8]>) {
         match code {
-            Some(code) => drop(self.libraries.0.insert(name.into(), code.into())),
-            None => drop(self.libraries.0.remove(name)),
-        }
-    }
-
-    /// Discards all libraries.
-    pub fn forget_libraries(&mut self) {
-        self.libraries = Libraries::default();
-    }
-
-    /// Applies a WAL entry of [`LIBRARIES`].
-    pub(crate) fn replay_library(
-        &mut self,
-        entry: &Entry<'_>,
-        partitions: &dyn Fn(u16) -> bool,
-    ) -> Result<(), LogError> {
-        let Body::Store {
-            key: name,
-            record: code,
-        } = entry.body
-        else {
-            return Err(refused("invalid entry type for a function library"));
+            Some(code) => self.0.insert(name.into(), code.into()),
+            None => self.0.remove(name),
         };
-        if entry.partition != LIBRARIES_AT.0 {
-            return Err(refused(format!(
-                "function library entry in unexpected partition {}",
-                entry.partition
-            )));
-        }
-        if partitions(entry.partition) {
-            self.store_library(name, code);
-        }
-        Ok(())
     }
 }

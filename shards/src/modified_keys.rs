@@ -6,7 +6,6 @@
 //! not.
 
 use crate::key::Db;
-use crate::shard::Shard;
 use crate::storage::record::Record;
 
 /// The kind of event recorded for a key.
@@ -25,7 +24,7 @@ pub enum Fate {
     /// The key was evicted.
     Evicted,
     /// The key is new; the event for the write follows. Recorded only if enabled by
-    /// [`Shard::note_news`].
+    /// [`crate::Shard::note_news`].
     Made,
     /// A consumer was added to a stream's group. This does not count as a modification.
     Joined,
@@ -59,7 +58,7 @@ pub struct ModifiedKeys {
     keys: Vec<u8>,
     /// Number of events already processed for keyspace notifications.
     named: usize,
-    /// The ranks of the first events; see [`Shard::rank_touched`].
+    /// The ranks of the first events; see [`crate::Shard::rank_touched`].
     ranks: Vec<Rank>,
 }
 
@@ -70,13 +69,13 @@ pub type Rank = (u64, u32);
 /// The key buffer capacity retained between commands.
 const KEYS_BYTES_KEPT: usize = 64 * 1024;
 
-/// The hit and miss counters saved by [`Shard::pause_lookup_counts`].
+/// The hit and miss counters saved by [`crate::Shard::pause_lookup_counts`].
 #[must_use]
 #[derive(Debug)]
 pub struct LookupCounts {
-    hits: u64,
-    misses: u64,
-    missed_noted: bool,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    pub(crate) records_misses: bool,
 }
 
 impl ModifiedKeys {
@@ -132,120 +131,40 @@ impl ModifiedKeys {
         self.keys.extend_from_slice(key);
         self.marks.push((db, fate, self.keys.len()));
     }
-}
 
-impl Shard {
-    /// Sets whether key changes are buffered for [`Shard::take_touched`]. If enabled, the caller
-    /// must take them after every command and every [`Shard::tick`], because nothing else bounds
-    /// the buffer. Disabling discards it.
-    pub fn note_touched(&mut self, noted: bool) {
-        (self.touches_noted, self.is_observed) = (noted, noted || self.indexing.is_on());
-        if !noted {
-            self.touched = ModifiedKeys::default();
+    /// Takes over the memory of a buffer that has been read, if this one is empty.
+    pub(crate) fn recycle(&mut self, mut used: ModifiedKeys) {
+        if self.is_empty() && used.keys.capacity() <= KEYS_BYTES_KEPT {
+            used.marks.clear();
+            used.keys.clear();
+            used.ranks.clear();
+            used.named = 0;
+            *self = used;
         }
-    }
-
-    /// Whether key changes are being recorded.
-    #[inline]
-    pub fn notes_touched(&self) -> bool {
-        self.touches_noted
-    }
-
-    /// Whether any events are buffered. This is the only check on the fast path.
-    #[inline]
-    pub fn has_touched(&self) -> bool {
-        !self.touched.is_empty()
-    }
-
-    /// Takes the buffered events. Return the buffer afterwards with [`Shard::recycle_touched`].
-    pub fn take_touched(&mut self) -> ModifiedKeys {
-        std::mem::take(&mut self.touched)
-    }
-
-    /// Reuses the buffer from [`Shard::take_touched`].
-    pub fn recycle_touched(&mut self, mut touched: ModifiedKeys) {
-        if self.touched.is_empty() && touched.keys.capacity() <= KEYS_BYTES_KEPT {
-            touched.marks.clear();
-            touched.keys.clear();
-            touched.ranks.clear();
-            touched.named = 0;
-            self.touched = touched;
-        }
-    }
-
-    /// Sets whether new keys and lookups of missing keys are also recorded while recording is on.
-    pub fn note_news(&mut self, made: bool, missed: bool) {
-        (self.made_noted, self.missed_noted) = (made, missed);
-    }
-
-    /// Suspends hit and miss counting and key-miss events, for internal lookups that Redis does not
-    /// make. Pass the result to [`Shard::resume_lookup_counts`].
-    pub fn pause_lookup_counts(&mut self) -> LookupCounts {
-        let missed_noted = std::mem::take(&mut self.missed_noted);
-        LookupCounts {
-            hits: self.counts.hits,
-            misses: self.counts.misses,
-            missed_noted,
-        }
-    }
-
-    /// Resumes hit and miss counting.
-    pub fn resume_lookup_counts(&mut self, counts: LookupCounts) {
-        (self.counts.hits, self.counts.misses, self.missed_noted) =
-            (counts.hits, counts.misses, counts.missed_noted);
     }
 
     /// The events since the last call. They remain in the buffer.
-    pub fn touched_lately(&mut self) -> impl Iterator<Item = Touch<'_>> {
-        let from = std::mem::replace(&mut self.touched.named, self.touched.marks.len());
-        self.touched.iter_from(from)
+    #[inline]
+    pub(crate) fn iter_new(&mut self) -> impl Iterator<Item = Touch<'_>> {
+        let from = std::mem::replace(&mut self.named, self.marks.len());
+        self.iter_from(from)
     }
 
     /// Ranks the events recorded since the last call.
-    pub fn rank_touched(&mut self, rank: impl FnMut(Touch<'_>) -> Rank) {
-        let mut ranks = std::mem::take(&mut self.touched.ranks);
-        ranks.extend(self.touched.iter_from(ranks.len()).map(rank));
-        self.touched.ranks = ranks;
+    pub(crate) fn rank_new(&mut self, rank: impl FnMut(Touch<'_>) -> Rank) {
+        let mut ranks = std::mem::take(&mut self.ranks);
+        ranks.extend(self.iter_from(ranks.len()).map(rank));
+        self.ranks = ranks;
     }
+}
 
+impl Fate {
     /// The event for an expired record.
-    pub(crate) fn fate_of(record: Record<'_>) -> Fate {
+    pub(crate) fn of_expired(record: Record<'_>) -> Fate {
         if record.ends_at() == record.deadline() {
             Fate::Expired
         } else {
             Fate::Withered
-        }
-    }
-
-    #[inline]
-    pub(crate) fn touch_key(&mut self, db: Db, key: &[u8], fate: Fate) {
-        if self.is_observed {
-            self.report_key(db, key, fate);
-        }
-    }
-
-    #[inline(never)]
-    fn report_key(&mut self, db: Db, key: &[u8], fate: Fate) {
-        // Indexes learn of a removal when the record is unlinked.
-        if !matches!(fate, Fate::Missed | Fate::Made | Fate::Removed) {
-            self.indexing.note_key(db, key);
-        }
-        if self.change_index.is_capturing
-            && matches!(
-                fate,
-                Fate::Written | Fate::Removed | Fate::Kept | Fate::Joined
-            )
-        {
-            self.change_index.capture(db, key);
-        }
-        if self.touches_noted {
-            self.touched.note(db, key, Some(fate));
-        }
-    }
-
-    pub(crate) fn touch_database(&mut self, db: Db) {
-        if self.touches_noted {
-            self.touched.note(db, b"", None);
         }
     }
 }

@@ -4,16 +4,17 @@
 //! different result on a replica (`HINCRBYFLOAT`) records its effects as deterministic single-key
 //! commands. These form one atomic group.
 
-use crate::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
-use crate::shard::Shard;
+#[doc(hidden)]
+pub use crate::compat::in_propagation::*;
+
 use wire::{Args, Span};
 
 /// A reusable buffer of the commands to propagate in place of the last executed command.
 pub struct Propagation {
     /// Whether a WAL or replica needs the rewrite. If not, nothing is recorded.
     is_enabled: bool,
-    /// [`Shard::changes`] after the rewritten command, which prevents attributing the rewrite to a
-    /// later command.
+    /// [`crate::Shard::changes`] after the rewritten command, which prevents attributing the
+    /// rewrite to a later command.
     changes: u64,
     bytes: Vec<u8>,
     spans: Vec<Span>,
@@ -37,7 +38,7 @@ impl Default for Propagation {
 const BYTES_KEPT: usize = 64 * 1024;
 
 impl Propagation {
-    /// The commands, in order. [`key_of`] returns the key of each.
+    /// The commands, in order. [`crate::command::changes::key_of`] returns the key of each.
     pub fn commands(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts
@@ -46,18 +47,49 @@ impl Propagation {
             .collect::<Vec<_>>()
             .into_iter()
     }
-}
 
-/// The single key of a rewritten command.
-pub fn key_of(args: Args<'_>) -> &[u8] {
-    let Resolved::Command(number) = resolve(args) else {
-        unreachable!("a rewritten command is a known command")
-    };
-    let key = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args).next();
-    args.get(key.expect("a rewritten command has a key"))
-}
+    #[inline(always)]
+    pub(crate) fn set_enabled(&mut self, is_enabled: bool) {
+        self.is_enabled = is_enabled;
+    }
 
-impl Propagation {
+    /// Whether it is the rewrite of the command after which the shard's change count was `changes`.
+    #[inline(always)]
+    pub(crate) fn is_of(&self, changes: u64) -> bool {
+        self.changes == changes
+    }
+
+    pub(crate) fn record(&mut self, changes: u64, commands: &[&[&[u8]]]) {
+        if !self.is_enabled {
+            return;
+        }
+        self.changes = changes;
+        self.clear();
+        for command in commands {
+            command.iter().for_each(|arg| self.push(arg));
+            self.ends.push(self.spans.len());
+        }
+    }
+
+    /// Records one command, with the argument at `index` replaced.
+    pub(crate) fn record_replacing(
+        &mut self,
+        changes: u64,
+        args: Args<'_>,
+        index: usize,
+        new: &[u8],
+    ) {
+        if !self.is_enabled {
+            return;
+        }
+        self.changes = changes;
+        self.clear();
+        for (at, arg) in args.iter_from(0).enumerate() {
+            self.push(if at == index { new } else { arg });
+        }
+        self.ends.push(self.spans.len());
+    }
+
     fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(BYTES_KEPT);
@@ -66,53 +98,11 @@ impl Propagation {
     }
 
     #[inline]
-    fn push(&mut self, word: &[u8]) {
+    fn push(&mut self, arg: &[u8]) {
         self.spans.push(Span {
             start: self.bytes.len() as u32,
-            len: word.len() as u32,
+            len: arg.len() as u32,
         });
-        self.bytes.extend_from_slice(word);
-    }
-}
-
-impl Shard {
-    /// Sets whether rewrites for propagation are recorded. They are by default.
-    #[inline]
-    pub fn heed_retold(&mut self, is_enabled: bool) {
-        self.propagation.is_enabled = is_enabled;
-    }
-
-    /// Records the single-key commands to propagate in place of the running command. Call it after
-    /// the command's last change.
-    pub(crate) fn retell(&mut self, commands: &[&[&[u8]]]) {
-        if !self.propagation.is_enabled {
-            return;
-        }
-        self.propagation.changes = self.changes();
-        self.propagation.clear();
-        for command in commands {
-            command.iter().for_each(|word| self.propagation.push(word));
-            self.propagation.ends.push(self.propagation.spans.len());
-        }
-    }
-
-    /// Like [`Shard::retell`], for a command that propagates as itself with the argument at `index`
-    /// replaced.
-    pub(crate) fn retell_with(&mut self, args: Args<'_>, index: usize, word: &[u8]) {
-        if !self.propagation.is_enabled {
-            return;
-        }
-        self.propagation.changes = self.changes();
-        self.propagation.clear();
-        for (at, arg) in args.iter_from(0).enumerate() {
-            self.propagation.push(if at == index { word } else { arg });
-        }
-        self.propagation.ends.push(self.propagation.spans.len());
-    }
-
-    /// The rewrite of the command that just changed data, if it recorded one.
-    #[inline]
-    pub fn retold(&self) -> Option<&Propagation> {
-        (self.propagation.changes == self.changes()).then_some(&self.propagation)
+        self.bytes.extend_from_slice(arg);
     }
 }

@@ -5,41 +5,25 @@
 //! [`Shard::tick`] between the WALs of different cores: their clocks differ, so a key that has
 //! expired in one may still be alive for the next entry of another.
 
+mod lost;
+mod server_operation;
 mod skew;
 
 pub use skew::{Divergence, Resolution, StreamReplay};
 
 use crate::cold::Reader;
-use crate::collection::LargeId;
 use crate::command::properties::{Action, KeyspaceAction};
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
-use crate::keyspace::Keyspace;
-use crate::libraries::LIBRARIES;
-use crate::shard::Shard;
-use crate::storage::record::Record;
+use crate::shard::{ReplayBuffers, Shard};
 use crate::stores::StoreId;
-use crate::system::SYSTEM_DB;
-use crate::wal::{Body, Entry, LogError, PARTITION_ALL};
+use crate::wal::{Body, Entry, LogError, PARTITION_ALL, refused};
+use server_operation::ServerOperation;
 use wire::slot::Slot;
-use wire::{Args, Proto, Reply, Span};
-
-/// Buffers that replay reuses.
-#[derive(Default)]
-pub(crate) struct ReplayBuffers {
-    spans: Vec<Span>,
-    reply: Vec<u8>,
-}
+use wire::{Args, Proto, Reply};
 
 /// The capacity retained in the buffer for discarded replies.
 const REPLY_BYTES_KEPT: usize = 64 * 1024;
-
-pub(crate) fn refused(why: impl Into<String>) -> LogError {
-    LogError {
-        place: 0,
-        why: why.into().into(),
-    }
-}
 
 impl Shard {
     /// Applies an entry to the partitions that `partitions` selects: its own, or each selected one
@@ -109,20 +93,8 @@ impl Shard {
         run: impl FnOnce(&mut Shard, &mut LoggedCommand<'_>) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         self.limit_cold_copies();
-        if entry.db == SYSTEM_DB {
-            return self.replay_system_record(entry, partitions);
-        }
-        if entry.db == crate::partitions::PARTITIONS_DB {
-            return self.replay_partition_change(entry, partitions);
-        }
-        if entry.db == LIBRARIES {
-            return self.replay_library(entry, partitions);
-        }
-        if entry.is_erasure() {
-            self.spill_log()
-                .filter(|_| (0..PARTITION_COUNT).any(partitions))
-                .inspect(|log| log.request_erasure());
-            return Ok(());
+        if let Some(operation) = ServerOperation::decode(entry)? {
+            return operation.apply(self, partitions);
         }
         if entry.db.0 >= self.db_count() {
             return Err(refused(format!(
@@ -146,11 +118,12 @@ impl Shard {
                 let ReplayBuffers {
                     mut spans,
                     mut reply,
-                } = std::mem::take(&mut self.replay_buffers);
+                } = std::mem::take(self.replay_buffers_mut());
                 let result = self
                     .logged_command(entry, words.spans(&mut spans), &mut reply)
                     .and_then(|mut logged| {
-                        let is_lost = self.loses_command(
+                        let is_lost = lost::loses_command(
+                            self,
                             logged.command,
                             logged.args,
                             entry.db,
@@ -164,7 +137,7 @@ impl Shard {
                     });
                 reply.clear();
                 reply.shrink_to(REPLY_BYTES_KEPT);
-                self.replay_buffers = ReplayBuffers { spans, reply };
+                *self.replay_buffers_mut() = ReplayBuffers { spans, reply };
                 result
             }
             Body::Store {
@@ -172,13 +145,13 @@ impl Shard {
                 record: Some(record),
             } => {
                 let key = self.key_in(entry, key)?;
-                self.forget_lost_key(entry.db, key.bytes);
+                lost::forget(self, entry.db, key.bytes);
                 self.import(entry.db, &key, record, entry.clock_ms)
                     .map_err(|_| refused("malformed record"))
             }
             Body::Store { key, record: None } | Body::Evict { key } => {
                 let key = self.key_in(entry, key)?;
-                self.forget_lost_key(entry.db, key.bytes);
+                lost::forget(self, entry.db, key.bytes);
                 self.delete(entry.db, &key, entry.clock_ms);
                 Ok(())
             }
@@ -188,7 +161,7 @@ impl Shard {
             }
             // Only the reset of a replica set's clock logs a tick for a single partition.
             Body::Tick => {
-                self.expire_partition(crate::PartitionId(entry.partition), entry.clock_ms);
+                self.expire_partition(PartitionId(entry.partition), entry.clock_ms);
                 Ok(())
             }
         }
@@ -264,62 +237,6 @@ impl Shard {
         Ok(())
     }
 
-    /// Empties the selected partitions of a database. Later ticks free the memory.
-    fn clear_partitions(&mut self, db: Db, partitions: &dyn Fn(u16) -> bool) {
-        self.before_replacing_dbs(&[db]);
-        self.move_lost_keys(partitions, |of| (of != db).then_some(of));
-        let mut cleared = Keyspace::default();
-        for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
-            self.dbs[usize::from(db.0)].swap_partition(
-                &mut cleared,
-                &mut self.heap,
-                PartitionId(partition),
-            );
-        }
-        if cleared.has_tables() {
-            self.assign_larges(&cleared, None);
-            self.pending_free.push(cleared);
-        }
-    }
-
-    /// Exchanges two databases' contents in some partitions.
-    fn swap_partitions(&mut self, a: Db, b: Db, partitions: &dyn Fn(u16) -> bool) {
-        self.before_replacing_dbs(&[a, b]);
-        self.move_lost_keys(partitions, |of| match of {
-            _ if of == a => Some(b),
-            _ if of == b => Some(a),
-            _ => Some(of),
-        });
-        let Ok([one, other]) = self
-            .dbs
-            .get_disjoint_mut([a, b].map(|db| usize::from(db.0)))
-        else {
-            return;
-        };
-        for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
-            one.swap_partition(other, &mut self.heap, PartitionId(partition));
-        }
-        for db in [a, b] {
-            let keyspace = std::mem::take(&mut self.dbs[usize::from(db.0)]);
-            self.assign_larges(&keyspace, Some(db));
-            self.dbs[usize::from(db.0)] = keyspace;
-        }
-    }
-
-    /// Assigns a keyspace's large collections to a database, or to none.
-    pub(crate) fn assign_larges(&mut self, keyspace: &Keyspace, db: Option<Db>) {
-        if self.larges.is_empty() {
-            return;
-        }
-        let Shard { heap, larges, .. } = self;
-        keyspace.visit(&mut |_, entry| {
-            let record = Record::trusted(heap.bytes(entry.handle));
-            if record.tag().is_large() {
-                larges.set_db(LargeId::of(record), db);
-            }
-        });
-    }
-
     /// A key that must be in the entry's partition.
     fn key_in<'k>(&self, entry: &Entry<'_>, bytes: &'k [u8]) -> Result<Key<'k>, LogError> {
         let key = self.key(bytes);
@@ -353,18 +270,14 @@ impl LoggedCommand<'_> {
         let changes = shard.changes();
         self.reply.clear();
         // The command was admitted when it was logged.
-        let headroom = shard.headroom.take();
-        (self.handler)(
-            shard,
-            &mut Call {
-                args: self.args,
-                key: self.key,
-                db: self.db,
-                now,
-                reply: Reply::new(self.reply, Proto::Resp2),
-            },
-        );
-        shard.headroom = headroom;
+        let mut call = Call {
+            args: self.args,
+            key: self.key,
+            db: self.db,
+            now,
+            reply: Reply::new(self.reply, Proto::Resp2),
+        };
+        shard.without_admission(|shard| (self.handler)(shard, &mut call));
         match self.reply.first() {
             Some(b'-') => Err(format!(
                 "{} failed with {}",

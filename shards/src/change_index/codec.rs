@@ -3,9 +3,9 @@
 use crate::wal::varint;
 
 pub(super) fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
-    numbers
-        .into_iter()
-        .for_each(|number| varint::put(number, out));
+    for number in numbers {
+        varint::put(number, out);
+    }
 }
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {

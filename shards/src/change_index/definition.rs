@@ -13,6 +13,8 @@ const FORMAT: u64 = 1;
 /// The limit of each of a namespace's lists: links, sinks and counter prefixes.
 const ITEMS_MAX: usize = 16;
 const PREFIX_BYTES_MAX: usize = 256;
+/// An origin is the version at which it was chosen, followed by this many random bits.
+const ORIGIN_RANDOM_BITS: u32 = 20;
 
 /// The definition of each namespace that has ever had one.
 pub type Definitions = BTreeMap<Db, Arc<Definition>>;
@@ -59,12 +61,16 @@ impl Definition {
     }
 
     /// Whether only commands that can merge are allowed.
-    pub(super) fn merges(&self) -> bool {
+    pub(crate) fn merges(&self) -> bool {
         !self.links.is_empty() || !self.counters.is_empty()
     }
 
     pub fn link(&self, region: &str) -> Option<&Link> {
         self.links.iter().find(|link| link.region == region)
+    }
+
+    pub(super) fn link_with_id(&self, id: u64) -> Option<&Link> {
+        self.links.iter().find(|link| link.id == id)
     }
 
     pub fn sink(&self, name: &[u8]) -> Option<&Sink> {
@@ -79,21 +85,27 @@ impl Definition {
             .chain(self.sinks.iter().map(|sink| sink.id))
     }
 
+    pub(super) fn has_consumer(&self, id: u64) -> bool {
+        self.consumers().any(|consumer| consumer == id)
+    }
+
     pub(super) fn sinks_of(&self, key: &[u8]) -> impl Iterator<Item = &Sink> {
         self.sinks
             .iter()
             .filter(|sink| key.starts_with(&sink.prefix))
     }
 
-    pub(super) fn is_counter(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_counter(&self, key: &[u8]) -> bool {
         self.counters.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    pub(super) fn covers(&self, key: &[u8]) -> bool {
+    /// Whether a link, a sink or a counter applies to the key, however long it is.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
         !self.links.is_empty() || self.sinks_of(key).next().is_some() || self.is_counter(key)
     }
 
-    pub(crate) fn tracks(&self, key: &[u8]) -> bool {
+    /// Whether the writes of a key get changes.
+    pub(super) fn tracks(&self, key: &[u8]) -> bool {
         key.len() <= KEY_BYTES_MAX && self.covers(key)
     }
 
@@ -118,32 +130,33 @@ impl Definition {
         edit(&mut next)?;
         next.counters.sort_unstable();
         next.counters.dedup();
-        if [next.links.len(), next.sinks.len(), next.counters.len()]
-            .iter()
-            .any(|count| *count > ITEMS_MAX)
-        {
+        let counts = [next.links.len(), next.sinks.len(), next.counters.len()];
+        if counts.iter().any(|count| *count > ITEMS_MAX) {
             return Err(format!(
                 "a namespace has at most {ITEMS_MAX} links, {ITEMS_MAX} sinks and {ITEMS_MAX} \
                  counter prefixes"
             ));
         }
+        let sink_prefixes = next.sinks.iter().map(|sink| &sink.prefix);
         if next
             .counters
             .iter()
-            .chain(next.sinks.iter().map(|sink| &sink.prefix))
+            .chain(sink_prefixes)
             .any(|prefix| prefix.len() > PREFIX_BYTES_MAX)
         {
             return Err(format!("a prefix has at most {PREFIX_BYTES_MAX} bytes"));
         }
-        if (Definition {
+        let with_old_version = Definition {
             version: self.version,
             ..next.clone()
-        }) == *self
-        {
+        };
+        if with_old_version == *self {
             return Ok(self.clone());
         }
+        // The origin stays only while links or counters exist without interruption.
         if !self.merges() || !next.merges() {
-            next.origin = next.version << 20 | entropy >> 44;
+            let random_bits = entropy >> (u64::BITS - ORIGIN_RANDOM_BITS);
+            next.origin = next.version << ORIGIN_RANDOM_BITS | random_bits;
         }
         Ok(next)
     }

@@ -6,8 +6,9 @@
 //! changes could last be sent. A higher acknowledgement is of a write that this data has lost. The
 //! current clock is no substitute, because the first local write moves it past all lost ones.
 
+use super::Partition;
 use super::codec::{put_numbers, take_numbers};
-use super::partition::{CEILING, Partition, row_key};
+use super::rows::{CEILING, row_key};
 use std::collections::BTreeMap;
 use store::FeatureLevel;
 
@@ -94,9 +95,12 @@ impl Partition<'_> {
     /// Preserves the ceilings of unverified consumers for the next leader. Call it before the clock
     /// advances.
     pub(super) fn store_ceilings(&mut self) {
+        if self.state.history.are_ceilings_stored {
+            return;
+        }
         // An older release would send changes and leave the rows in place, which would later look
         // like a rollback.
-        if self.state.history.are_ceilings_stored || self.shard.feature_level() < FeatureLevel::V6 {
+        if self.scope.level < FeatureLevel::V6 {
             return;
         }
         self.state.history.are_ceilings_stored = true;
@@ -116,7 +120,7 @@ impl Partition<'_> {
         self.state
             .history
             .verdicts
-            .retain(|id, _| definition.consumers().any(|consumer| consumer == *id));
+            .retain(|id, _| definition.has_consumer(*id));
 
         let stored = self
             .rows

@@ -2,14 +2,17 @@
 //! is no longer needed.
 
 use super::history::Verdict;
-use super::partition::{Partition, Progress, TICK_BITS};
-use super::{PARTITIONS, Peer, partitions, partitions_from};
+use super::rows::Progress;
+use super::version::unix_ms_of;
+use super::{ChangeIndex, Keys, Partition, is_index, partitions_from};
 use crate::key::{Db, PartitionId};
-use crate::shard::Shard;
 use std::collections::BTreeMap;
+use store::Stores;
 
-/// The rows that one call may change in a namespace.
-const ROWS_MAX: usize = 2048;
+/// The rows that one pass may change in a namespace.
+pub(crate) const MAINTAINED_ROWS_MAX: usize = 2048;
+/// Dropping this many rows with their store costs as much as changing one.
+const DROPPED_PER_ROW: usize = 16;
 /// A new leader gives a region this long to acknowledge, since the leader may be the one that was
 /// absent.
 const GRACE_MS: u64 = 600_000;
@@ -28,129 +31,102 @@ pub struct Backlog {
     pub is_rolled_back: bool,
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// Whether [`Shard::maintain_changes`] may have work.
-    pub fn has_change_indexes(&self) -> bool {
-        !self.change_index.namespaces.is_empty()
+/// Since when a consumer has been behind without acknowledging anything.
+#[derive(Clone, Copy)]
+pub(super) struct Waiting {
+    acknowledged: u64,
+    since_ms: u64,
+}
+
+impl ChangeIndex {
+    /// The namespaces that have a definition or stores.
+    pub(crate) fn maintained_dbs(&self) -> Vec<Db> {
+        self.namespaces.keys().copied().collect()
     }
 
-    /// Expels a region that another partition has expelled, unless it has linked anew since.
-    pub fn expel(
-        &mut self,
-        peer: Peer,
+    pub(crate) fn partitions_to_maintain(
+        &self,
+        db: Db,
         is_served: &dyn Fn(PartitionId) -> bool,
         now: u64,
-    ) -> Result<(), String> {
-        self.check_link(peer)?;
-        for id in partitions().filter(|id| is_served(*id)) {
-            self.with_index(peer.db, id, now, |partition| {
-                let progress = partition.progress(peer.link);
-                if progress.epoch <= peer.epoch {
-                    partition.set_progress(
-                        peer.link,
-                        Progress {
-                            epoch: peer.epoch,
-                            is_expelled: true,
-                            ..progress
-                        },
-                    );
-                    partition.note_event();
-                }
-            });
-        }
-        Ok(())
+    ) -> Vec<PartitionId> {
+        let summaries = &self.namespaces[&db].partitions;
+        partitions_from(now as usize)
+            .filter(|id| summaries[usize::from(id.0)].needs_maintenance && is_served(*id))
+            .collect()
     }
 
-    /// Returns the backlogs by namespace and consumer. One that is missing has none.
-    pub fn maintain_changes(
-        &mut self,
-        is_served: &dyn Fn(PartitionId) -> bool,
-        now: u64,
-    ) -> BTreeMap<(Db, u64), Backlog> {
-        let mut backlogs = BTreeMap::new();
-        for db in self
-            .change_index
-            .namespaces
-            .keys()
-            .copied()
-            .collect::<Vec<_>>()
-        {
-            let (namespace, mut budget) = (&self.change_index.namespaces[&db], ROWS_MAX);
-            let (since_ms, is_empty) = (namespace.since_ms, namespace.definition.is_empty());
-            let due = partitions_from(now as usize % PARTITIONS)
-                .filter(|id| namespace.needs_maintenance[usize::from(id.0)] && is_served(*id));
-            for id in due.collect::<Vec<_>>() {
-                let has_work = self.with_index(db, id, now, |partition| {
-                    partition.maintain(since_ms, &mut budget, &mut backlogs)
-                });
-                self.change_index
-                    .namespaces
-                    .entry(db)
-                    .and_modify(|namespace| {
-                        namespace.needs_maintenance[usize::from(id.0)] = has_work
-                    });
-            }
-            if is_empty
-                && !self
-                    .stores()
-                    .iter()
-                    .any(|(id, _)| id.db == db.0 && super::is_index(id))
-            {
-                self.change_index.namespaces.remove(&db);
-            }
+    /// Forgets a namespace with an empty definition once its last store is gone.
+    pub(crate) fn forget_if_unused(&mut self, db: Db, stores: &Stores) {
+        let has_store = || stores.iter().any(|(id, _)| id.db == db.0 && is_index(id));
+        if self.namespaces[&db].definition.is_empty() && !has_store() {
+            self.namespaces.remove(&db);
         }
-        backlogs
     }
 }
 
 impl Partition<'_> {
-    /// Returns whether it needs another visit.
-    fn maintain(
+    /// Changes about `budget` rows at most, and adds to the backlogs by namespace and consumer.
+    pub(crate) fn maintain(
         &mut self,
-        since_ms: u64,
+        keys: &mut impl Keys,
         budget: &mut usize,
         backlogs: &mut BTreeMap<(Db, u64), Backlog>,
-    ) -> bool {
+    ) {
         if self.definition.is_empty() {
-            let is_due = self.rows.exists() && *budget > 0;
-            if is_due {
-                *budget = budget.saturating_sub(self.count_after(0) / 16);
-                self.rows.destroy();
-            }
-            return self.rows.exists() && !is_due;
+            self.events.needs_maintenance = Some(!self.try_drop(budget));
+            return;
         }
-        if self.state.version > 0 {
+        // Maintenance alone creates no index.
+        if self.has_stored_definition() {
             self.store_definition();
         }
-        let mut has_work = false;
+        // Backlogs are measured anew in every pass, so a partition stays due while it adds to one.
+        let mut has_status = false;
         for consumer in self.definition.consumers() {
-            let (progress, backlog) = (
-                self.progress(consumer),
-                backlogs.entry((self.db, consumer)).or_default(),
-            );
-            let is_rolled_back = self.state.history.verdict(consumer) == Verdict::RolledBack;
-            has_work |=
-                progress.is_expelled || is_rolled_back || !progress.acknowledged.is_copied();
-            backlog.is_rolled_back |= is_rolled_back;
-            backlog.expelled = backlog
-                .expelled
-                .max(progress.is_expelled.then_some(progress.epoch));
-            backlog.copying += u64::from(!progress.acknowledged.is_copied());
-            let Some(lag_ms) = self.lag_ms(consumer, &progress) else {
-                continue;
-            };
+            let backlog = backlogs.entry((self.scope.db, consumer)).or_default();
+            has_status |= self.review_consumer(consumer, backlog);
+        }
+        *budget -= self.expire_counters(keys, *budget);
+        *budget -= self.collect(*budget);
+        *budget -= self.collect_saved(*budget);
+        *budget -= self.purge_counters(*budget);
+        let has_work = has_status
+            || *budget == 0
+            || self.count_pending(0) > 0
+            || self.next_counter_expiry().is_some();
+        self.events.needs_maintenance = Some(has_work);
+    }
+
+    /// Drops the whole index if the budget allows. Returns whether it is gone.
+    fn try_drop(&mut self, budget: &mut usize) -> bool {
+        if !self.rows.exists() {
+            return true;
+        }
+        if *budget == 0 {
+            return false;
+        }
+        *budget = budget.saturating_sub(self.count_after(0) / DROPPED_PER_ROW);
+        self.rows.destroy();
+        true
+    }
+
+    /// Adds to a consumer's backlog, and expels a region that is too far behind. Returns whether
+    /// the consumer is expelled, has revealed a rollback or is still copying.
+    fn review_consumer(&mut self, consumer: u64, backlog: &mut Backlog) -> bool {
+        let progress = self.progress(consumer);
+        let is_rolled_back = self.state.history.verdict(consumer) == Verdict::RolledBack;
+        let is_copying = !progress.acknowledged.copy.is_done();
+        backlog.is_rolled_back |= is_rolled_back;
+        backlog.copying += u64::from(is_copying);
+        if progress.is_expelled {
+            backlog.expelled = backlog.expelled.max(Some(progress.epoch));
+        }
+
+        if let Some(lag_ms) = self.lag_ms(consumer, &progress) {
             backlog.changes += self.count_pending(progress.acknowledged.sequence) as u64;
             backlog.lag_ms = backlog.lag_ms.max(lag_ms);
-            let limit_ms = self
-                .definition
-                .links
-                .iter()
-                .find(|link| link.id == consumer)
-                .map(|link| link.expel_after_ms);
-            if limit_ms.is_some_and(|limit_ms| {
-                lag_ms > limit_ms && self.now.saturating_sub(since_ms) > limit_ms.min(GRACE_MS)
-            }) {
+            if self.must_expel(consumer, lag_ms) {
                 self.set_progress(
                     consumer,
                     Progress {
@@ -158,47 +134,51 @@ impl Partition<'_> {
                         ..progress
                     },
                 );
-                has_work = true;
+                return true;
             }
         }
-        *budget -= self.expire_counters(*budget);
-        *budget -= self.collect(*budget);
-        *budget -= self.collect_saved(*budget);
-        *budget -= self.purge_counters(*budget);
-        has_work
-            || *budget == 0
-            || self.count_pending(0) > 0
-            || self.next_counter_expiry().is_some()
+        progress.is_expelled || is_rolled_back || is_copying
+    }
+
+    fn must_expel(&self, consumer: u64, lag_ms: u64) -> bool {
+        // A sink is never expelled.
+        let Some(link) = self.definition.link_with_id(consumer) else {
+            return false;
+        };
+        let leading_ms = self.now.saturating_sub(self.scope.leading_since_ms);
+        lag_ms > link.expel_after_ms && leading_ms > link.expel_after_ms.min(GRACE_MS)
     }
 
     fn count_pending(&self, acknowledged: u64) -> usize {
         self.count_saved_after(acknowledged) + self.count_after(acknowledged)
     }
 
-    /// For how long a consumer has been behind. Rewriting a key moves its change, and must not
-    /// reset this.
+    /// For how long a consumer has been behind, or `None` if it is not, or is expelled.
     fn lag_ms(&mut self, consumer: u64, progress: &Progress) -> Option<u64> {
-        let (acknowledged, known) = (
-            progress.acknowledged.sequence,
-            self.state.waiting.remove(&consumer),
-        );
+        let acknowledged = progress.acknowledged.sequence;
+        let known = self.state.waiting.remove(&consumer);
+        if progress.is_expelled {
+            return None;
+        }
         let saved = self.saved_after(acknowledged).map(|saved| saved.sequence);
         let changes = self
             .changes_after(acknowledged)
             .map(|(change, _)| change.sequence);
-        let oldest = saved
-            .chain(changes)
-            .next()
-            .filter(|_| !progress.is_expelled)?;
-        // A consumer's ID is its creation time, and older changes may wait for another consumer.
-        let since_ms = (oldest >> TICK_BITS)
-            .max(consumer)
-            .max(progress.epoch)
-            .min(self.now);
-        let waiting = known
-            .filter(|(sequence, _)| *sequence == acknowledged)
-            .unwrap_or((acknowledged, since_ms));
+        let oldest = saved.chain(changes).next()?;
+        let waiting = match known {
+            // Rewriting a key moves its change, and must not reset the lag.
+            Some(known) if known.acknowledged == acknowledged => known,
+            _ => {
+                // Both IDs are creation times, and older changes may wait for another consumer.
+                let created_ms = consumer.max(progress.epoch);
+                let since_ms = unix_ms_of(oldest).max(created_ms).min(self.now);
+                Waiting {
+                    acknowledged,
+                    since_ms,
+                }
+            }
+        };
         self.state.waiting.insert(consumer, waiting);
-        Some(self.now.saturating_sub(waiting.1))
+        Some(self.now.saturating_sub(waiting.since_ms))
     }
 }

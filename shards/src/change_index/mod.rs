@@ -2,89 +2,110 @@
 //! See `docs/internals/change-index.md`.
 //!
 //! Each partition's index is a versioned store, so it replicates and moves with the keys. Only a
-//! leader runs this code. After each call, it must log [`Shard::drain_change_log`] in the same
-//! atomic group as the write.
+//! leader runs this code. After each call, it must log [`crate::Shard::drain_change_log`] in the
+//! same atomic group as the write.
+//!
+//! [`ChangeIndex`] is a shard's state outside the stores. It opens one [`Partition`] at a time,
+//! which reaches the shard's data only through [`Keys`]. A write to a linked namespace passes these
+//! files in order:
+//!
+//! 1. This one captures its key, and `partition` records it as a change with a `version`.
+//! 2. `send` puts it in a `page` for the other region.
+//! 3. There, `receive` checks the page, and `conflict` decides whether the write wins.
+//! 4. `receive` gets the acknowledgement back, and `partition` removes the change.
 
 mod codec;
+mod conflict;
+mod copy;
 mod counter;
+mod counter_rows;
 mod definition;
 mod history;
+mod keys;
 mod link;
+mod log;
 mod maintenance;
 mod page;
 mod partition;
-mod rules;
+mod receive;
+mod rows;
 mod saved;
+mod send;
 mod sink;
+mod sink_cursor;
 #[cfg(test)]
 mod tests;
+mod version;
 
 pub use definition::{Definition, Definitions, Link, Sink};
-pub use link::{Counts, EXPELLED, Peer, ROLLED_BACK, Session};
+pub use link::{Counts, EXPELLED, Peer, ROLLED_BACK};
+pub use log::Logged;
 pub use maintenance::Backlog;
 pub use page::{Page, Position};
-pub use rules::refusal;
-pub use sink::{SINK_ROLLED_BACK, SinkCursor, SinkPage};
+pub use send::Session;
+pub use sink_cursor::{SINK_ROLLED_BACK, SinkCursor, SinkPage};
 
-use crate::command::Command;
-use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
-use crate::shard::Shard;
-use crate::stores::{StoreId, tag_of};
-use partition::Partition;
+pub(crate) use keys::{Keys, SinkKeys};
+pub(crate) use maintenance::MAINTAINED_ROWS_MAX;
+pub(crate) use partition::Partition;
+pub(crate) use sink::SinkPageBuilder;
+
+use crate::key::{Db, Key, KeySeed, PARTITION_COUNT, PartitionId};
+use crate::store_host::tag_of;
+use log::Log;
+use partition::{Outcome, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use store::CHANGE_INDEX_PREFIX;
-use wire::Args;
+use store::{CHANGE_INDEX_PREFIX, FeatureLevel, StoreId, Stores};
 use wire::slot::Slot;
 
-const KEY_BYTES_MAX: usize = store::limits::KEY_BYTES_MAX;
+/// Longer keys are not tracked.
+pub(crate) const KEY_BYTES_MAX: usize = store::limits::KEY_BYTES_MAX;
 const PARTITIONS: usize = PARTITION_COUNT as usize;
-const LOG_BYTES_KEPT: usize = 64 << 10;
 
 /// A shard's state outside the stores.
 #[derive(Default)]
 pub(crate) struct ChangeIndex {
     /// Those that are not empty.
     definitions: Definitions,
+    /// Also those with an empty definition, until their stores are freed.
     namespaces: BTreeMap<Db, Namespace>,
     /// Rises whenever the shard does not lead, since another leader may then send changes.
     tenure: u64,
     /// Whether a client's command is running, as opposed to replay or a rollback.
-    pub(crate) is_capturing: bool,
+    is_capturing: bool,
     /// Whether a savepoint may still revert the captured keys.
-    is_held: bool,
-    captured: BTreeSet<(Db, PartitionId, Box<[u8]>)>,
+    is_deferring: bool,
+    captured: BTreeSet<CapturedKey>,
     log: Log,
+}
+
+/// A key that was written, and has no change yet. Those of one partition sort together.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CapturedKey {
+    pub(crate) db: Db,
+    pub(crate) partition: PartitionId,
+    pub(crate) key: Box<[u8]>,
 }
 
 struct Namespace {
     definition: Arc<Definition>,
-    stores: Vec<StoreId>,
     /// When this shard began to lead with a definition.
-    since_ms: u64,
-    /// Counts the additions to the indexes and the pages received. Each partition notes the count
-    /// at its last one of each.
+    leading_since_ms: u64,
+    /// A logical clock, by which a [`Session`] finds the partitions that have something new to send
+    /// without opening them. It rises whenever one has an event.
     events: u64,
-    changed_at: Box<[u64; PARTITIONS]>,
-    received_at: Box<[u64; PARTITIONS]>,
-    needs_maintenance: Box<[bool; PARTITIONS]>,
+    partitions: Vec<PartitionSummary>,
 }
 
-/// What has yet to be logged.
-#[derive(Default)]
-struct Log {
-    keys: Vec<(Db, Box<[u8]>)>,
-    /// Each with the end of its part of `effects`.
-    stores: Vec<(StoreId, PartitionId, usize)>,
-    effects: Vec<u8>,
-}
-
-/// A change that the index has made.
-pub enum Logged<'a> {
-    /// It wrote or deleted a key.
-    Key(Db, Key<'a>),
-    /// It changed a store.
-    Store(&'a StoreId, PartitionId, &'a [u8]),
+/// What is known of a partition while it is closed.
+struct PartitionSummary {
+    store: StoreId,
+    /// [`Namespace::events`] when it last got changes to send.
+    changed_at: u64,
+    /// [`Namespace::events`] when it last received a page that it must acknowledge.
+    received_at: u64,
+    needs_maintenance: bool,
 }
 
 /// Whether a store belongs to the change index.
@@ -92,212 +113,229 @@ pub fn is_index(id: &StoreId) -> bool {
     id.name.starts_with(CHANGE_INDEX_PREFIX.as_bytes())
 }
 
-fn partitions() -> impl Iterator<Item = PartitionId> {
+pub(crate) fn partitions() -> impl Iterator<Item = PartitionId> {
     partitions_from(0)
 }
 
-/// All partitions, wrapping around.
-fn partitions_from(first: usize) -> impl Iterator<Item = PartitionId> {
+/// All partitions, wrapping around. Work with a budget varies `first`, so that none is starved.
+pub(crate) fn partitions_from(first: usize) -> impl Iterator<Item = PartitionId> {
+    let first = first % PARTITIONS;
     (0..PARTITIONS).map(move |index| PartitionId(((first + index) % PARTITIONS) as u16))
 }
 
+// Definitions.
 impl ChangeIndex {
-    #[inline(never)]
-    pub(crate) fn capture(&mut self, db: Db, key: &[u8]) {
-        if self
-            .definitions
+    /// Puts definitions in force on a leader.
+    pub(crate) fn define(
+        &mut self,
+        definitions: &Definitions,
+        stores: &Stores,
+        db_count: u16,
+        now: u64,
+    ) {
+        let mut newest = definitions.clone();
+        // A partition that has just arrived from another group may hold a newer definition.
+        for (id, store) in stores.iter().filter(|(id, _)| is_index(id)) {
+            let known = newest.entry(Db(id.db)).or_default();
+            if let Some(stored) = rows::stored_definition(store)
+                && stored.version > known.version
+            {
+                *known = Arc::new(stored);
+            }
+        }
+        newest.retain(|db, _| db.0 < db_count);
+
+        self.captured
+            .retain(|captured| newest.contains_key(&captured.db));
+        self.namespaces.retain(|db, _| newest.contains_key(db));
+        for (db, definition) in &newest {
+            let namespace = self
+                .namespaces
+                .entry(*db)
+                .or_insert_with(|| Namespace::new(*db, definition, now));
+            namespace.definition = definition.clone();
+            for partition in &mut namespace.partitions {
+                partition.needs_maintenance = true;
+            }
+        }
+        newest.retain(|_, definition| !definition.is_empty());
+        self.definitions = newest;
+    }
+
+    /// Turns the index off on a shard that does not lead.
+    pub(crate) fn stop_leading(&mut self) {
+        self.definitions.clear();
+        self.namespaces.clear();
+        self.captured.clear();
+        self.is_deferring = false;
+        self.tenure += 1;
+    }
+
+    /// Acts as if another leader had come and gone, without a change of the definitions.
+    #[cfg(test)]
+    pub(crate) fn skip_tenure(&mut self) {
+        self.tenure += 1;
+    }
+
+    /// The definitions in force that are not empty.
+    #[inline(always)]
+    pub(crate) fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+
+    /// Whether maintenance may have work.
+    #[inline(always)]
+    pub(crate) fn has_namespaces(&self) -> bool {
+        !self.namespaces.is_empty()
+    }
+
+    /// Whether a link, a sink or a counter may need the key.
+    pub(crate) fn tracks(&self, db: Db, key: &[u8]) -> bool {
+        self.definitions
             .get(&db)
             .is_some_and(|definition| definition.tracks(key))
-        {
-            self.captured
-                .insert((db, PartitionId::of(Slot::of(key)), key.into()));
+    }
+}
+
+// Capturing writes.
+impl ChangeIndex {
+    #[inline(always)]
+    pub(crate) fn is_capturing(&self) -> bool {
+        self.is_capturing
+    }
+
+    pub(crate) fn begin_capture(&mut self) {
+        self.is_capturing = true;
+    }
+
+    /// Notes a key that was written or deleted.
+    #[inline(never)]
+    pub(crate) fn capture(&mut self, db: Db, key: &[u8]) {
+        if self.tracks(db, key) {
+            self.captured.insert(CapturedKey {
+                db,
+                partition: PartitionId::of(Slot::of(key)),
+                key: key.into(),
+            });
+        }
+    }
+
+    /// Returns the keys that must now get a change: none while a savepoint may revert them.
+    pub(crate) fn end_capture(&mut self) -> BTreeSet<CapturedKey> {
+        self.is_capturing = false;
+        if self.is_deferring {
+            BTreeSet::new()
+        } else {
+            std::mem::take(&mut self.captured)
         }
     }
 
     /// Sets whether captured keys wait for the end of a savepoint.
-    pub(crate) fn hold(&mut self, is_held: bool) {
-        self.is_held = is_held;
+    pub(crate) fn defer_captured(&mut self, is_deferring: bool) {
+        self.is_deferring = is_deferring;
     }
 
     pub(crate) fn discard_captured(&mut self) {
         self.captured.clear();
     }
+
+    pub(crate) fn has_captured(&self) -> bool {
+        !self.captured.is_empty()
+    }
+
+    /// Whether a [tracked](ChangeIndex::tracks) key must stay, whether or not it has a change. A
+    /// counter's absence would be taken for a reset, and a captured key has no row yet.
+    pub(crate) fn is_counter_or_captured(&self, db: Db, key: &Key<'_>) -> bool {
+        let captured = || CapturedKey {
+            db,
+            partition: key.partition(),
+            key: key.bytes.into(),
+        };
+        self.definitions[&db].is_counter(key.bytes)
+            || (self.has_captured() && self.captured.contains(&captured()))
+    }
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// Puts definitions in force, or turns the index off on a shard that does not lead.
-    ///
-    /// A partition that has just arrived from another group may hold a newer definition, which then
-    /// applies instead.
-    pub fn define_changes(&mut self, definitions: Option<&Definitions>, now: u64) {
-        let mut newest = definitions.cloned().unwrap_or_default();
-        for (id, store) in self
-            .stores()
-            .iter()
-            .filter(|(id, _)| definitions.is_some() && is_index(id))
-        {
-            let known = newest.entry(Db(id.db)).or_default();
-            if let Some(stored) =
-                partition::stored_definition(store).filter(|stored| stored.version > known.version)
-            {
-                *known = Arc::new(stored);
-            }
-        }
-        newest.retain(|db, _| db.0 < self.db_count());
-        let index = &mut self.change_index;
-        index.captured.retain(|(db, ..)| newest.contains_key(db));
-        index.is_held &= definitions.is_some();
-        index.tenure += u64::from(definitions.is_none());
-        index.namespaces.retain(|db, _| newest.contains_key(db));
-        for (db, definition) in &newest {
-            let id = |partition| StoreId {
-                db: db.0,
-                name: format!("{CHANGE_INDEX_PREFIX}{{{}}}", tag_of(partition))
-                    .as_bytes()
-                    .into(),
-            };
-            let namespace = index.namespaces.entry(*db).or_insert_with(|| Namespace {
-                definition: definition.clone(),
-                stores: partitions().map(id).collect(),
-                since_ms: now,
-                events: 0,
-                changed_at: Box::new([0; PARTITIONS]),
-                received_at: Box::new([0; PARTITIONS]),
-                needs_maintenance: Box::new([true; PARTITIONS]),
-            });
-            namespace.definition = definition.clone();
-            namespace.needs_maintenance.fill(true);
-        }
-        newest.retain(|_, definition| !definition.is_empty());
-        index.definitions = newest;
-    }
-
-    /// The definitions in force that are not empty.
-    #[inline]
-    pub fn change_definitions(&self) -> &Definitions {
-        &self.change_index.definitions
-    }
-
-    /// Whether any namespace has a change index.
-    #[inline]
-    pub fn tracks_changes(&self) -> bool {
-        !self.change_index.definitions.is_empty()
-    }
-
-    /// Notes the keys that are written or deleted until [`Shard::end_capture`].
-    pub fn begin_capture(&mut self) {
-        (self.change_index.is_capturing, self.is_observed) = (true, true);
-    }
-
-    /// Notes a key that was written before [`Shard::begin_capture`].
-    pub fn capture_key(&mut self, db: Db, key: &[u8]) {
-        self.change_index.capture(db, key);
-    }
-
-    /// Adds the captured keys to their indexes, unless a savepoint may still revert them.
-    pub fn end_capture(&mut self, now: u64) {
-        (self.change_index.is_capturing, self.is_observed) =
-            (false, self.touches_noted || self.indexing.is_on());
-        while !self.change_index.is_held
-            && let Some((db, id, mut key)) = self.change_index.captured.pop_first()
-        {
-            self.with_index(db, id, now, |partition| {
-                loop {
-                    partition.record_write(&key);
-                    let captured = &mut partition.shard.change_index.captured;
-                    let is_same = captured
-                        .first()
-                        .is_some_and(|next| (next.0, next.1) == (db, id));
-                    let Some((.., next)) = is_same.then(|| captured.pop_first()).flatten() else {
-                        break;
-                    };
-                    key = next;
-                }
-            });
-        }
-    }
-
-    /// Makes sinks start over in the databases that a command has just flushed or swapped.
-    pub fn capture_databases(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
-        let replaced = self
-            .change_definitions()
-            .keys()
-            .copied()
-            .filter(|db| rules::replaces(command, args, selected, *db));
-        for db in replaced.collect::<Vec<_>>() {
-            partitions()
-                .for_each(|id| self.with_index(db, id, now, |partition| partition.record_flush()));
-        }
-    }
-
-    /// Visits and clears what the index has changed.
-    pub fn drain_change_log(&mut self, mut visit: impl FnMut(&Shard, Logged<'_>)) {
-        let (log, mut start) = (&self.change_index.log, 0);
-        log.keys
-            .iter()
-            .for_each(|(db, key)| visit(self, Logged::Key(*db, self.key(key))));
-        for (id, partition, end) in &log.stores {
-            visit(
-                self,
-                Logged::Store(
-                    id,
-                    *partition,
-                    &log.effects[std::mem::replace(&mut start, *end)..*end],
-                ),
-            );
-        }
-        let log = &mut self.change_index.log;
-        log.keys.clear();
-        log.stores.clear();
-        log.effects.clear();
-        log.effects.shrink_to(LOG_BYTES_KEPT);
-    }
-
-    /// Whether evicting a key would lose a change or a counter.
-    pub(crate) fn is_pinned(&mut self, db: Db, key: &[u8], now: u64) -> bool {
-        let Some(definition) = self
-            .change_definitions()
-            .get(&db)
-            .filter(|definition| definition.tracks(key))
-        else {
-            return false;
-        };
-        let (key, captured) = (self.key(key), &self.change_index.captured);
-        definition.is_counter(key.bytes)
-            || (!captured.is_empty() && captured.contains(&(db, key.partition(), key.bytes.into())))
-            || self.with_index(db, key.partition(), now, |partition| {
-                partition.is_unsent(&key)
-            })
-    }
-
-    /// Opens the index of a partition in a namespace that has a definition.
-    fn with_index<R>(
-        &mut self,
+// Opening and closing partitions.
+impl ChangeIndex {
+    /// What [`Partition::open`] needs to know about a partition of a namespace with a definition.
+    pub(crate) fn scope(
+        &self,
         db: Db,
         id: PartitionId,
-        now: u64,
-        step: impl FnOnce(&mut Partition<'_>) -> R,
-    ) -> R {
-        let namespace = &self.change_index.namespaces[&db];
-        let (store, definition) = (
-            namespace.stores[usize::from(id.0)].clone(),
-            namespace.definition.clone(),
-        );
-        let editor = self.store_host.stores.open(&store);
-        let mut partition = Partition::open(self, editor, &definition, (db, id), now);
-        let result = step(&mut partition);
-        let (editor, mut effects) = (
-            partition.close(),
-            std::mem::take(&mut self.change_index.log.effects),
-        );
-        let start = effects.len();
-        self.change_stores(|stores| stores.close(&store, editor, now, &mut effects));
-        let log = &mut self.change_index.log;
-        if effects.len() > start {
-            log.stores.push((store, id, effects.len()));
+        key_seed: KeySeed,
+        level: FeatureLevel,
+    ) -> Scope {
+        let namespace = &self.namespaces[&db];
+        Scope {
+            db,
+            id,
+            store: namespace.partitions[usize::from(id.0)].store.clone(),
+            definition: namespace.definition.clone(),
+            tenure: self.tenure,
+            leading_since_ms: namespace.leading_since_ms,
+            key_seed,
+            level,
         }
-        log.effects = effects;
-        result
+    }
+
+    /// Commits a partition's rows, and adds what it has changed to the log.
+    pub(crate) fn commit(&mut self, scope: Scope, outcome: Outcome, stores: &mut Stores, now: u64) {
+        let namespace = self
+            .namespaces
+            .get_mut(&scope.db)
+            .expect("the partition was open");
+        let summary = &mut namespace.partitions[usize::from(scope.id.0)];
+        let events = outcome.events;
+        if events.has_any {
+            namespace.events += 1;
+        }
+        if events.has_changes {
+            summary.changed_at = namespace.events;
+        }
+        if events.has_received {
+            summary.received_at = namespace.events;
+        }
+        if let Some(needs_maintenance) = events.needs_maintenance {
+            summary.needs_maintenance = needs_maintenance;
+        }
+
+        self.log.push_keys(scope.db, outcome.written_keys);
+        self.log
+            .push_store(scope.store, scope.id, |store, effects| {
+                stores.close(store, outcome.rows, now, effects);
+            });
+    }
+
+    /// What has yet to be logged, in order.
+    pub(crate) fn logged<'a>(&'a self, key_seed: &'a KeySeed) -> impl Iterator<Item = Logged<'a>> {
+        self.log.iter(key_seed)
+    }
+
+    pub(crate) fn clear_log(&mut self) {
+        self.log.clear();
+    }
+}
+
+impl Namespace {
+    fn new(db: Db, definition: &Arc<Definition>, now: u64) -> Namespace {
+        let summary = |partition| {
+            let name = format!("{CHANGE_INDEX_PREFIX}{{{}}}", tag_of(partition));
+            PartitionSummary {
+                store: StoreId {
+                    db: db.0,
+                    name: name.as_bytes().into(),
+                },
+                changed_at: 0,
+                received_at: 0,
+                needs_maintenance: true,
+            }
+        };
+        Namespace {
+            definition: definition.clone(),
+            leading_since_ms: now,
+            events: 0,
+            partitions: partitions().map(summary).collect(),
+        }
     }
 }

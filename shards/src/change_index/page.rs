@@ -2,10 +2,11 @@
 
 use super::KEY_BYTES_MAX;
 use super::codec::{put_bytes, put_list, put_numbers, take_bytes, take_list, take_numbers};
+use super::copy::CopyCursor;
 use super::counter::Share;
-use super::partition::Version;
+use super::version::{Hops, Version};
 use crate::key::{PARTITION_COUNT, PartitionId};
-use crate::storage::record::Record;
+use crate::storage::record::{self, Record};
 use wire::slot::Slot;
 
 /// A consumer's place in a partition's index.
@@ -13,34 +14,21 @@ use wire::slot::Slot;
 pub struct Position {
     /// It has all changes up to this one.
     pub(super) sequence: u64,
-    /// The place of the initial copy: zero, [`Position::COPIED`], or a tag of the process and its
-    /// scan cursor.
-    pub(super) copy: u64,
+    pub(super) copy: CopyCursor,
 }
 
 impl Position {
-    pub(super) const COPIED: u64 = u64::MAX;
-
-    pub(super) fn is_copied(self) -> bool {
-        self.copy == Position::COPIED
-    }
-
-    /// Whether the copy is at least as far as `other`'s.
-    pub(super) fn has_copied(self, other: Position) -> bool {
-        other.copy == 0
-            || self.is_copied()
-            || (self.copy >> 32 == other.copy >> 32 && self.copy >= other.copy)
-    }
-
+    /// The sequence is written relative to `base`. Adding one to the copy cursor makes that of a
+    /// finished copy, the usual one, a single byte.
     pub(super) fn put(self, out: &mut Vec<u8>, base: u64) {
-        put_numbers(out, [self.sequence - base, self.copy.wrapping_add(1)]);
+        put_numbers(out, [self.sequence - base, self.copy.0.wrapping_add(1)]);
     }
 
     pub(super) fn take(input: &mut &[u8], base: u64) -> Option<Position> {
         let [sequence, copy] = take_numbers(input)?;
         Some(Position {
             sequence: sequence.checked_add(base)?,
-            copy: copy.wrapping_sub(1),
+            copy: CopyCursor(copy.wrapping_sub(1)),
         })
     }
 }
@@ -54,19 +42,29 @@ pub struct Page<'a> {
     pub(super) acknowledged: Position,
     /// Whether the sender had no further change when it read `acknowledged`.
     pub(super) is_complete: bool,
-    /// The sender's origin, and the digest of its counter prefixes.
+    /// The sender's origin.
     pub(super) origin: u64,
+    /// The digest of the sender's counter prefixes.
     pub(super) counters: u64,
     pub(super) entries: &'a [u8],
 }
 
+/// One key in a page, with its value when the page was read.
 pub(super) struct Entry<'a> {
     /// `None` in the initial copy.
-    pub(super) change: Option<(u64, Version)>,
-    /// The links that it has crossed before.
-    pub(super) hops: u64,
+    pub(super) change: Option<SentChange>,
     pub(super) key: &'a [u8],
     pub(super) value: Value<'a>,
+}
+
+/// A change in the sender's index.
+#[derive(Clone, Copy)]
+pub(super) struct SentChange {
+    pub(super) sequence: u64,
+    /// Its `has_value` is not sent, but follows from the entry's value.
+    pub(super) version: Version,
+    /// Without the link that it is crossing.
+    pub(super) hops: Hops,
 }
 
 pub(super) enum Value<'a> {
@@ -76,27 +74,66 @@ pub(super) enum Value<'a> {
 }
 
 // The low bits of an entry's first number.
-pub(super) const ABSENT: u64 = 0;
-pub(super) const RECORD: u64 = 1;
-pub(super) const SHARES: u64 = 2;
+const ABSENT: u64 = 0;
+const RECORD: u64 = 1;
+const SHARES: u64 = 2;
 const IS_CHANGE: u64 = 4;
 
-/// Starts an entry. Its `change` has the distance from the previous sequence and to the version's
-/// time, the origin XOR the sender's, and the hops.
-pub(super) fn put_entry(
-    out: &mut Vec<u8>,
-    kind: u64,
-    change: Option<[u64; 4]>,
-    key_or_record: &[u8],
-    shares: &[Share],
-) {
-    put_numbers(out, [kind | if change.is_some() { IS_CHANGE } else { 0 }]);
-    change
-        .into_iter()
-        .for_each(|numbers| put_numbers(out, numbers));
-    put_bytes(out, key_or_record);
-    if kind == SHARES {
-        put_list(out, shares, Share::put);
+/// Encodes the entries of one page. A change is written relative to the one before it and to the
+/// page's origin, so that a local write takes few bytes.
+pub(super) struct EntryWriter<'a> {
+    out: &'a mut Vec<u8>,
+    origin: u64,
+    previous_sequence: u64,
+}
+
+impl<'a> EntryWriter<'a> {
+    /// For a page with this `origin` that starts at `from`.
+    pub(super) fn new(out: &'a mut Vec<u8>, origin: u64, from: Position) -> EntryWriter<'a> {
+        EntryWriter {
+            out,
+            origin,
+            previous_sequence: from.sequence,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.out.len()
+    }
+
+    pub(super) fn put_absent(&mut self, change: SentChange, key: &[u8]) {
+        self.put_start(ABSENT, Some(change), key);
+    }
+
+    pub(super) fn put_record(&mut self, change: Option<SentChange>, record: &[u8]) {
+        self.put_start(RECORD, change, record);
+        // The access bits and the timer flag mean something only on this shard.
+        let start = self.out.len() - record.len();
+        record::set_access(&mut self.out[start..], 0);
+        record::set_armed(&mut self.out[start..], false);
+    }
+
+    pub(super) fn put_counter(&mut self, change: Option<SentChange>, key: &[u8], shares: &[Share]) {
+        self.put_start(SHARES, change, key);
+        put_list(self.out, shares, Share::put);
+    }
+
+    fn put_start(&mut self, kind: u64, change: Option<SentChange>, key_or_record: &[u8]) {
+        match change {
+            None => put_numbers(self.out, [kind]),
+            Some(SentChange {
+                sequence,
+                version,
+                hops,
+            }) => {
+                let step = sequence - self.previous_sequence;
+                let age = sequence - version.time;
+                let origin = version.origin ^ self.origin;
+                put_numbers(self.out, [kind | IS_CHANGE, step, age, origin, hops.0]);
+                self.previous_sequence = sequence;
+            }
+        }
+        put_bytes(self.out, key_or_record);
     }
 }
 
@@ -119,7 +156,8 @@ impl<'a> Page<'a> {
 
     /// Splits a batch into its pages. `None` if it is malformed.
     pub fn split(mut batch: &'a [u8]) -> Option<Vec<Page<'a>>> {
-        let (input, mut pages) = (&mut batch, Vec::new());
+        let input = &mut batch;
+        let mut pages = Vec::new();
         while !input.is_empty() && pages.len() < PARTITION_COUNT.into() {
             let [origin, counters, is_complete, partition] = take_numbers(input)?;
             let partition = PartitionId(
@@ -127,8 +165,10 @@ impl<'a> Page<'a> {
                     .ok()
                     .filter(|number| *number < PARTITION_COUNT)?,
             );
-            let (acknowledged, from) = (Position::take(input, 0)?, Position::take(input, 0)?);
-            let (to, entries) = (Position::take(input, from.sequence)?, take_bytes(input)?);
+            let acknowledged = Position::take(input, 0)?;
+            let from = Position::take(input, 0)?;
+            let to = Position::take(input, from.sequence)?;
+            let entries = take_bytes(input)?;
             pages.push(Page {
                 partition,
                 from,
@@ -168,41 +208,48 @@ impl<'a> Page<'a> {
             .map(|entry| (entry.key, !matches!(entry.value, Value::Absent)))
     }
 
+    /// `None` if an entry is malformed, or outside the page's range or partition.
     pub(super) fn parse(&self) -> Option<Vec<Entry<'a>>> {
-        let (input, mut sequence, mut entries) =
-            (&mut { self.entries }, self.from.sequence, Vec::new());
+        let mut input = self.entries;
+        let mut sequence = self.from.sequence;
+        let mut entries = Vec::new();
         while !input.is_empty() {
-            let ([kind], mut change, mut hops) = (take_numbers(input)?, None, 0);
-            if kind & IS_CHANGE != 0 {
-                let [step, age, origin, crossed] = take_numbers(input)?;
-                sequence = sequence
-                    .checked_add(step)
-                    .filter(|sequence| *sequence <= self.to.sequence)?;
+            let [flags] = take_numbers(&mut input)?;
+            let kind = flags & !IS_CHANGE;
+            let mut change = None;
+            if flags & IS_CHANGE != 0 {
+                let [step, age, origin, hops] = take_numbers(&mut input)?;
+                sequence = sequence.checked_add(step)?;
+                if sequence > self.to.sequence {
+                    return None;
+                }
                 let version = Version {
                     time: sequence.checked_sub(age)?,
                     origin: origin ^ self.origin,
-                    has_value: kind != IS_CHANGE,
+                    has_value: kind != ABSENT,
                 };
-                (change, hops) = (Some((sequence, version)), crossed);
+                change = Some(SentChange {
+                    sequence,
+                    version,
+                    hops: Hops(hops),
+                });
             }
-            let bytes = take_bytes(input)?;
-            let (key, value) = match kind & !IS_CHANGE {
+
+            let bytes = take_bytes(&mut input)?;
+            let (key, value) = match kind {
+                // The initial copy has only keys that exist.
                 ABSENT if change.is_some() => (bytes, Value::Absent),
-                RECORD => Record::check(bytes)
-                    .ok()
-                    .map(|record| (record.key(), Value::Record(record)))?,
-                SHARES => (bytes, Value::Counter(take_list(input, Share::take)?)),
+                RECORD => {
+                    let record = Record::check(bytes).ok()?;
+                    (record.key(), Value::Record(record))
+                }
+                SHARES => (bytes, Value::Counter(take_list(&mut input, Share::take)?)),
                 _ => return None,
             };
             if key.len() > KEY_BYTES_MAX || PartitionId::of(Slot::of(key)) != self.partition {
                 return None;
             }
-            entries.push(Entry {
-                change,
-                hops,
-                key,
-                value,
-            });
+            entries.push(Entry { change, key, value });
         }
         Some(entries)
     }

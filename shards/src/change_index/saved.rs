@@ -7,24 +7,12 @@
 //! refused while there is anything to save.
 
 use super::codec::{put_numbers, take_numbers};
-use super::partition::{Partition, SAVED_ENTRY, SAVED_KEY, number_of, row_key};
-use super::{Position, Sink, partitions, rules};
-use crate::command::Command;
-use crate::key::Db;
-use crate::shard::Shard;
-use crate::wal::FeatureLevel;
-use wire::{Args, Proto, Reply};
+use super::copy::CopyCursor;
+use super::rows::{SAVED_ENTRY, SAVED_KEY, number_of, row_key};
+use super::{Keys, Partition, Sink, SinkKeys};
 
-/// The most that one command may leave saved on a shard. It is logged as one atomic group.
-const SAVED_BYTES_MAX: usize = 16 << 20;
 /// An entry is split into rows of this size.
 const CHUNK_BYTES: usize = 64 << 10;
-
-const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, \
-    which this command would lose; let its connector catch up, or run SINK DROP\r\n";
-const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, \
-    and saving them needs feature level 6; let its connector catch up, or upgrade every node and \
-    run `corewheel cluster finalize-upgrade`\r\n";
 
 /// The row that describes a saved entry.
 pub(super) struct Saved<'a> {
@@ -54,90 +42,17 @@ fn chunk_key(sequence: u64, index: u64) -> Vec<u8> {
     [&row_key(SAVED_ENTRY, sequence)[..], &index.to_be_bytes()].concat()
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// The error reply for a flush or swap before which [`Shard::save_backlogs`] would have to save
-    /// too much.
-    pub fn backlog_refusal(
-        &mut self,
-        command: &Command,
-        args: Args<'_>,
-        selected: Db,
-        now: u64,
-    ) -> Option<&'static [u8]> {
-        let (bytes_max, error) = if self.can_save_backlogs() {
-            (SAVED_BYTES_MAX, TOO_FAR_BEHIND)
-        } else {
-            (0, NEEDS_UPGRADE)
-        };
-        let mut saved_bytes = 0;
-        let mut added_bytes = 0;
-        for db in self.replaced_sources(command, args, selected) {
-            for id in partitions() {
-                self.with_index(db, id, now, |partition| {
-                    saved_bytes += partition
-                        .saved_after(0)
-                        .map(|saved| saved.entry_bytes)
-                        .sum::<usize>();
-                    added_bytes += partition
-                        .unread(bytes_max)
-                        .iter()
-                        .map(|unread| unread.bytes)
-                        .sum::<usize>();
-                });
-                if added_bytes > 0 && saved_bytes + added_bytes > bytes_max {
-                    return Some(error);
-                }
-            }
-        }
-        None
-    }
-
-    /// Call it before a flush or swap, once [`Shard::backlog_refusal`] has accepted that.
-    pub fn save_backlogs(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
-        if !self.can_save_backlogs() {
-            return;
-        }
-        for db in self.replaced_sources(command, args, selected) {
-            assert!(
-                self.change_index.captured.is_empty(),
-                "a flush cannot be rolled back, so no savepoint holds writes back"
-            );
-            self.without_access(|shard| {
-                partitions().for_each(|id| {
-                    shard.with_index(db, id, now, |partition| partition.save_backlog())
-                })
-            });
-        }
-    }
-
-    fn can_save_backlogs(&self) -> bool {
-        self.feature_level() >= FeatureLevel::V6
-    }
-
-    /// The namespaces with sinks whose keys a command replaces.
-    fn replaced_sources(&self, command: &Command, args: Args<'_>, selected: Db) -> Vec<Db> {
-        let sources = self
-            .change_definitions()
-            .iter()
-            .filter(|(_, definition)| !definition.sinks.is_empty());
-        sources
-            .map(|(db, _)| *db)
-            .filter(|db| rules::replaces(command, args, selected, *db))
-            .collect()
-    }
-}
-
 impl Partition<'_> {
-    fn save_backlog(&mut self) {
+    /// Replaces the changes with saved entries of the keys that a sink lacks.
+    pub(crate) fn save_backlog(&mut self, keys: &mut impl SinkKeys) {
         if !self.rows.exists() {
             return;
         }
         self.store_definition();
-        for Unread { sequence, key, .. } in self.unread(usize::MAX) {
-            let sequence = sequence.unwrap_or_else(|| self.tick());
+        for Unread { sequence, key, .. } in self.unread(keys, usize::MAX) {
+            let sequence = sequence.unwrap_or_else(|| self.next_sequence());
             let mut entry = Vec::new();
-            self.write_entry(self.shard.key(&key), Reply::new(&mut entry, Proto::Resp2));
+            keys.write_entry(self.key(&key), &mut entry);
             for (index, chunk) in (0..).zip(entry.chunks(CHUNK_BYTES)) {
                 self.rows.set(&chunk_key(sequence, index), Some(chunk));
             }
@@ -147,39 +62,55 @@ impl Partition<'_> {
             self.rows.set(&row_key(SAVED_KEY, sequence), Some(&row));
         }
         self.discard_changes();
-        self.note_event();
+        debug_assert_eq!(self.count_after(0), 0, "saved entries precede every change");
+        self.events.note();
+    }
+
+    /// The size of the entries that are already saved.
+    pub(crate) fn saved_bytes(&self) -> usize {
+        self.saved_after(0).map(|saved| saved.entry_bytes).sum()
+    }
+
+    /// The work of [`Partition::save_backlog`], in bytes. Counting ends once it exceeds
+    /// `bytes_max`.
+    pub(crate) fn unread_bytes(&self, keys: &impl Keys, bytes_max: usize) -> usize {
+        self.unread(keys, bytes_max)
+            .iter()
+            .map(|unread| unread.bytes)
+            .sum()
     }
 
     /// The keys that a sink lacks. The list ends once it exceeds `bytes_max`.
-    fn unread(&self, bytes_max: usize) -> Vec<Unread> {
-        let flushed_at = self.state.flushed_at;
-        let changes = self
+    fn unread(&self, keys: &impl Keys, bytes_max: usize) -> Vec<Unread> {
+        let flushed_at = self.flushed_at();
+        let is_unsent = |key: &[u8]| self.is_unsent(&self.key(key));
+        let changed = self
             .changes_after(flushed_at)
-            .filter(|(_, key)| self.is_unsent(&self.shard.key(key)));
-        let changes = changes.map(|(change, key)| (Some(change.sequence), Box::<[u8]>::from(key)));
+            .filter(|(_, key)| is_unsent(key))
+            .map(|(change, key)| (Some(change.sequence), Box::<[u8]>::from(key)));
 
+        // A sink that has yet to read the last flush will start a new copy.
         let is_copying = |sink: &Sink| {
             let acknowledged = self.progress(sink.id).acknowledged;
-            !acknowledged.is_copied() || acknowledged.sequence < flushed_at
+            !acknowledged.copy.is_done() || acknowledged.sequence < flushed_at
         };
         // Without an index, no sink has begun to read the partition, which may belong to another
         // group.
         let needs_scan = self.rows.exists() && self.definition.sinks.iter().any(is_copying);
-        let mut position = Position::default();
+        let mut cursor = CopyCursor::START;
         let buckets = std::iter::from_fn(|| {
-            (needs_scan && !position.is_copied()).then(|| self.copy_next(&mut position))
+            (needs_scan && !cursor.is_done()).then(|| self.copy_next(keys, &mut cursor))
         });
-        let uncopied = buckets.flatten().filter(|key| {
-            self.definition.sinks_of(key).any(is_copying) && !self.is_unsent(&self.shard.key(key))
-        });
+        let uncopied = buckets
+            .flatten()
+            .filter(|key| self.definition.sinks_of(key).any(is_copying) && !is_unsent(key))
+            .map(|key| (None, key));
 
         let mut found = Vec::new();
         let mut total_bytes = 0;
-        for (sequence, key) in changes.chain(uncopied.map(|key| (None, key))) {
-            let hashed = self.shard.key(&key);
-            let bytes = key.len()
-                + self.shard.value_bytes(self.db, &hashed, self.now)
-                + self.read_cost(&hashed);
+        for (sequence, key) in changed.chain(uncopied) {
+            let hashed = self.key(&key);
+            let bytes = key.len() + keys.value_bytes(&hashed) + keys.read_cost(&hashed);
             found.push(Unread {
                 sequence,
                 key,
@@ -211,18 +142,17 @@ impl Partition<'_> {
     }
 
     pub(super) fn count_saved_after(&self, sequence: u64) -> usize {
-        self.rows
-            .rows_from(&row_key(SAVED_KEY, sequence.saturating_add(1)))
-            .len()
-            - self.rows.rows_from(&[SAVED_KEY + 1]).len()
+        let first = row_key(SAVED_KEY, sequence.saturating_add(1));
+        let rows_of_later_kinds = self.rows.rows_from(&[SAVED_KEY + 1]).len();
+        self.rows.rows_from(&first).len() - rows_of_later_kinds
     }
 
     pub(super) fn write_saved(&self, saved: &Saved<'_>, out: &mut Vec<u8>) {
         let start = out.len();
         let chunks = self.rows.rows_from(&chunk_key(saved.sequence, 0));
-        chunks
-            .take(saved.entry_bytes.div_ceil(CHUNK_BYTES))
-            .for_each(|(_, chunk)| out.extend_from_slice(chunk));
+        for (_, chunk) in chunks.take(saved.entry_bytes.div_ceil(CHUNK_BYTES)) {
+            out.extend_from_slice(chunk);
+        }
         assert_eq!(
             out.len() - start,
             saved.entry_bytes,
@@ -238,13 +168,15 @@ impl Partition<'_> {
                 .iter()
                 .all(|sink| !saved.is_for(sink) || self.progress(sink.id).stable >= saved.sequence)
         };
-        let sequences = self
-            .saved_after(0)
-            .take_while(is_read)
-            .map(|saved| saved.sequence);
-        let Some((count, last)) = (1..=count_max).zip(sequences).last() else {
+        let mut count = 0;
+        let mut last = 0;
+        for saved in self.saved_after(0).take(count_max).take_while(is_read) {
+            count += 1;
+            last = saved.sequence;
+        }
+        if count == 0 {
             return 0;
-        };
+        }
         self.rows
             .delete_range(&[SAVED_KEY], &row_key(SAVED_KEY, last));
         self.rows

@@ -6,7 +6,7 @@ use super::*;
 use crate::command::test_support::{command_of, execute, with_args};
 use crate::key::KeySeed;
 use crate::rng::Rng;
-use crate::shard::ShardConfig;
+use crate::shard::{Shard, ShardConfig};
 use crate::{Eviction, Lfu};
 use std::collections::VecDeque;
 use wire::Value;
@@ -54,7 +54,7 @@ impl Region {
         };
         self.definition = self
             .definition
-            .edited(self.now, self.shard.rng.next(), edit)
+            .edited(self.now, self.shard.rng_mut().next(), edit)
             .unwrap();
         self.shard.define_changes(
             Some(&[(DB, Arc::new(self.definition.clone()))].into()),
@@ -98,7 +98,7 @@ impl Region {
     /// Changes leaders while the links' connections stay open.
     fn fail_over(&mut self) {
         self.swap_stores();
-        self.shard.change_index.tenure += 1;
+        self.shard.skip_tenure();
     }
 
     /// Continues with the follower's stores, whose derived state a replay resets.
@@ -112,17 +112,16 @@ impl Region {
             self.shard.stores().digest(|_| true),
             self.follower.stores().digest(|_| true)
         );
-        std::mem::swap(
-            &mut self.shard.store_host.stores,
-            &mut self.follower.store_host.stores,
-        );
+        self.shard.swap_stores(&mut self.follower);
     }
 
     fn changes(&mut self) -> usize {
-        self.shard
-            .with_index(DB, PartitionId::of(Slot::of(b"t")), self.now, |partition| {
-                partition.count_after(0) + partition.count_saved_after(0)
-            })
+        self.shard.with_index(
+            DB,
+            PartitionId::of(Slot::of(b"t")),
+            self.now,
+            |partition, _| partition.count_after(0) + partition.count_saved_after(0),
+        )
     }
 }
 
@@ -333,12 +332,12 @@ fn the_newest_write_wins_and_no_region_goes_back() {
                         format!("del {key}")
                     });
                     let hashed = region.shard.key(key.as_bytes());
-                    let change =
-                        region
-                            .shard
-                            .with_index(DB, hashed.partition(), region.now, |partition| {
-                                partition.change_of(&hashed)
-                            });
+                    let change = region.shard.with_index(
+                        DB,
+                        hashed.partition(),
+                        region.now,
+                        |partition, _| partition.change_of(&hashed),
+                    );
                     writes
                         .entry(key.clone())
                         .or_insert_with(BTreeMap::new)
@@ -350,7 +349,7 @@ fn the_newest_write_wins_and_no_region_goes_back() {
                 for (region, value) in world.values(key).into_iter().enumerate() {
                     let seen = seen
                         .entry((region, key.clone()))
-                        .or_insert(partition::Version::default());
+                        .or_insert(version::Version::default());
                     if value.is_some() || seen.time > 0 {
                         let next = versions
                             .range(*seen..)
@@ -486,7 +485,7 @@ fn unsent_keys_and_counters_are_not_evicted_and_deleting_an_evicted_key_propagat
     world.regions[0].run("incr n{t}");
     for expected in [false, true, false] {
         assert_eq!(
-            world.regions[0].shard.evict_one(None, START_MS + 10),
+            crate::evict::evict_one(&mut world.regions[0].shard, None, START_MS + 10),
             expected
         );
         world.settle();

@@ -1,8 +1,10 @@
 //! Divides spilling among a shard's values, its stores' leaves and the partitions that it is
 //! importing, and knows when almost nothing is left to spill.
 
-use super::victims::KeyPosition;
-use crate::shard::Shard;
+use super::Residency;
+use crate::keyspace::ScanPosition;
+use crate::rng::Rng;
+use store::Stores;
 use store::spill::Sweep;
 
 /// A source is exhausted if less than this fraction of the shard's memory could be spilled from it.
@@ -12,7 +14,7 @@ const EXHAUSTED_STEPS: usize = 16;
 /// Store leaves visited per step: about 20 µs, because each is a cache miss.
 const LEAVES_PER_STEP: usize = 256;
 
-/// Why [`Shard::spill`] returned.
+/// Why [`crate::Shard::spill`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpillStep {
     /// It has done a step's work.
@@ -23,13 +25,30 @@ pub enum SpillStep {
     Refused,
 }
 
+/// What a step spills.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The values of keys.
+    Values,
+    /// The leaves of versioned stores.
+    Leaves,
+}
+
+/// The outcome of one step in one source.
+#[derive(Clone, Copy)]
+pub(crate) struct SpillProgress {
+    pub(super) step: SpillStep,
+    /// The memory of the data that it considered.
+    pub(super) candidate_bytes: usize,
+}
+
 /// The progress of spilling in one set of databases and stores.
 #[derive(Default)]
 pub(crate) struct Hand {
-    pub(super) position: KeyPosition,
+    pub(super) position: ScanPosition,
     values: Lap,
     leaves: Lap,
-    /// With `spills_all`, the sources take turns.
+    /// With `spills_all`, the sources alternate after each lap.
     is_at_leaves: bool,
 }
 
@@ -50,16 +69,16 @@ impl Lap {
             && self.candidate_bytes.unwrap_or(0) <= threshold
     }
 
-    fn record(&mut self, (step, candidate_bytes): (SpillStep, usize), used_bytes: usize) {
-        self.candidate_bytes = self.candidate_bytes.map(|before| before + candidate_bytes);
-        if step == SpillStep::LapOver {
-            let exhausted_at_bytes = self
-                .candidate_bytes
-                .filter(|bytes| *bytes <= used_bytes / EXHAUSTED_DIVISOR)
-                .map(|_| used_bytes);
+    fn record(&mut self, progress: SpillProgress, used_bytes: usize) {
+        if let Some(bytes) = &mut self.candidate_bytes {
+            *bytes += progress.candidate_bytes;
+        }
+        if progress.step == SpillStep::LapOver {
+            let threshold = used_bytes / EXHAUSTED_DIVISOR;
+            let is_exhausted = self.candidate_bytes.is_some_and(|bytes| bytes <= threshold);
             *self = Lap {
                 candidate_bytes: Some(0),
-                exhausted_at_bytes,
+                exhausted_at_bytes: is_exhausted.then_some(used_bytes),
             };
         }
     }
@@ -73,102 +92,107 @@ impl Hand {
     }
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// Spills until about `bytes` of memory are freed, or for about 20 µs if it finds little.
-    pub fn spill(&mut self, bytes: usize, now: u64) -> SpillStep {
-        // No client reads a partition that is still arriving.
-        match self.in_spillable_import(|shard| shard.spill_visible(bytes, now)) {
-            Some(step) if !self.cold().options.spills_all => step,
-            _ => self.spill_visible(bytes, now),
-        }
+impl Residency {
+    pub(crate) fn spills_all(&self) -> bool {
+        self.tier().options.spills_all
     }
 
-    /// Whether waiting for this shard to spill is pointless, because nearly all of its data must
-    /// stay in memory.
-    pub fn is_spill_exhausted(&self) -> bool {
-        self.cold()
-            .hand
-            .is_exhausted(self.used_bytes(), self.stores().resident_bytes())
-            && self.spillable_import().is_none()
+    pub(crate) fn hand(&self) -> &Hand {
+        &self.tier().hand
     }
 
-    /// Call when there is enough free memory. What the hand has seen may be outdated by the time it
-    /// moves again.
-    pub fn pause_spilling(&mut self) {
-        let hand = &mut self.cold_mut().hand;
-        (hand.values, hand.leaves) = Default::default();
-    }
-}
-
-impl Shard {
     /// Exchanges the hand with that of a hidden copy.
     pub(crate) fn swap_hand(&mut self, other: &mut Hand) {
-        self.cold
-            .iter_mut()
-            .for_each(|cold| std::mem::swap(&mut cold.hand, other));
+        if let Some(tier) = &mut self.tier {
+            std::mem::swap(&mut tier.hand, other);
+        }
     }
 
-    fn spill_visible(&mut self, bytes: usize, now: u64) -> SpillStep {
-        let is_at_leaves = self.chooses_leaves();
-        let outcome = if is_at_leaves {
-            self.spill_leaves(bytes)
-        } else {
-            self.spill_values(bytes, now)
+    /// Forgets what the laps have shown, but not the hand's position.
+    pub(crate) fn interrupt_laps(&mut self) {
+        let hand = &mut self.tier_mut().hand;
+        hand.values = Lap::default();
+        hand.leaves = Lap::default();
+    }
+
+    /// Draws the source of the next step in proportion to its memory.
+    pub(crate) fn choose_source(
+        &self,
+        used_bytes: usize,
+        store_bytes: usize,
+        rng: &mut Rng,
+    ) -> Source {
+        let hand = self.hand();
+        let are_values_exhausted = hand.values.is_exhausted(used_bytes);
+        let are_leaves_exhausted = hand.leaves.is_exhausted(used_bytes);
+        let chooses_leaves = match (are_values_exhausted, are_leaves_exhausted) {
+            _ if self.spills_all() => hand.is_at_leaves,
+            _ if store_bytes == 0 => false,
+            (true, true) => rng.below(2) == 0,
+            (true, false) => rng.below(EXHAUSTED_STEPS) > 0,
+            (false, true) => rng.below(EXHAUSTED_STEPS) == 0,
+            // In KiB. The lowest bit keeps the bound above zero.
+            (false, false) => rng.below(used_bytes >> 10 | 1) < store_bytes >> 10,
         };
-        let (used_bytes, cold) = (self.used_bytes(), self.cold_mut());
-        if is_at_leaves {
-            &mut cold.hand.leaves
+        if chooses_leaves {
+            Source::Leaves
         } else {
-            &mut cold.hand.values
+            Source::Values
         }
-        .record(outcome, used_bytes);
-        if cold.options.spills_all && outcome.0 == SpillStep::LapOver {
-            cold.hand.is_at_leaves = !is_at_leaves;
-            return if is_at_leaves {
+    }
+
+    /// Prepares a step that spills leaves until about `bytes` of memory are freed. The shard runs
+    /// it as a change of its stores.
+    pub(crate) fn leaf_step(
+        &self,
+        bytes: usize,
+    ) -> impl FnOnce(&mut Stores) -> SpillProgress + use<> {
+        let log = self.tier().log.clone();
+        let spills_all = self.spills_all();
+        move |stores| {
+            let mut sweep = Sweep {
+                log: &log,
+                spills_all,
+                bytes,
+                visits: LEAVES_PER_STEP,
+                candidate_bytes: 0,
+                is_refused: false,
+            };
+            let is_lap_over = stores.sweep(&mut sweep);
+            let step = if is_lap_over {
                 SpillStep::LapOver
+            } else if sweep.is_refused {
+                SpillStep::Refused
             } else {
                 SpillStep::More
             };
-        }
-        outcome.0
-    }
-
-    /// Draws a source in proportion to its memory.
-    fn chooses_leaves(&mut self) -> bool {
-        let (cold, used_bytes, store_bytes) = (
-            self.cold(),
-            self.used_bytes(),
-            self.stores().resident_bytes(),
-        );
-        match (
-            cold.hand.values.is_exhausted(used_bytes),
-            cold.hand.leaves.is_exhausted(used_bytes),
-        ) {
-            _ if cold.options.spills_all => cold.hand.is_at_leaves,
-            _ if store_bytes == 0 => false,
-            (true, true) => self.rng.below(2) == 0,
-            (true, false) => self.rng.below(EXHAUSTED_STEPS) > 0,
-            (false, true) => self.rng.below(EXHAUSTED_STEPS) == 0,
-            (false, false) => self.rng.below(used_bytes >> 10 | 1) < store_bytes >> 10,
+            SpillProgress {
+                step,
+                candidate_bytes: sweep.candidate_bytes,
+            }
         }
     }
 
-    fn spill_leaves(&mut self, bytes: usize) -> (SpillStep, usize) {
-        let (log, spills_all) = (self.cold().log.clone(), self.cold().options.spills_all);
-        let mut sweep = Sweep {
-            log: &log,
-            spills_all,
-            bytes,
-            visits: LEAVES_PER_STEP,
-            candidate_bytes: 0,
-            is_refused: false,
-        };
-        let step = match self.change_stores(|stores| stores.sweep(&mut sweep)) {
-            true => SpillStep::LapOver,
-            false if sweep.is_refused => SpillStep::Refused,
-            false => SpillStep::More,
-        };
-        (step, sweep.candidate_bytes)
+    /// Records a step, given the shard's usage after it. Returns its outcome for both sources
+    /// together.
+    pub(crate) fn end_step(
+        &mut self,
+        source: Source,
+        progress: SpillProgress,
+        used_bytes: usize,
+    ) -> SpillStep {
+        let tier = self.tier_mut();
+        match source {
+            Source::Values => tier.hand.values.record(progress, used_bytes),
+            Source::Leaves => tier.hand.leaves.record(progress, used_bytes),
+        }
+        if tier.options.spills_all && progress.step == SpillStep::LapOver {
+            tier.hand.is_at_leaves = source == Source::Values;
+            // The leaves have yet to be passed.
+            if source == Source::Values {
+                return SpillStep::More;
+            }
+        }
+        progress.step
     }
 }

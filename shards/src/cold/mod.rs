@@ -1,18 +1,17 @@
-//! Cold values: strings and packed collections that are in the spill log, and leave a [stub](stub)
-//! in memory.
+//! Residency: whether a key's value is in memory or *cold*, in the spill log.
 //!
-//! [`Shard::record`] is the one accessor that resolves a stub, so a handler never sees one. It
-//! reads from the disk unless [`Shard::awaits_disk`] has prefetched the value. Code that needs only
-//! a key's metadata calls [`Shard::raw_record`].
+//! A cold string or packed collection leaves a [stub](crate::storage::stub) in its table. Moving a
+//! value in either direction is not a change: it is not logged, and is invisible to observers and
+//! digests.
 //!
-//! Moving a value in either direction is not a change: it is not logged, and is invisible to
-//! observers and digests.
+//! This file reads cold values and brings them back; `shard/residency.rs` follows one read from
+//! start to end. `hand` and `victims` spill values, `damage` and `lost` handle unreadable ones, and
+//! `linked` refers to them from incremental snapshots.
 
 mod damage;
 mod hand;
 mod linked;
 mod lost;
-pub(crate) mod stub;
 #[cfg(test)]
 mod tests;
 mod victims;
@@ -21,24 +20,25 @@ pub use damage::{DamageLog, DamageSearch};
 pub use hand::SpillStep;
 pub use store::spill::{Contents, Location, Reader, Spill, SpillId};
 
-pub(crate) use hand::Hand;
+pub(crate) use hand::{Hand, Source, SpillProgress};
+pub(crate) use linked::Placeholder;
+pub(crate) use lost::LostKeys;
 
-use crate::command::{Command, Flags, keys_of};
-use crate::key::{Db, Key, PartitionId};
-use crate::shard::Shard;
-use crate::storage::heap::Handle;
+use crate::expire::Expirer;
+use crate::key::{Db, PartitionId};
+use crate::keyspace::Keyspace;
+use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{self, Record, Shape, Tag};
 use crate::storage::retained::Retained;
+use crate::storage::stub::{Stub, charged_bytes};
 use crate::storage::table::Place;
-use crate::stores::ServiceCommand;
 use std::borrow::Cow;
 use std::sync::Arc;
-use stub::Stub;
-use wire::Args;
 
 /// How many cold reads are remembered. A value that is read again within about this many returns to
 /// memory.
 const RECENT_READS: usize = 4096;
+
 /// One in this many other cold reads also promotes its value, so that memory follows a slowly
 /// changing working set.
 const PROMOTE_ONE_IN: u64 = 16;
@@ -67,335 +67,287 @@ pub struct SpillPlan {
     pub promote_below_bytes: usize,
 }
 
-/// A read did not happen, because it must wait for the disk.
-pub(crate) struct Deferred;
+/// A shard's state for cold values. Without a spill log there are no stubs, and every value is
+/// resident.
+#[derive(Default)]
+pub(crate) struct Residency {
+    tier: Option<Box<DiskTier>>,
+}
 
-/// A shard's state for cold values.
-pub(crate) struct Cold {
+struct DiskTier {
     log: Arc<dyn Spill>,
+    options: SpillOptions,
+    plan: SpillPlan,
+    /// The whole records of the stubs that were resolved lately. Their access bits may be outdated.
+    copies: Retained<SpillId>,
+    /// A direct-mapped cache of the entries that clients have read.
+    recent_reads: Box<[Option<SpillId>]>,
+    reads: u64,
+    promotions: u64,
+    /// See [`Residency::credit_bytes`].
+    credit_bytes: usize,
+    hand: Hand,
     /// The same log, while keys with an unreadable value may be [evicted](damage).
     damage_log: Option<Arc<dyn DamageLog>>,
     damage_evictions: u64,
     /// The WAL is being replayed, so no eviction can be logged yet.
     is_recovering: bool,
-    lost: lost::LostKeys,
-    options: SpillOptions,
-    plan: SpillPlan,
-    /// The whole records of the stubs that were resolved lately. Their access bits may be outdated.
-    copies: Retained<SpillId>,
-    recent_reads: Box<[Option<SpillId>]>,
-    reads: u64,
-    promotions: u64,
-    /// See [`Shard::disk_credit_bytes`].
-    credit_bytes: usize,
-    hand: Hand,
+    lost: LostKeys,
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// Lets this shard move data to `log`.
-    pub fn attach_spill(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
-        let plan = SpillPlan {
-            has_relief: true,
-            is_disk_full: false,
-            wait_above_bytes: usize::MAX,
-            promote_below_bytes: 0,
-        };
-        let (copies, recent_reads) = (Retained::new(), vec![None; RECENT_READS].into());
-        self.cold = Some(Box::new(Cold {
+/// The parts of a shard that change when a record and its stub replace each other.
+pub(crate) struct Context<'a> {
+    pub(crate) heap: &'a mut Heap,
+    pub(crate) dbs: &'a mut [Keyspace],
+    pub(crate) expirer: &'a mut Expirer,
+}
+
+impl Residency {
+    pub(crate) fn attach(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
+        self.tier = Some(Box::new(DiskTier {
             log,
-            damage_log: None,
-            damage_evictions: 0,
-            is_recovering: false,
-            lost: lost::LostKeys::new(),
             options,
-            plan,
-            copies,
-            recent_reads,
+            plan: SpillPlan {
+                has_relief: true,
+                is_disk_full: false,
+                wait_above_bytes: usize::MAX,
+                promote_below_bytes: 0,
+            },
+            copies: Retained::new(),
+            recent_reads: vec![None; RECENT_READS].into(),
             reads: 0,
             promotions: 0,
             credit_bytes: 0,
             hand: Hand::default(),
+            damage_log: None,
+            damage_evictions: 0,
+            is_recovering: false,
+            lost: LostKeys::default(),
         }));
     }
 
-    /// Whether it has a spill log.
+    /// Whether there is a spill log.
     #[inline(always)]
-    pub fn spills(&self) -> bool {
-        self.cold.is_some()
+    pub(crate) fn is_attached(&self) -> bool {
+        self.tier.is_some()
     }
 
-    pub fn spill_log(&self) -> Option<&Arc<dyn Spill>> {
-        self.cold.as_ref().map(|cold| &cold.log)
+    #[inline]
+    pub(crate) fn log(&self) -> Option<&Arc<dyn Spill>> {
+        self.tier.as_ref().map(|tier| &tier.log)
     }
 
-    pub fn set_spill_plan(&mut self, plan: SpillPlan) {
-        let cold = self.cold_mut();
-        (cold.plan, cold.credit_bytes) = (plan, 0);
-        let may_displace = self.may_displace();
-        self.store_host
-            .stores
-            .keep_loaded_leaves(may_displace || self.used_bytes() < plan.promote_below_bytes);
+    pub(crate) fn set_plan(&mut self, plan: SpillPlan) {
+        let tier = self.tier_mut();
+        tier.plan = plan;
+        // The new plan accounts for the deletions so far.
+        tier.credit_bytes = 0;
     }
 
     /// Whether spilling makes eviction unnecessary.
-    #[inline]
-    pub fn has_relief(&self) -> bool {
-        self.cold.as_ref().is_some_and(|cold| cold.plan.has_relief)
+    #[inline(always)]
+    pub(crate) fn has_relief(&self) -> bool {
+        self.tier.as_ref().is_some_and(|tier| tier.plan.has_relief)
     }
 
-    /// Whether entries of deleted data may still be alive, because they are freed in steps or a
-    /// snapshot shares them.
-    pub fn retains_deleted_entries(&self) -> bool {
-        !self.pending_free.is_empty()
-            || self.stores().has_garbage()
-            || self.stores().has_snapshots()
-    }
-
-    /// Whether memory is over its limit until spilling catches up. Work that adds data must wait
-    /// meanwhile.
-    #[inline]
-    pub fn is_spill_behind(&self) -> bool {
-        self.cold
-            .as_ref()
-            .is_some_and(|cold| self.used_bytes() > cold.plan.wait_above_bytes)
-    }
-
-    /// Whether a command must wait for the disk, to read its values or to free memory. Starts those
-    /// reads.
-    #[inline(never)]
-    pub fn awaits_disk(&self, command: &Command, args: Args<'_>, db: Db, reader: Reader) -> bool {
-        let (uses_value, writes) = (
-            (command.properties().uses_value)(args),
-            command.flags.has(Flags::WRITE),
-        );
-        let mut must_wait =
-            writes && (uses_value || command.flags.has(Flags::DENYOOM)) && self.is_spill_behind();
-        if let Some(service) = ServiceCommand::of(command) {
-            must_wait |= self.stores().has_spilled() && !service.prefetch(self.stores(), args, db);
-        } else if uses_value || (writes && self.scanned_from != crate::snapshot::NOT_WALKING) {
-            for key in keys_of(command, args).map(|index| self.key(args.get(index))) {
-                // A snapshot in progress needs the value that a write replaces.
-                must_wait |= (uses_value || self.scans_value(db, &key))
-                    && !self.prefetch_value(db, &key, reader);
-            }
-        }
-        must_wait
-    }
-
-    /// Starts to read a key's value if it is cold. Returns whether there is nothing to wait for.
-    pub fn prefetch_value(&self, db: Db, key: &Key<'_>, reader: Reader) -> bool {
-        self.locate(db, key)
-            .is_none_or(|(_, handle)| self.prefetch_stub(self.raw_record(handle), reader))
-    }
-
-    /// Frees the copies of cold values that commands have read. Call it in every event-loop
-    /// iteration.
-    #[inline]
-    pub fn drop_cold_copies(&mut self) {
-        if let Some(cold) = &mut self.cold {
-            cold.copies.clear_above(0);
-        }
-    }
-
-    /// Like [`Shard::drop_cold_copies`], only if they exceed their limit. Call it between the
-    /// commands of a long series.
-    #[inline]
-    pub fn limit_cold_copies(&mut self) {
-        if let Some(cold) = &mut self.cold {
-            cold.copies.clear_above(cold.options.copies_bytes_max);
-        }
-    }
-
-    /// The number of values that have returned to memory.
-    pub fn promotions(&self) -> u64 {
-        self.cold.as_ref().map_or(0, |cold| cold.promotions)
-    }
-}
-
-impl Shard {
-    fn cold(&self) -> &Cold {
-        self.cold.as_deref().expect("the shard has a spill log")
-    }
-
-    fn cold_mut(&mut self) -> &mut Cold {
-        self.cold.as_deref_mut().expect("the shard has a spill log")
+    /// The usage above which writes wait for spilling.
+    #[inline(always)]
+    pub(crate) fn wait_above_bytes(&self) -> Option<usize> {
+        self.tier.as_ref().map(|tier| tier.plan.wait_above_bytes)
     }
 
     /// The memory that spilling can free thanks to the cold values deleted from a full disk since
     /// the last plan.
     #[inline(always)]
-    pub(crate) fn disk_credit_bytes(&self) -> usize {
-        if let Some(cold) = &self.cold {
-            cold.credit_bytes
-        } else {
-            0
+    pub(crate) fn credit_bytes(&self) -> usize {
+        match &self.tier {
+            Some(tier) => tier.credit_bytes,
+            None => 0,
         }
     }
 
-    /// Whether a read may bring data back at the expense of other data. Without relief, it would
-    /// cause evictions or refuse writes.
-    fn may_displace(&self) -> bool {
-        self.has_relief() && !self.is_spill_behind()
-    }
-
-    /// Like [`Shard::prefetch_value`], for a raw record.
+    /// The number of values that have returned to memory.
     #[inline]
-    pub(crate) fn prefetch_stub(&self, record: Record<'_>, reader: Reader) -> bool {
-        Stub::of(record).is_none_or(|Stub { id, .. }| {
-            self.cold().copies.get(id).is_some() || self.cold().log.prefetch(id, reader)
-        })
+    pub(crate) fn promotions(&self) -> u64 {
+        self.tier.as_ref().map_or(0, |tier| tier.promotions)
     }
 
-    /// Like [`Shard::limit_cold_copies`], unless reading this stub adds no copy. It would then be
-    /// read twice.
-    pub(crate) fn limit_cold_copies_before(&mut self, stub: Handle) {
-        if Stub::of(self.raw_record(stub))
-            .is_some_and(|stub| self.cold().copies.get(stub.id).is_none())
-        {
-            self.limit_cold_copies();
-        }
+    fn tier(&self) -> &DiskTier {
+        self.tier.as_deref().expect("the shard has a spill log")
     }
 
-    /// The record that a stub stands for. The shard keeps a copy of it for a while.
+    fn tier_mut(&mut self) -> &mut DiskTier {
+        self.tier.as_deref_mut().expect("the shard has a spill log")
+    }
+}
+
+// Reading a value that stays cold.
+impl Residency {
+    /// Starts to read the value of a raw record if it is cold. Returns whether there is nothing to
+    /// wait for.
+    #[inline]
+    pub(crate) fn prefetch(&self, record: Record<'_>, reader: Reader) -> bool {
+        let Some(stub) = Stub::of(record) else {
+            return true;
+        };
+        let tier = self.tier();
+        tier.copies.get(stub.id).is_some() || tier.log.prefetch(stub.id, reader)
+    }
+
+    /// The record that a stub stands for. It blocks on the disk unless the value was prefetched,
+    /// and keeps a copy for a while, because a command may look at its key several times.
     #[cold]
     pub(crate) fn resolve<'s>(&'s self, stub: Record<'s>) -> Record<'s> {
-        let id = Stub::of(stub).expect("the caller checked the tag").id;
-        Record::trusted(
-            self.cold()
-                .copies
-                .get_or_insert_with(id, || self.read_whole(stub)),
-        )
+        let tier = self.tier();
+        let id = Stub::expect(stub).id;
+        Record::trusted(tier.copies.get_or_insert_with(id, || tier.read_whole(stub)))
     }
 
     /// The bytes of a raw record, with its value if that is cold. Keeps no copy, so it suits scans.
     #[inline]
     pub(crate) fn resolve_once<'s>(&'s self, record: Record<'s>) -> Cow<'s, [u8]> {
         let Some(stub) = Stub::of(record) else {
-            return record.bytes().into();
+            return Cow::Borrowed(record.bytes());
         };
-        self.cold()
-            .copies
-            .get(stub.id)
-            .map_or_else(|| self.read_whole(record).into(), Cow::Borrowed)
-    }
-
-    fn read_whole(&self, record: Record<'_>) -> Vec<u8> {
-        let stub = Stub::of(record).expect("the caller checked the tag");
-        let value = self.cold().log.read(stub.id);
-        with_value(record, stub.tag, &value)
+        let tier = self.tier();
+        match tier.copies.get(stub.id) {
+            Some(copy) => Cow::Borrowed(copy),
+            None => Cow::Owned(tier.read_whole(record)),
+        }
     }
 
     /// The length of the value of a raw record.
     #[inline]
     pub(crate) fn value_len(&self, record: Record<'_>) -> usize {
-        Stub::of(record).map_or(record.value().len(), |stub| {
-            self.cold().log.entry_bytes(stub.id)
-        })
-    }
-
-    /// Counts a client's read of a cold value, and promotes the value if it is likely to be read
-    /// again. Returns the key's handle.
-    #[cold]
-    pub(crate) fn note_cold_read(
-        &mut self,
-        db: Db,
-        partition: PartitionId,
-        found: (Place, Handle),
-    ) -> Handle {
-        let (id, used_bytes) = (
-            Stub::of(self.raw_record(found.1))
-                .expect("the caller checked the tag")
-                .id,
-            self.used_bytes(),
-        );
-        let cold = self.cold_mut();
-        cold.reads += 1;
-        let is_repeated = cold.recent_reads[id.0 as usize % RECENT_READS].replace(id) == Some(id);
-        let is_wanted = is_repeated || cold.reads.is_multiple_of(PROMOTE_ONE_IN);
-
-        if used_bytes < cold.plan.promote_below_bytes || (is_wanted && self.may_displace()) {
-            self.promote(db, partition, found)
-        } else {
-            found.1
+        match Stub::of(record) {
+            Some(stub) => self.tier().log.entry_bytes(stub.id),
+            None => record.value().len(),
         }
     }
 
-    /// Brings a value back to memory if it is cold, and returns its handle. A change in place needs
-    /// this first.
+    #[inline(always)]
+    pub(crate) fn drop_copies(&mut self) {
+        if let Some(tier) = &mut self.tier {
+            tier.copies.clear_above(0);
+        }
+    }
+
+    /// Drops the copies if they exceed their limit.
+    #[inline(always)]
+    pub(crate) fn limit_copies(&mut self) {
+        if let Some(tier) = &mut self.tier {
+            tier.copies.clear_above(tier.options.copies_bytes_max);
+        }
+    }
+
+    /// Like [`Residency::limit_copies`], unless this stub has a copy, which would then be read
+    /// twice.
+    pub(crate) fn limit_copies_before(&mut self, stub: Record<'_>) {
+        if self.tier().copies.get(Stub::expect(stub).id).is_none() {
+            self.limit_copies();
+        }
+    }
+
+    /// Call before a raw record's expiry time changes, because its copy has the old one.
     #[inline]
-    pub(crate) fn make_resident(
-        &mut self,
-        db: Db,
-        partition: PartitionId,
-        found: (Place, Handle),
-    ) -> Handle {
-        if self.raw_record(found.1).is_stub() {
-            self.promote(db, partition, found)
-        } else {
-            found.1
+    pub(crate) fn drop_copy(&mut self, record: Record<'_>) {
+        if let Some(stub) = Stub::of(record) {
+            self.tier_mut().copies.remove(stub.id);
         }
     }
+}
 
-    #[cold]
-    fn promote(&mut self, db: Db, partition: PartitionId, (place, old): (Place, Handle)) -> Handle {
-        let stub = self.raw_record(old);
-        let (bytes, access) = (self.resolve_once(stub).into_owned(), stub.access());
+// Bringing a value back to memory, and deleting it.
+impl Residency {
+    /// Counts a client's read of a cold value, and returns whether to [promote](Self::promote) it.
+    pub(crate) fn count_read(&mut self, stub: Record<'_>, used_bytes: usize) -> bool {
+        let id = Stub::expect(stub).id;
+        let tier = self.tier_mut();
+        tier.reads += 1;
+        let previous = tier.recent_reads[id.0 as usize % RECENT_READS].replace(id);
+        // A scan reads each value once, and must not push the working set out of memory.
+        let is_wanted = previous == Some(id) || tier.reads.is_multiple_of(PROMOTE_ONE_IN);
+        tier.plan.has_spare_memory(used_bytes) || (is_wanted && tier.plan.may_displace(used_bytes))
+    }
+
+    /// Whether the leaves that a versioned store reads from the disk may stay in memory.
+    pub(crate) fn may_keep_leaves(&self, used_bytes: usize) -> bool {
+        let plan = &self.tier().plan;
+        plan.has_spare_memory(used_bytes) || plan.may_displace(used_bytes)
+    }
+
+    /// Replaces a stub with its whole record, and returns the handle of that.
+    pub(crate) fn promote(
+        &mut self,
+        cx: &mut Context<'_>,
+        db: Db,
+        partition: PartitionId,
+        (place, old): (Place, Handle),
+    ) -> Handle {
+        let stub = cx.heap.record(old);
+        let bytes = self.resolve_once(stub).into_owned();
+        let access = stub.access();
         // The record may have had spare capacity, or a request's buffer. A read must not change
         // what its quota counts.
-        let charged_bytes = stub::charged_bytes(stub, self.heap.bytes_of(old));
-        let new = self.heap.take_sized(bytes.len(), charged_bytes);
-        let target = self.heap.bytes_mut(new);
+        let original_bytes = charged_bytes(stub, cx.heap.bytes_of(old));
+        let new = cx.heap.take_sized(bytes.len(), original_bytes);
+        let target = cx.heap.bytes_mut(new);
         target[..bytes.len()].copy_from_slice(&bytes);
         record::set_access(target, access);
-        self.release_value(Some(db), old);
-        self.cold_mut().promotions += 1;
-        self.swap_record(db, partition, place, old, new);
+
+        self.release(cx.heap, Some(&mut cx.dbs[usize::from(db.0)]), old);
+        self.tier_mut().promotions += 1;
+        cx.replace(db, partition, place, old, new);
         new
     }
 
+    /// Deletes the value of a stub that is about to be replaced or freed. `keyspace` is `None` if
+    /// its database was flushed.
+    #[cold]
+    pub(crate) fn release(&mut self, heap: &Heap, keyspace: Option<&mut Keyspace>, stub: Handle) {
+        let record = heap.record(stub);
+        let id = Stub::expect(record).id;
+        let stub_bytes = heap.bytes_of(stub);
+        let original_bytes = charged_bytes(record, stub_bytes);
+        // The keyspace counts the original, but will subtract the size of the stub.
+        if let Some(keyspace) = keyspace {
+            keyspace.note_bytes(original_bytes, stub_bytes);
+        }
+        let tier = self.tier_mut();
+        if tier.plan.is_disk_full {
+            tier.credit_bytes += original_bytes.saturating_sub(stub_bytes);
+        }
+        tier.copies.remove(id);
+        tier.log.release(id);
+    }
+}
+
+impl DiskTier {
+    fn read_whole(&self, record: Record<'_>) -> Vec<u8> {
+        let stub = Stub::expect(record);
+        with_value(record, stub.tag, &self.log.read(stub.id))
+    }
+}
+
+impl SpillPlan {
+    fn has_spare_memory(&self, used_bytes: usize) -> bool {
+        used_bytes < self.promote_below_bytes
+    }
+
+    /// Whether a read may bring data back at the expense of other data. Without relief, it would
+    /// cause evictions or refuse writes.
+    fn may_displace(&self, used_bytes: usize) -> bool {
+        self.has_relief && used_bytes <= self.wait_above_bytes
+    }
+}
+
+impl Context<'_> {
     /// Replaces a record with its other form.
-    fn swap_record(
-        &mut self,
-        db: Db,
-        partition: PartitionId,
-        place: Place,
-        old: Handle,
-        new: Handle,
-    ) {
+    fn replace(&mut self, db: Db, partition: PartitionId, place: Place, old: Handle, new: Handle) {
+        self.dbs[usize::from(db.0)].replace(self.heap, partition, place, old, new);
         // Only an empty timer wheel needs the time, and the old record is in it if the new one will
         // be.
-        self.replace(db, partition, place, old, new, 0);
-    }
-
-    /// Deletes the value of a stub that is about to be replaced or freed. `db` is `None` if the
-    /// database was flushed.
-    #[cold]
-    pub(crate) fn release_value(&mut self, db: Option<Db>, handle: Handle) {
-        let (record, bytes) = (self.raw_record(handle), self.heap.bytes_of(handle));
-        let (id, charged_bytes) = (
-            Stub::of(record).expect("the caller checked the tag").id,
-            stub::charged_bytes(record, bytes),
-        );
-        if let Some(db) = db {
-            self.dbs[usize::from(db.0)].note_bytes(charged_bytes, bytes);
-        }
-        let cold = self.cold_mut();
-        cold.credit_bytes += if cold.plan.is_disk_full {
-            charged_bytes.saturating_sub(bytes)
-        } else {
-            0
-        };
-        cold.copies.remove(id);
-        cold.log.release(id);
-    }
-
-    /// Call before a raw record's expiry time changes.
-    #[inline]
-    pub(crate) fn drop_cold_copy(&mut self, handle: Handle) {
-        if let Some(stub) = Stub::of(self.raw_record(handle)) {
-            self.cold_mut().copies.remove(stub.id);
-        }
+        self.expirer.replace(self.heap, old, new, 0);
     }
 }
 

@@ -4,11 +4,12 @@
 //! may be spilled, and spills the least used quarter. Unlike sampling, a lap also shows when almost
 //! nothing is left to spill.
 
-use super::SpillStep;
-use super::stub::{STUB_VALUE_BYTES, Stub};
+use super::{Context, DiskTier, Residency, SpillProgress, SpillStep};
+use crate::evict::AccessTracker;
 use crate::key::{Db, PartitionId};
-use crate::shard::Shard;
+use crate::keyspace::ScanPosition;
 use crate::storage::record::{self, Record, Shape, Tag};
+use crate::storage::stub::{STUB_VALUE_BYTES, Stub};
 use crate::storage::table::Entry;
 use std::cmp::Reverse;
 
@@ -23,151 +24,142 @@ const VISITS_PER_STEP: usize = 4096;
 /// a sweep frees.
 const SWEEP_PER_VICTIM: usize = 128;
 
-/// The position of the hand among the keys.
-#[derive(Clone, Copy, Default)]
-pub(super) struct KeyPosition {
-    db: u16,
-    partition: u16,
-    hash: u32,
-}
-
 struct Candidate {
     db: Db,
     partition: PartitionId,
     entry: Entry,
 }
 
-impl Shard {
+impl Residency {
     /// Spills values until about `bytes` of memory are freed, or for about 20 µs if it finds few.
-    /// Also returns the memory of the values that it considered.
-    pub(super) fn spill_values(&mut self, bytes: usize, now: u64) -> (SpillStep, usize) {
-        let (spills_all, entry_bytes_max) = (
-            self.cold().options.spills_all,
-            self.cold().log.entry_bytes_max(),
-        );
-        let (mut freed, mut candidate_bytes, mut visits, mut batch) =
-            (0, 0, VISITS_PER_STEP, Vec::new());
-        while freed < bytes && visits > 0 {
-            let is_lap_over = self.collect_candidates(&mut batch, &mut visits, entry_bytes_max);
-            candidate_bytes += batch
-                .iter()
-                .map(|candidate| self.heap.bytes_of(candidate.entry.handle))
-                .sum::<usize>();
-            let count = if spills_all {
+    /// It skips the keys that `must_stay` in memory.
+    pub(crate) fn spill_values(
+        &mut self,
+        cx: &mut Context<'_>,
+        access: &AccessTracker,
+        must_stay: &dyn Fn(Db, &[u8]) -> bool,
+        bytes: usize,
+        now: u64,
+    ) -> SpillProgress {
+        let tier = self.tier_mut();
+        let clock = access.clock(now);
+        let mut freed_bytes = 0;
+        let mut candidate_bytes = 0;
+        let mut visits = VISITS_PER_STEP;
+        let mut batch = Vec::new();
+        let step = 'step: loop {
+            if freed_bytes >= bytes || visits == 0 {
+                break SpillStep::More;
+            }
+            tier.collect_candidates(cx, &mut batch, &mut visits, must_stay);
+            for candidate in &batch {
+                candidate_bytes += cx.heap.bytes_of(candidate.entry.handle);
+            }
+            let victim_count = if tier.options.spills_all {
                 batch.len()
             } else {
                 batch.len().div_ceil(VICTIMS_ONE_IN)
             };
             batch.sort_by_cached_key(|candidate| {
-                Reverse(self.coldness(self.raw_record(candidate.entry.handle), now))
+                let record = cx.heap.record(candidate.entry.handle);
+                Reverse(access.coldness(record.access(), clock, now))
             });
-            for victim in batch.drain(..).take(count) {
-                if freed < bytes {
-                    let Some(saved_bytes) = self.spill_value(&victim) else {
-                        return (SpillStep::Refused, candidate_bytes);
-                    };
-                    freed += saved_bytes;
+            for victim in batch.drain(..).take(victim_count) {
+                if freed_bytes >= bytes {
+                    break;
+                }
+                match tier.spill_value(cx, &victim) {
+                    Some(saved_bytes) => freed_bytes += saved_bytes,
+                    None => break 'step SpillStep::Refused,
                 }
             }
-            if is_lap_over {
-                self.cold_mut().hand.position = KeyPosition::default();
-                return (SpillStep::LapOver, candidate_bytes);
+            if tier.hand.position.db(cx.dbs).is_none() {
+                tier.hand.position = ScanPosition::default();
+                break SpillStep::LapOver;
             }
+        };
+        SpillProgress {
+            step,
+            candidate_bytes,
         }
-        (SpillStep::More, candidate_bytes)
     }
+}
 
-    /// Fills `batch`, visiting about `visits` entries at most. Returns whether the hand has reached
-    /// the end.
+impl DiskTier {
+    /// Advances the hand to fill `batch`, visiting about `visits` entries at most.
     fn collect_candidates(
         &mut self,
+        cx: &Context<'_>,
         batch: &mut Vec<Candidate>,
         visits: &mut usize,
-        entry_bytes_max: usize,
-    ) -> bool {
-        let KeyPosition {
-            mut db,
-            mut partition,
-            mut hash,
-        } = self.cold().hand.position;
-        let bytes_min = if self.cold().options.spills_all {
+        must_stay: &dyn Fn(Db, &[u8]) -> bool,
+    ) {
+        let bytes_min = if self.options.spills_all {
             0
         } else {
             VALUE_BYTES_MIN
         };
-        while let Some(keyspace) = self
-            .dbs
-            .get(usize::from(db))
-            .filter(|_| batch.len() < BATCH_LEN && *visits > 0)
+        let position = &mut self.hand.position;
+        while batch.len() < BATCH_LEN
+            && *visits > 0
+            && let Some(db) = position.db(cx.dbs)
         {
-            let Some(next) = keyspace.partition_from(partition) else {
-                (db, partition, hash) = (db + 1, 0, 0);
-                continue;
-            };
-            let table = keyspace
-                .table(next)
-                .expect("a partition with keys has a table");
             let mut visited = 0;
-            let next_hash =
-                table.visit_range(if next.0 == partition { hash } else { 0 }, &mut |entry| {
-                    visited += 1;
-                    if self.heap.capacity(entry.handle) >= bytes_min {
-                        self.heap.prefetch_head(entry.handle);
-                        batch.push(Candidate {
-                            db: Db(db),
-                            partition: next,
-                            entry,
-                        });
-                    }
-                });
-            *visits = visits.saturating_sub(visited.max(1));
-            (partition, hash) = next_hash.map_or((next.0 + 1, 0), |hash| (next.0, hash));
+            let bucket = position.visit_bucket(cx.dbs, |partition, entry| {
+                visited += 1;
+                if cx.heap.capacity(entry.handle) >= bytes_min {
+                    cx.heap.prefetch_head(entry.handle);
+                    batch.push(Candidate {
+                        db,
+                        partition,
+                        entry,
+                    });
+                }
+            });
+            if bucket.is_some() {
+                *visits = visits.saturating_sub(visited.max(1));
+            }
         }
+
+        let value_bytes = bytes_min..=self.log.entry_bytes_max();
         batch.retain(|candidate| {
-            let record = self.raw_record(candidate.entry.handle);
+            let record = cx.heap.record(candidate.entry.handle);
             // Active expiry edits a hash with field TTLs, and must not wait for the disk.
             let is_packed =
                 !record.is_stub() && !record.tag().is_large() && !record.tag().is_timed();
             is_packed
-                && (bytes_min..=entry_bytes_max).contains(&record.value().len())
-                && !self.is_being_sliced(candidate.db, record.key())
+                && value_bytes.contains(&record.value().len())
+                && !must_stay(candidate.db, record.key())
         });
-        self.cold_mut().hand.position = KeyPosition {
-            db,
-            partition,
-            hash,
-        };
-        db >= self.db_count()
     }
 
-    /// Returns the memory freed, or `None` if the log refused the value.
-    fn spill_value(
-        &mut self,
-        &Candidate {
+    /// Appends a value to the log, and replaces its record with a stub. Returns the memory freed,
+    /// or `None` if the log refused the value.
+    fn spill_value(&self, cx: &mut Context<'_>, victim: &Candidate) -> Option<usize> {
+        let Candidate {
             db,
             partition,
             entry,
-        }: &Candidate,
-    ) -> Option<usize> {
-        let (old, record) = (entry.handle, self.raw_record(entry.handle));
-        let (id, bytes) = (
-            self.cold().log.append(record.value())?,
-            Shape::new(record.key().len(), STUB_VALUE_BYTES, record.deadline()).bytes(),
-        );
-        let table = self.dbs[usize::from(db.0)]
+        } = *victim;
+        let old = entry.handle;
+        let record = cx.heap.record(old);
+        let id = self.log.append(record.value())?;
+        let stub_shape = Shape::new(record.key().len(), STUB_VALUE_BYTES, record.deadline());
+        let table = cx.dbs[usize::from(db.0)]
             .table(partition)
             .expect("the candidate is in it");
         let (place, _) = table
             .find(entry.hash, |handle| handle == old)
             .expect("spilling removes no key");
-        let new = self.heap.take(bytes);
-        let (old_bytes, new_bytes) = (self.heap.bytes_of(old), self.heap.bytes_of(new));
-        let (source, target) = self.heap.bytes_pair(old, new);
+
+        let new = cx.heap.take(stub_shape.bytes());
+        let old_bytes = cx.heap.bytes_of(old);
+        let new_bytes = cx.heap.bytes_of(new);
+        let (source, target) = cx.heap.bytes_pair(old, new);
         let record = Record::trusted(source);
-        let saved_bytes = (old_bytes as isize - new_bytes as isize) as i32;
         let stub = Stub {
             id,
-            saved_bytes,
+            saved_bytes: (old_bytes as isize - new_bytes as isize) as i32,
             tag: record.tag(),
             first_byte: record.value().first().copied().unwrap_or(0),
         };
@@ -179,10 +171,11 @@ impl Shard {
             record.key(),
             &stub.encode(),
         );
-        self.swap_record(db, partition, place, old, new);
-        self.dbs[usize::from(db.0)].note_bytes(new_bytes, old_bytes);
-        if self.wheel.is_sweeping() {
-            self.sweep(SWEEP_PER_VICTIM);
+        cx.replace(db, partition, place, old, new);
+        // Quotas count a cold value as if it were in memory.
+        cx.dbs[usize::from(db.0)].note_bytes(new_bytes, old_bytes);
+        if cx.expirer.is_sweeping() {
+            cx.expirer.sweep(cx.heap, SWEEP_PER_VICTIM);
         }
         Some(old_bytes.saturating_sub(new_bytes))
     }

@@ -4,16 +4,14 @@
 //! element. Both ends are O(1). An access in the middle sums node counts from the nearer end and
 //! then changes one node.
 
-mod edit;
 mod node;
-mod packed;
+pub(crate) mod packed;
 mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
 mod undo;
 mod value;
 
-pub(crate) use edit::EditedList;
 pub(crate) use value::ListType;
 
 use super::undo::UndoLog;

@@ -10,7 +10,6 @@ use super::pack::Packer;
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
-use crate::shard::Shard;
 use crate::storage::heap::{ElementStore, Handle, Heap, LINE_BYTES, Relocation};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::{Entry, Place, Table};
@@ -115,15 +114,12 @@ impl Members {
     /// Builds a collection from distinct elements.
     pub(crate) fn of<'e>(
         elements: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone,
-        shard: &mut Shard,
+        key_seed: &KeySeed,
+        heap: &mut Heap,
     ) -> Members {
-        let mut members = Members::with_capacity(
-            &shard.config.key_seed,
-            elements.clone().count(),
-            &mut shard.heap,
-        );
+        let mut members = Members::with_capacity(key_seed, elements.clone().count(), heap);
         for (member, value) in elements {
-            members.set(&mut shard.heap, member, value);
+            members.set(heap, member, value);
         }
         members
     }
@@ -199,16 +195,27 @@ impl Members {
         self.seek(heap, member).record()
     }
 
+    /// Charges a detached collection's memory to another shard's heap.
+    pub(crate) fn transfer_accounting(&self, from: &mut Heap, to: &mut Heap) {
+        self.store.transfer_accounting(from, to);
+    }
+
+    /// The record of an element that [`Members::find`] has returned.
+    #[inline]
+    pub(crate) fn record<'a>(&'a self, heap: &'a Heap, handle: Handle) -> Record<'a> {
+        self.store.record(heap, handle)
+    }
+
     /// Prefetches the bucket for an element hash.
     #[inline]
-    pub(super) fn prefetch(&self, hash: u32) {
+    pub(crate) fn prefetch(&self, hash: u32) {
         self.table.prefetch(hash);
     }
 
     /// Prefetches the records that match an element hash. Call it some time after
     /// [`Members::prefetch`].
     #[inline]
-    pub(super) fn prefetch_record(&self, heap: &Heap, hash: u32) {
+    pub(crate) fn prefetch_record(&self, heap: &Heap, hash: u32) {
         self.table
             .visit_candidates(hash, |handle| self.store.prefetch(heap, handle));
     }

@@ -4,22 +4,18 @@
 //! a separate structure ([`Large`]) that stays fast at any size, and never converts back. Its
 //! record then holds only its ID. Streams are always large ([`stream`]).
 //!
-//! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and
-//! [`Shard::close`]. A deleted large collection is freed incrementally by later ticks. What differs
-//! between types is behind the traits in [`crate::value`].
+//! A deleted large collection is freed incrementally by later ticks. What differs between types is
+//! behind the traits in [`crate::value`]. The code here knows nothing of keys or shards.
 
-mod duplicate;
 pub(crate) mod elements;
-pub(crate) mod excerpt;
 pub(crate) mod field_ttl;
-pub(crate) mod field_ttl_editor;
 pub(crate) mod hash;
 mod indexed;
 pub(crate) mod list;
 pub(crate) mod members;
 pub(crate) mod order;
 pub(crate) mod pack;
-pub(crate) mod prefetch;
+pub(crate) mod packed_elements;
 pub(crate) mod ranked;
 pub(crate) mod rewrite;
 pub(crate) mod set;
@@ -31,22 +27,16 @@ pub(crate) mod undo;
 pub(crate) use crate::value::Large;
 
 use crate::hyperloglog::SPARSE_BYTES_DEFAULT;
-use crate::key::{Db, Key};
-use crate::modified_keys::Fate;
-use crate::shard::{Expiry, Shard};
-use crate::storage::heap::{Handle, Heap};
-use crate::storage::record::{FieldEnds, Kind, Record, Tag};
-use crate::value::{LargeValue, Stored, Type, ValueType, with_large, with_type};
+use crate::key::Db;
+use crate::storage::heap::Heap;
+use crate::storage::record::{FieldEnds, Record};
+use crate::value::{LargeValue, with_large};
 use field_ttl::{Field, Timed};
 use list::End;
 use members::Members;
 use order::Direction;
 use pack::Pack;
-use stream::{NodeLimits, Stream};
-
-/// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL
-/// entry, and a frame is at most 1 GiB.
-const PORTABLE_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
+use stream::NodeLimits;
 
 /// The key holds another type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,15 +122,13 @@ pub(crate) struct Larges {
     trimmed: Vec<LargeId>,
     /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
-    /// See [`Shard::guests_mut`].
-    foreign_shards: Vec<Shard>,
 }
 
 /// Not a valid database number.
 const NO_DB: u16 = u16::MAX;
 
 impl Larges {
-    fn insert(&mut self, large: Large) -> LargeId {
+    pub(crate) fn insert(&mut self, large: Large) -> LargeId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.dbs.push(NO_DB);
@@ -162,9 +150,50 @@ impl Larges {
 
     /// Schedules state that no key refers to, and whose memory is not charged to the heap yet, to
     /// be freed.
-    fn adopt_and_free_later(&mut self, heap: &mut Heap, saved: Option<Large>) {
+    pub(crate) fn adopt_and_free_later(&mut self, heap: &mut Heap, saved: Option<Large>) {
         heap.note_directory(0, saved.as_ref().map_or(0, Large::directory_bytes));
         self.pending_free.extend(saved);
+    }
+
+    /// Schedules an unreachable part of a collection, whose memory is still charged, to be freed.
+    pub(crate) fn free_part_later(&mut self, part: Large) {
+        self.pending_free.push(part);
+    }
+
+    /// Schedules the removed ranges of a sorted set to be freed.
+    pub(crate) fn purge_later(&mut self, id: LargeId) {
+        self.trimmed.push(id);
+    }
+
+    /// Frees deleted large collections incrementally. Returns the number of elements processed.
+    pub(crate) fn free_pending(&mut self, heap: &mut Heap, budget: usize) -> usize {
+        let mut done = 0;
+        while let Some(id) = self.trimmed.last().filter(|_| done < budget) {
+            match &mut self.slots[id.0 as usize] {
+                Some(Large::SortedSet(ranked)) if ranked.needs_purge() => {
+                    done += ranked.purge(heap, budget - done)
+                }
+                _ => _ = self.trimmed.pop(),
+            }
+        }
+        while done < budget {
+            let Some(large) = self.pending_free.last_mut() else {
+                break;
+            };
+            match with_large!(
+                large,
+                large => LargeValue::free_some(large, heap, budget - done)
+            ) {
+                0 => {
+                    // An empty table may still hold memory.
+                    let left = large.directory_bytes();
+                    heap.note_directory(left, 0);
+                    self.pending_free.pop();
+                }
+                freed => done += freed,
+            }
+        }
+        done
     }
 
     /// The slot with this index, or `None` past the last.
@@ -286,12 +315,32 @@ impl Larges {
     }
 
     #[inline]
-    fn get_mut(&mut self, id: LargeId) -> &mut Large {
+    pub(crate) fn get_mut(&mut self, id: LargeId) -> &mut Large {
         self.slots[id.0 as usize]
             .as_mut()
             .expect("the ID refers to a live collection")
     }
+
+    /// A collection's hash table, or `None` if it has none or was freed.
+    #[inline]
+    pub(crate) fn members(&self, id: LargeId) -> Option<&Members> {
+        with_large!(self.slots.get(id.0 as usize)?.as_ref()?, large => large.table())
+    }
+
+    /// Whether a collection may move to another shard as it is.
+    pub(crate) fn can_change_shard(&self, id: LargeId) -> bool {
+        !self.is_in_snapshot(id)
+            && !self.trimmed.contains(&id)
+            && !self.get(id).is_undo_active()
+            && self
+                .members(id)
+                .is_none_or(|members| members.store.is_detached())
+    }
 }
+
+/// A shorter collection is packed and rebuilt instead, which also gives it the most compact
+/// encoding.
+const DUPLICATED_LEN_MIN: usize = 1024;
 
 impl Large {
     /// The elements of a set or a hash.
@@ -311,6 +360,20 @@ impl Large {
             _ => unreachable!("only sets and hashes have members"),
         }
     }
+
+    /// A copy that counts toward `heap`, if this collection supports that.
+    pub(crate) fn duplicate(&mut self, heap: &mut Heap) -> Option<Large> {
+        let copy = match Some(self).filter(|large| large.len() >= DUPLICATED_LEN_MIN)? {
+            Large::Set(members) => Large::Set(members.duplicate(heap)?),
+            Large::Hash(members) => Large::Hash(members.duplicate(heap)?),
+            Large::TimedHash(members) => Large::TimedHash(members.duplicate(heap)?),
+            Large::SortedSet(ranked) => Large::SortedSet(ranked.duplicate(heap)?),
+            Large::List(list) => Large::List(list.duplicate()),
+            _ => return None,
+        };
+        heap.note_directory(0, copy.directory_bytes());
+        Some(copy)
+    }
 }
 
 /// A borrowed view of a collection.
@@ -322,7 +385,20 @@ pub(crate) enum View<'a> {
     Timed(Timed<'a>),
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    /// The collection that a record holds or refers to.
+    #[inline(always)]
+    pub(crate) fn of(record: Record<'a>, larges: &'a Larges, heap: &'a Heap, now: u64) -> View<'a> {
+        let tag = record.tag();
+        if tag.is_timed() {
+            View::Timed(timed_of(record, larges, heap, now))
+        } else if tag.is_large() {
+            View::Large(larges.get(LargeId::of(record)), heap)
+        } else {
+            View::Packed(Pack::trusted(record.value()))
+        }
+    }
+
     /// The number of elements, or of a hash's pairs.
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -382,343 +458,16 @@ impl View<'_> {
     }
 }
 
-/// A collection opened for editing.
-pub(crate) enum Open {
-    /// A copy of the packed bytes, or `None` if the key does not exist. [`Shard::close`] stores
-    /// them.
-    Packed(Option<Vec<u8>>),
-    /// Changed in place, see [`Shard::large_mut`].
-    Large(OpenLarge),
-}
-
-/// A large collection opened for editing, and its record. The record does not move during the edit,
-/// so a command looks it up only once.
-#[derive(Clone, Copy)]
-pub(crate) struct OpenLarge {
-    pub(crate) id: LargeId,
-    pub(crate) record: Handle,
-}
-
-impl Shard {
-    /// Sets the pack limits. Collections that are already large stay large.
-    pub fn set_pack_limits(&mut self, limits: PackLimits) {
-        self.pack_limits = limits;
+/// The hash with field TTLs that a record holds or refers to.
+fn timed_of<'a>(record: Record<'a>, larges: &'a Larges, heap: &'a Heap, now: u64) -> Timed<'a> {
+    if !record.tag().is_large() {
+        let (_, packed) =
+            FieldEnds::take(record.value()).expect("the value starts with expiry bounds");
+        return Timed::packed(Pack::trusted(packed), now);
     }
-
-    /// Reads a collection for a client: counts a hit or a miss and marks it as used. `None` if the
-    /// key does not exist.
-    ///
-    /// # Errors
-    /// If the key holds another type.
-    pub(crate) fn view(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        kind: Kind,
-        now: u64,
-    ) -> Result<Option<View<'_>>, WrongKind> {
-        let Some(handle) = self.read_handle(db, key, now) else {
-            return Ok(None);
-        };
-        let record = self.record(handle);
-        if record.kind() != kind {
-            return Err(WrongKind);
-        }
-        Ok(Some(self.view_or_foreign(db, key, record, now)))
-    }
-
-    /// Like [`Shard::view`], without side effects.
-    pub(crate) fn peek_view(
-        &self,
-        db: Db,
-        key: &Key<'_>,
-        kind: Kind,
-        now: u64,
-    ) -> Result<Option<View<'_>>, WrongKind> {
-        let Some(record) = self.live_record(db, key, now) else {
-            return Ok(None);
-        };
-        if record.kind() != kind {
-            return Err(WrongKind);
-        }
-        Ok(Some(self.view_or_foreign(db, key, record, now)))
-    }
-
-    /// The collection that a record of this shard holds or refers to.
-    pub(crate) fn view_of<'s>(&'s self, record: Record<'s>, now: u64) -> View<'s> {
-        let tag = record.tag();
-        if tag.is_timed() {
-            View::Timed(self.timed_of(record, now))
-        } else if tag.is_large() {
-            View::Large(self.larges.get(LargeId::of(record)), &self.heap)
-        } else {
-            View::Packed(Pack::trusted(record.value()))
-        }
-    }
-
-    /// The hash with field TTLs that a record of this shard holds or refers to.
-    fn timed_of<'s>(&'s self, record: Record<'s>, now: u64) -> Timed<'s> {
-        if !record.tag().is_large() {
-            let (_, packed) =
-                FieldEnds::take(record.value()).expect("the value starts with expiry bounds");
-            return Timed::packed(Pack::trusted(packed), now);
-        }
-        match self.larges.get(LargeId::of(record)) {
-            Large::TimedHash(members) => Timed::large(members, &self.heap, now),
-            _ => unreachable!("the record is tagged as a hash with field TTLs"),
-        }
-    }
-
-    /// Opens a collection for editing. The key need not exist. Until [`Shard::close`], only the
-    /// returned collection may change.
-    ///
-    /// # Errors
-    /// If the key holds another type.
-    #[inline]
-    pub(crate) fn open(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        kind: Kind,
-        now: u64,
-    ) -> Result<Open, WrongKind> {
-        let found = self.locate_live(db, key, now).map(|(_, handle)| handle);
-        self.open_at(found, db, key, kind)
-    }
-
-    /// Like [`Shard::open`], given the key's live record, if any.
-    #[inline]
-    pub(crate) fn open_at(
-        &mut self,
-        found: Option<Handle>,
-        db: Db,
-        key: &Key<'_>,
-        kind: Kind,
-    ) -> Result<Open, WrongKind> {
-        let Some(handle) = found else {
-            return Ok(Open::Packed(None));
-        };
-        let record = self.record(handle);
-        if record.kind() != kind {
-            return Err(WrongKind);
-        }
-        if !record.tag().is_large() {
-            return Ok(Open::Packed(Some(record.value().to_vec())));
-        }
-        let id = LargeId::of(record);
-        self.before_change(db, key);
-        Ok(Open::Large(OpenLarge { id, record: handle }))
-    }
-
-    /// A large collection and the heap that holds its elements.
-    #[inline]
-    pub(crate) fn large(&self, id: LargeId) -> (&Large, &Heap) {
-        (self.larges.get(id), &self.heap)
-    }
-
-    /// An opened large collection and its heap, for modification.
-    #[inline]
-    pub(crate) fn large_mut(&mut self, id: LargeId) -> (&mut Large, &mut Heap) {
-        (self.larges.get_mut(id), &mut self.heap)
-    }
-
-    /// Modifies a large collection with this tag in place; `found` is the key's live record. This
-    /// fast path exists because the generic open and close cost more than changing one element.
-    /// `change` returns its result and whether it modified anything. Returns `None` without changes
-    /// if the value is packed or has another tag.
-    #[inline]
-    pub(crate) fn change_large<R>(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        found: Option<Handle>,
-        tag: Tag,
-        now: u64,
-        change: impl FnOnce(&mut Large, &mut Heap) -> (R, bool),
-    ) -> Option<R> {
-        let handle = found?;
-        let record = self.record(handle);
-        if record.tag() != tag {
-            return None;
-        }
-        let open = OpenLarge {
-            id: LargeId::of(record),
-            record: handle,
-        };
-        self.before_change(db, key);
-        let (large, heap) = self.large_mut(open.id);
-        let (result, has_changed) = change(large, heap);
-        if has_changed {
-            self.close_large(db, key, open, now);
-        }
-        Some(result)
-    }
-
-    /// Stores a modified packed collection, deleting the key if it is empty. Keeps the key's TTL.
-    /// The old value must not be large.
-    pub(crate) fn close(&mut self, db: Db, key: &Key<'_>, kind: Kind, packed: &[u8], now: u64) {
-        if Pack::trusted(packed).len() == 0 {
-            self.delete(db, key, now);
-        } else {
-            self.put(db, key, kind, packed, Expiry::Keep, now);
-        }
-    }
-
-    /// Stores a packed collection that has become large. Keeps the key's TTL.
-    pub(crate) fn close_as_large(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        kind: Kind,
-        large: Large,
-        now: u64,
-    ) {
-        let id = self.larges.insert(large);
-        self.put_tagged(db, key, Tag::large(kind), &id.bytes(), Expiry::Keep, now);
-    }
-
-    /// Finishes the edit of a modified large collection: counts an access, and deletes the key if
-    /// it is empty.
-    #[inline]
-    pub(crate) fn close_large(&mut self, db: Db, key: &Key<'_>, open: OpenLarge, now: u64) {
-        debug_assert_eq!(
-            self.locate_live(db, key, now).map(|(_, handle)| handle),
-            Some(open.record),
-            "the record moved during the edit"
-        );
-        if self.larges.get(open.id).len() == 0 {
-            self.delete(db, key, now);
-        } else {
-            self.note_change_at(db, key, open.record, Fate::Written, now);
-        }
-    }
-
-    /// Whether a key can be exported in one piece, by [`Shard::export`] or as a `DUMP` payload.
-    /// True for missing keys and for all but the very largest collections.
-    pub fn is_portable(&self, db: Db, key: &Key<'_>, now: u64) -> bool {
-        self.value_bytes(db, key, now) <= PORTABLE_BYTES_MAX
-    }
-
-    /// The approximate size of a key's value, or zero if the key does not exist. O(1).
-    pub fn value_bytes(&self, db: Db, key: &Key<'_>, now: u64) -> usize {
-        let Some(record) = self.live_raw_record(db, key, now) else {
-            return 0;
-        };
-        if record.tag().is_large() {
-            self.larges.get(LargeId::of(record)).element_bytes()
-        } else {
-            self.value_len(record)
-        }
-    }
-
-    /// The value that a large value's record would have if it were packed, or `None` if it already
-    /// is.
-    pub(crate) fn flattened(&self, record: Record<'_>) -> Option<Vec<u8>> {
-        let value = Stored {
-            shard: self,
-            record,
-            now: 0,
-        };
-        record
-            .tag()
-            .is_large()
-            .then(|| value.value_type().with_prefix(value.packed()).into_owned())
-    }
-
-    /// Like [`Shard::unpack`], but only if the value exceeds the pack limits.
-    pub(crate) fn unpack_if_large(&mut self, tag: Tag, value: &[u8]) -> Option<Vec<u8>> {
-        let value_type = Type::identify(tag, value).expect("the caller validated the value");
-        let fits =
-            with_type!(value_type, T => T::fits(value_type.split(value).1, &self.pack_limits));
-        (!fits).then(|| self.unpack(value_type, value))
-    }
-
-    /// Builds the large form of a record's validated value. Returns the value of a record that
-    /// refers to it.
-    fn unpack(&mut self, value_type: Type, value: &[u8]) -> Vec<u8> {
-        let (prefix, packed) = value_type.split(value);
-        let large = value_type.unpack(packed, self);
-        [prefix, &self.larges.insert(large).bytes()].concat()
-    }
-
-    /// Stores the first part of a multi-part collection, replacing any existing value.
-    pub(crate) fn import_part(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) {
-        let expiry = part.deadline().map_or(Expiry::Never, Expiry::At);
-        let value = self.unpack(Type::of(part), part.value());
-        self.put_tagged(db, key, part.tag().with_large(true), &value, expiry, now);
-        self.set_access(db, key, part.access());
-    }
-
-    /// Appends a further part. Returns `false` if the key is missing, has another type or already
-    /// has one of the elements; its contents are then unusable.
-    pub(crate) fn import_more(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        part: Record<'_>,
-        now: u64,
-    ) -> bool {
-        self.indexing.note_key(db, key.bytes);
-        let Some(record) = self
-            .live_record(db, key, 0)
-            .filter(|record| record.tag() == part.tag().with_large(true))
-        else {
-            return false;
-        };
-        let (id, (_, packed), limits) = (
-            LargeId::of(record),
-            Type::of(part).split(part.value()),
-            self.pack_limits,
-        );
-        let (large, heap) = self.large_mut(id);
-        let is_next = with_large!(large, large: T => T::append_part(large, packed, heap, &limits));
-        if part.tag().is_timed() {
-            let found = self.locate(db, key).expect("the key was just found");
-            self.update_field_ends(db, key.partition(), found, id, now);
-        }
-        is_next
-    }
-
-    /// Schedules an unreachable part of a stream to be freed.
-    pub(crate) fn doom_stream_part(&mut self, part: Stream) {
-        self.larges
-            .adopt_and_free_later(&mut self.heap, Some(Large::Stream(Box::new(part))));
-    }
-
-    /// Schedules an unreachable part of a large collection to be freed.
-    pub(crate) fn free_part_later(&mut self, part: Large) {
-        self.larges.pending_free.push(part);
-    }
-
-    /// Frees deleted large collections incrementally. Returns the number of elements processed.
-    pub(crate) fn free_pending_larges(&mut self, budget: usize) -> usize {
-        let mut done = 0;
-        while let Some(id) = self.larges.trimmed.last().filter(|_| done < budget) {
-            match &mut self.larges.slots[id.0 as usize] {
-                Some(Large::SortedSet(ranked)) if ranked.needs_purge() => {
-                    done += ranked.purge(&mut self.heap, budget - done)
-                }
-                _ => _ = self.larges.trimmed.pop(),
-            }
-        }
-        while done < budget {
-            let Some(large) = self.larges.pending_free.last_mut() else {
-                break;
-            };
-            match with_large!(
-                large,
-                large => LargeValue::free_some(large, &mut self.heap, budget - done)
-            ) {
-                0 => {
-                    // An empty table may still hold memory.
-                    let left = large.directory_bytes();
-                    self.heap.note_directory(left, 0);
-                    self.larges.pending_free.pop();
-                }
-                freed => done += freed,
-            }
-        }
-        done
+    match larges.get(LargeId::of(record)) {
+        Large::TimedHash(members) => Timed::large(members, heap, now),
+        _ => unreachable!("the record is tagged as a hash with field TTLs"),
     }
 }
 

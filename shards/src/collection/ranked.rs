@@ -15,7 +15,6 @@ use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::sorted_set::Point;
 use super::undo::OldMember;
 use crate::key::KeySeed;
-use crate::shard::Shard;
 use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record;
 use crate::value::{Large, LargeValue};
@@ -74,18 +73,16 @@ impl Ranked {
     /// Builds a set from distinct members in sorted order.
     pub(crate) fn of<'e>(
         scored: impl Iterator<Item = (&'e [u8], f64)>,
-        shard: &mut Shard,
+        key_seed: &KeySeed,
+        heap: &mut Heap,
     ) -> Ranked {
-        let mut ranked = Ranked::new(&shard.config.key_seed);
+        let mut ranked = Ranked::new(key_seed);
         for (place, (member, score)) in scored.enumerate() {
-            let handle = ranked
-                .members
-                .put(&mut shard.heap, member, &score.to_le_bytes())
-                .1;
-            ranked.order.change(&mut shard.heap, |order, _| {
+            let handle = ranked.members.put(heap, member, &score.to_le_bytes()).1;
+            ranked.order.change(heap, |order, _| {
                 order.insert(place, Entry { score, handle })
             });
-            ranked.detach_if_big(&mut shard.heap);
+            ranked.detach_if_big(heap);
         }
         ranked
     }

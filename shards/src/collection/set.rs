@@ -4,70 +4,12 @@ mod value;
 
 pub(crate) use value::SetType;
 
-use super::elements::{Editor, Elements};
-use super::pack::{Pack, Packer};
-use super::{PackLimits, WrongKind, is_integer};
-use crate::key::{Db, Key};
+use super::elements::Elements;
+use super::pack::Pack;
+use super::{PackLimits, is_integer};
+use crate::key::KeySeed;
 use crate::number::I64_BYTES_MAX;
-use crate::shard::{Expiry, Shard};
-use crate::storage::record::Kind;
 use std::collections::HashSet;
-
-impl Shard {
-    /// Reads a set for a client. `None` if the key does not exist.
-    ///
-    /// # Errors
-    /// If the key holds another type.
-    #[inline]
-    pub(crate) fn view_set(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        now: u64,
-    ) -> Result<Option<Elements<'_>>, WrongKind> {
-        Ok(self
-            .view(db, key, Kind::Set, now)?
-            .map(|view| Elements::of(view, Kind::Set)))
-    }
-
-    /// Like [`Shard::view_set`], without side effects, so that several sets can be borrowed at
-    /// once.
-    #[inline]
-    pub(crate) fn peek_set(
-        &self,
-        db: Db,
-        key: &Key<'_>,
-        now: u64,
-    ) -> Result<Option<Elements<'_>>, WrongKind> {
-        Ok(self
-            .peek_view(db, key, Kind::Set, now)?
-            .map(|view| Elements::of(view, Kind::Set)))
-    }
-
-    /// Opens a set for editing. The key need not exist.
-    ///
-    /// # Errors
-    /// If the key holds another type.
-    #[inline]
-    pub(crate) fn edit_set<'k>(
-        &mut self,
-        db: Db,
-        key: Key<'k>,
-        now: u64,
-    ) -> Result<Editor<'_, 'k>, WrongKind> {
-        Editor::open(self, db, key, Kind::Set, now)
-    }
-
-    /// Replaces the key's value with a set of these distinct members, or deletes the key if there
-    /// are none.
-    pub(crate) fn put_set(&mut self, db: Db, key: &Key<'_>, members: Packer, now: u64) {
-        if members.len() == 0 {
-            self.delete(db, key, now);
-        } else {
-            self.put_packed(db, key, Kind::Set, &members.finish(), Expiry::Never, now);
-        }
-    }
-}
 
 impl PackLimits {
     /// Whether a packed set stays packed with this new member.
@@ -104,14 +46,14 @@ impl Algebra {
     /// `None` set is empty.
     pub(crate) fn apply<'a>(
         self,
-        shard: &Shard,
+        key_seed: &KeySeed,
         sets: &[Option<Elements<'a>>],
         visit: &mut dyn FnMut(&'a [u8]) -> bool,
     ) {
         match self {
             Algebra::Intersection => intersect(sets, visit),
-            Algebra::Union => unite(shard, sets, visit),
-            Algebra::Difference => subtract(shard, sets, visit),
+            Algebra::Union => unite(key_seed, sets, visit),
+            Algebra::Difference => subtract(key_seed, sets, visit),
         }
     }
 }
@@ -132,11 +74,11 @@ fn intersect<'a>(sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) 
 }
 
 fn unite<'a>(
-    shard: &Shard,
+    key_seed: &KeySeed,
     sets: &[Option<Elements<'a>>],
     visit: &mut dyn FnMut(&'a [u8]) -> bool,
 ) {
-    let mut seen = HashSet::with_hasher(shard.config.key_seed.hashing());
+    let mut seen = HashSet::with_hasher(key_seed.hashing());
     for set in sets.iter().flatten() {
         set.visit(&mut |member, _| {
             if seen.insert(member) {
@@ -147,7 +89,7 @@ fn unite<'a>(
 }
 
 fn subtract<'a>(
-    shard: &Shard,
+    key_seed: &KeySeed,
     sets: &[Option<Elements<'a>>],
     visit: &mut dyn FnMut(&'a [u8]) -> bool,
 ) {
@@ -155,7 +97,7 @@ fn subtract<'a>(
         return;
     };
     // Large sets have O(1) lookups. Packed sets are short, so they are merged into one hash set.
-    let mut excluded = HashSet::with_hasher(shard.config.key_seed.hashing());
+    let mut excluded = HashSet::with_hasher(key_seed.hashing());
     for other in others.iter().flatten().filter(|other| !other.is_large()) {
         other.visit(&mut |member, _| {
             excluded.insert(member);
@@ -176,7 +118,10 @@ fn subtract<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::collection::pack::Packer;
+    use crate::key::Db;
     use crate::key::KeySeed;
+    use crate::shard::Shard;
     use crate::shard::ShardConfig;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
@@ -196,11 +141,11 @@ mod tests {
                 db_count: 1,
             });
             // Some sets are packed and some are large.
-            shard.pack_limits = PackLimits {
+            shard.set_pack_limits(PackLimits {
                 set: (20, 64),
                 int_set: 20,
                 ..PackLimits::default()
-            };
+            });
             for (name, model) in NAMES.iter().zip(&models) {
                 let mut packer = Packer::default();
                 model
@@ -226,7 +171,7 @@ mod tests {
                         Algebra::Difference => &all - other,
                     });
                 let mut visited = Vec::new();
-                algebra.apply(&shard, &sets, &mut |member| {
+                algebra.apply(shard.key_seed(), &sets, &mut |member| {
                     visited.push(String::from_utf8_lossy(member).parse::<u32>().unwrap());
                     true
                 });
@@ -239,7 +184,7 @@ mod tests {
                 );
             }
             let mut count = 0;
-            Algebra::Intersection.apply(&shard, &sets, &mut |_| {
+            Algebra::Intersection.apply(shard.key_seed(), &sets, &mut |_| {
                 count += 1;
                 count < limit
             });

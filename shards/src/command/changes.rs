@@ -6,6 +6,7 @@
 
 use super::properties::Transfer;
 use super::spec::KeySpec;
+use super::table::{COMMANDS_BY_NUMBER, Resolved, resolve};
 use super::{Command, Flags, KeyAccess, Keys, keys_of, validate};
 use crate::events::{Event, name_touches};
 use crate::key::{Db, Key};
@@ -64,7 +65,7 @@ impl<'a> ChangeRecord<'a> {
             _ if !has_changed => Effect::None,
             Keys::None if command.flags.has(Flags::SERVICE) => Effect::Stores,
             Keys::None => Effect::Databases,
-            _ if shard.retold().is_some() => Effect::Rewritten,
+            _ if shard.propagation().is_some() => Effect::Rewritten,
             _ => Effect::Keys,
         };
         ChangeRecord {
@@ -79,7 +80,9 @@ impl<'a> ChangeRecord<'a> {
 
     /// The handler's single-key commands, for [`Effect::Rewritten`].
     pub fn rewritten<'s>(&self, shard: &'s Shard) -> &'s Propagation {
-        shard.retold().expect("the handler rewrote the command")
+        shard
+            .propagation()
+            .expect("the handler rewrote the command")
     }
 
     /// The keys that the command may have written.
@@ -152,6 +155,15 @@ pub fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &
         _ => {}
     }
     keys
+}
+
+/// The single key of a rewritten command.
+pub fn key_of(args: Args<'_>) -> &[u8] {
+    let Resolved::Command(number) = resolve(args) else {
+        unreachable!("a rewritten command is a known command")
+    };
+    let key = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args).next();
+    args.get(key.expect("a rewritten command has a key"))
 }
 
 #[cfg(test)]

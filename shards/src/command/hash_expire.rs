@@ -9,9 +9,9 @@ use super::reply_limit::TOO_LARGE;
 use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
-use crate::collection::field_ttl_editor::TimedEditor;
 use crate::modified_keys::Fate;
 use crate::number::Digits;
+use crate::shard::editors::TimedEditor;
 use crate::shard::{Deadline, Shard};
 
 // Per-field reply codes.
@@ -161,7 +161,7 @@ fn propagate_expiry(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]], at:
     if shard.ends_at_once(Deadline(at as u64), call.now) {
         return propagate_expired(shard, call, names);
     }
-    shard.retell(&[&expire_command(
+    shard.propagate_as(&[&expire_command(
         call.key.bytes,
         Digits::of_i64(at).as_bytes(),
         Digits::of_u64(names.len() as u64).as_bytes(),
@@ -172,7 +172,7 @@ fn propagate_expiry(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]], at:
 /// Propagates fields that were given an expiry time in the past as an `HDEL`.
 fn propagate_expired(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]]) {
     shard.touch_key(call.db, call.key.bytes, Fate::FieldsEnded);
-    shard.retell(&[&[&[b"HDEL", call.key.bytes], names].concat()]);
+    shard.propagate_as(&[&[&[b"HDEL", call.key.bytes], names].concat()]);
 }
 
 /// Builds an `HPEXPIREAT` command.
@@ -328,7 +328,7 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
         TtlChange::At(at) => propagate_expiry(shard, call, &changed, at),
         TtlChange::Persist if !changed.is_empty() => {
             let count = Digits::of_u64(changed.len() as u64);
-            shard.retell(&[&[
+            shard.propagate_as(&[&[
                 &[b"HPERSIST", call.key.bytes, b"FIELDS", count.as_bytes()],
                 &changed[..],
             ]
@@ -362,7 +362,7 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     hash.close();
     if !removed.is_empty() {
-        shard.retell(&[&[&[b"HDEL", call.key.bytes], &removed[..]].concat()]);
+        shard.propagate_as(&[&[&[b"HDEL", call.key.bytes], &removed[..]].concat()]);
     }
 }
 
@@ -432,7 +432,7 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let count = Digits::of_u64(names.len() as u64);
     match ttl_change {
         TtlChange::At(_) if expires_now => propagate_expired(shard, call, &names),
-        TtlChange::At(at) => shard.retell(&[
+        TtlChange::At(at) => shard.propagate_as(&[
             &set,
             &expire_command(key, Digits::of_i64(at).as_bytes(), count.as_bytes(), &names),
         ]),
@@ -443,7 +443,7 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
                     .iter()
                     .map(|(name, at)| expire_command(key, at.as_bytes(), b"1", &[name])),
             );
-            shard.retell(&commands.iter().map(|args| &args[..]).collect::<Vec<_>>());
+            shard.propagate_as(&commands.iter().map(|args| &args[..]).collect::<Vec<_>>());
         }
     }
     call.reply.integer(1);

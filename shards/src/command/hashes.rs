@@ -4,9 +4,9 @@ use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
-use crate::collection::hash::HashEditor;
 use crate::long_double::LongDouble;
 use crate::number::{self, Digits};
+use crate::shard::editors::HashEditor;
 use crate::shard::{Kind, Shard};
 use wire::{Proto, Reply};
 
@@ -267,8 +267,8 @@ pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
     // Propagate the result, because Redis's floating-point arithmetic depends on the platform.
     let set: &[&[u8]] = &[b"HSET", call.key.bytes, field, text.as_bytes()];
     match deadline.map(|deadline| Digits::of_u64(deadline.0)) {
-        None => shard.retell(&[set]),
-        Some(at) => shard.retell(&[
+        None => shard.propagate_as(&[set]),
+        Some(at) => shard.propagate_as(&[
             set,
             &[
                 b"HPEXPIREAT",
@@ -300,7 +300,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.rng.clone();
+    let mut rng = shard.rng().clone();
     let hash = shard.peek_hash(call.db, &call.key, call.now);
     match (hash, draw) {
         (None, _) => call.reply.array(0),
@@ -321,7 +321,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
         }
     }
-    shard.rng = rng;
+    *shard.rng_mut() = rng;
 }
 
 /// `HRANDFIELD key`
@@ -329,12 +329,12 @@ fn reply_random_field(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.rng.clone();
+    let mut rng = shard.rng().clone();
     let picked = shard
         .peek_hash(call.db, &call.key, call.now)
         .and_then(|hash| hash.pick(&mut rng));
     reply_value(picked.map(|(field, _)| field), &mut call.reply);
-    shard.rng = rng;
+    *shard.rng_mut() = rng;
 }
 
 /// Writes the array header. Field-value pairs are nested arrays in RESP3 and flattened in RESP2.

@@ -24,7 +24,7 @@ impl Call<'_, '_> {
 
 /// `PFADD key [element ...]`
 pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (args, sparse_bytes_max) = (call.args, shard.pack_limits.hyperloglog);
+    let (args, sparse_bytes_max) = (call.args, shard.pack_limits().hyperloglog);
     let updates = || args.iter_from(2).map(Update::of);
     let mut value = match shard.peek(call.db, &call.key, call.now) {
         None => sketches::empty(),
@@ -96,12 +96,12 @@ fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.integer(count as i64);
     }
     let (count, bytes) = (sketches::count(&sketch), value.len());
-    if !shard.is_passive {
+    if !shard.is_passive() {
         sketches::set_cached_count(
             shard.resize(call.db, &call.key, bytes, call.now),
             Some(count),
         );
-        shard.retell(&[&[b"PFCOUNT", call.key.bytes]]);
+        shard.propagate_as(&[&[b"PFCOUNT", call.key.bytes]]);
     }
     call.reply.integer(count as i64);
 }
@@ -129,7 +129,7 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     registers
         .updates()
-        .for_each(|update| sketches::raise(&mut value, update, shard.pack_limits.hyperloglog));
+        .for_each(|update| sketches::raise(&mut value, update, shard.pack_limits().hyperloglog));
     sketches::set_cached_count(&mut value, None);
     shard.put(
         call.db,

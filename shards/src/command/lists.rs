@@ -2,10 +2,11 @@
 
 use super::{Call, errors};
 use crate::collection::WrongKind;
-use crate::collection::list::{EditedList, End};
+use crate::collection::list::End;
 use crate::key::Key;
 use crate::modified_keys::Fate;
 use crate::number::Digits;
+use crate::shard::editors::EditedList;
 use crate::shard::{Kind, Shard};
 use crate::storage::heap::Handle;
 use std::ops::Range;
@@ -544,7 +545,7 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
     {
         return call.reply.error(errors::WRONG_TYPE);
     }
-    let changes_before = shard.changes;
+    let changes_before = shard.changes();
     let Some(mut list) = edit(shard, call, source) else {
         return;
     };
@@ -562,7 +563,7 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
     list.push(to, std::iter::once(&moved[..]));
     list.close();
     // A move counts as one change.
-    shard.changes = changes_before + 1;
+    shard.merge_changes_since(changes_before);
     // Propagate a pop and a push, because the keys are usually in different partitions, each with
     // its own WAL stream.
     let (pop, push) = (
@@ -570,7 +571,7 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
         &[to.push_name(), target.bytes, &moved][..],
     );
     // A rotation pushes first: popping the only element would delete the key and its TTL.
-    shard.retell(&if source.bytes == target.bytes {
+    shard.propagate_as(&if source.bytes == target.bytes {
         [push, pop]
     } else {
         [pop, push]
@@ -620,7 +621,7 @@ fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, end: End) {
             call.reply.bulk(key.bytes);
             list.pop(end, 1, &mut |element| call.reply.bulk(element));
             list.close();
-            return shard.retell(&[&[end.pop_name(), key.bytes]]);
+            return shard.propagate_as(&[&[end.pop_name(), key.bytes]]);
         }
     }
     call.reply.null_array();
@@ -675,7 +676,7 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
             call.reply.array(count.min(list.len()));
             list.pop(end, count, &mut |element| call.reply.bulk(element));
             list.close();
-            return shard.retell(&[&[
+            return shard.propagate_as(&[&[
                 end.pop_name(),
                 key.bytes,
                 Digits::of_u64(count as u64).as_bytes(),

@@ -11,10 +11,14 @@ pub mod blocking;
 #[doc(hidden)]
 pub mod categories;
 #[doc(hidden)]
+pub mod change_rules;
+#[doc(hidden)]
 pub mod changes;
+mod cold_keys;
 pub mod counters;
 pub mod dump;
 pub mod errors;
+mod excerpt;
 pub mod expire;
 #[doc(hidden)]
 pub mod fused;
@@ -34,6 +38,7 @@ pub mod properties;
 mod reply_limit;
 pub mod scan;
 pub mod sets;
+mod sinks;
 pub mod sort;
 pub mod sorted_sets;
 pub mod spec;

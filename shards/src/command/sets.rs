@@ -3,11 +3,12 @@
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
-use crate::collection::elements::{Editor, Elements};
+use crate::collection::elements::Elements;
 use crate::collection::pack::Packer;
 use crate::collection::set::Algebra;
 use crate::headroom::collection_bytes;
 use crate::number::{self, Digits};
+use crate::shard::editors::Editor;
 use crate::shard::{Kind, Shard};
 use wire::Reply;
 
@@ -171,7 +172,7 @@ pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
             set.add(member);
             set.close();
         }
-        shard.retell(&[
+        shard.propagate_as(&[
             &[b"SREM", source.bytes, member],
             &[b"SADD", target.bytes, member],
         ]);
@@ -221,13 +222,13 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, count: usize, len: usize) {
             .into_iter()
             .chain(taken.iter().map(Vec::as_slice))
             .collect();
-        return shard.retell(&[&args]);
+        return shard.propagate_as(&[&args]);
     }
     if let Ok(Some(set)) = shard.peek_set(call.db, &call.key, call.now) {
         set.visit(&mut |member, _| call.reply.bulk(member));
     }
     shard.delete(call.db, &call.key, call.now);
-    shard.retell(&[&[b"DEL", call.key.bytes]]);
+    shard.propagate_as(&[&[b"DEL", call.key.bytes]]);
 }
 
 /// `SRANDMEMBER key [count]`
@@ -243,7 +244,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.rng.clone();
+    let mut rng = shard.rng().clone();
     let set = shard.peek_set(call.db, &call.key, call.now).ok().flatten();
     match (set, draw) {
         (None, None) => call.reply.null(),
@@ -271,7 +272,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
         }
     }
-    shard.rng = rng;
+    *shard.rng_mut() = rng;
 }
 
 /// `SINTER key [key ...]`
@@ -417,6 +418,6 @@ fn combine(
                 .flatten()
         })
         .collect();
-    algebra.apply(shard, &sets, visit);
+    algebra.apply(shard.key_seed(), &sets, visit);
     Some(())
 }

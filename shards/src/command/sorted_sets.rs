@@ -9,8 +9,9 @@ pub mod range;
 pub mod walk;
 
 use super::{Call, errors};
-use crate::collection::sorted_set::{SortedSet, SortedSetEdit};
+use crate::collection::sorted_set::SortedSet;
 use crate::number;
+use crate::shard::editors::SortedSetEdit;
 use crate::shard::{Kind, Shard};
 use wire::Proto;
 

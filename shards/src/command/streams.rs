@@ -22,10 +22,11 @@ pub use read::{claims, cut_at_refused, first_rejected, floats, pinned, xread, xr
 use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
 use crate::collection::WrongKind;
-use crate::collection::stream::{Entry, EntryId, FoundStream, Keep, Row, Toward, Trim};
+use crate::collection::stream::{Entry, EntryId, Keep, Row, Toward, Trim};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
+use crate::shard::editors::FoundStream;
 use options::{AddOptions, IdSpec};
 use std::ops::ControlFlow;
 use wire::{Args, Reply};
@@ -40,7 +41,7 @@ const ENTRY_BYTES_MAX: usize = 1 << 30;
 /// count]] * | id field value [field value ...]`
 #[inline]
 pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = AddOptions::parse(call, true, shard.pack_limits.stream) else {
+    let Some(options) = AddOptions::parse(call, true, shard.pack_limits().stream) else {
         return;
     };
     let fields_at = options.end + 1;
@@ -84,7 +85,7 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
         found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)),
         call.args,
     );
-    let limits = shard.pack_limits.stream;
+    let limits = shard.pack_limits().stream;
     shard.edit_stream(call.db, &call.key, found, |stream| {
         let fields = (0..arg_count / 2).map(|pair| {
             (
@@ -128,10 +129,10 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 text.as_bytes(),
             ];
             let command: Vec<&[u8]> = head.into_iter().chain(args.iter_from(fields_at)).collect();
-            shard.retell(&[&command]);
+            shard.propagate_as(&[&command]);
         }
         _ if !matches!(options.id, IdSpec::Given(_)) => {
-            shard.retell_with(args, options.end, text.as_bytes())
+            shard.propagate_replacing(args, options.end, text.as_bytes())
         }
         _ => {}
     }
@@ -143,7 +144,7 @@ pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
         trim: Some(trim),
         policy,
         ..
-    }) = AddOptions::parse(call, false, shard.pack_limits.stream)
+    }) = AddOptions::parse(call, false, shard.pack_limits().stream)
     else {
         return;
     };

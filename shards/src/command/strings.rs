@@ -58,7 +58,9 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
             let (end, len) = (record.bytes().len(), record.value().len());
             if !shard.raw_record(handle).is_stub() {
                 call.reply.bulk_header(len);
-                return Some(Unfinished::Shared(shard.heap.share(handle, end - len..end)));
+                return Some(Unfinished::Shared(
+                    shard.share_bytes(handle, end - len..end),
+                ));
             }
             call.reply.bulk(shard.record(handle).value());
         }

@@ -139,8 +139,8 @@ pub(super) fn add(shard: &mut Shard, call: &mut Call<'_, '_>) {
     set.close();
     let added: &[&[u8]] = &[b"ZADD", args.get(1), b"0", &new];
     match old {
-        Some(old) => shard.retell(&[added, &[b"ZREM", args.get(1), &old]]),
-        None => shard.retell(&[added]),
+        Some(old) => shard.propagate_as(&[added, &[b"ZREM", args.get(1), &old]]),
+        None => shard.propagate_as(&[added]),
     }
     call.reply.integer(len as i64);
 }
@@ -161,7 +161,7 @@ pub(super) fn delete(shard: &mut Shard, call: &mut Call<'_, '_>) {
     .filter(|old| set.remove(old));
     set.close();
     old.iter()
-        .for_each(|old| shard.retell(&[&[b"ZREM", args.get(1), old]]));
+        .for_each(|old| shard.propagate_as(&[&[b"ZREM", args.get(1), old]]));
     call.reply.integer(old.is_some().into());
 }
 

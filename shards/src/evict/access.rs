@@ -8,16 +8,19 @@
 //!   needs these to order its keys.
 //!
 //! The top three bits tell the forms apart. A fine stamp has a value that the coarse clock will
-//! reach within two months, and so last had more than 145 days ago. [`Shard::age_access_times`]
+//! reach within two months, and so last had more than 145 days ago. [`AccessTracker::age`]
 //! makes fine stamps coarse before they wrap, and keeps coarse ones out of that range.
 //!
 //! The adaptive policy replaces the two lowest bits of either form with a use count.
 
-use super::{Eviction, Lfu};
-use crate::key::{PARTITION_COUNT, PartitionId};
+use super::history::History;
+use super::pace::EVICTIONS_PER_ITERATION;
+use super::{Lfu, Victim};
+use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
+use crate::keyspace::Keyspace;
 use crate::rng::Rng;
-use crate::shard::{Shard, Usage};
-use crate::storage::record::{self, Record};
+use crate::storage::heap::Heap;
+use crate::storage::record;
 
 /// A new key's LFU counter, high enough for the key to survive until its second access.
 const COUNTER_START: u8 = 5;
@@ -32,9 +35,9 @@ const EARLY_TICKS: u32 = 512;
 const AGED_AFTER_MS: u64 = 5 * 60_000;
 const PASS_MS: u64 = 30 * 60_000;
 const _: () = assert!(AGED_AFTER_MS + 2 * PASS_MS < TICK_MS << FINE_BITS);
-/// Fine stamps are written for this long after a call of [`Shard::age_access_times`].
+/// Fine stamps are written for this long after a call of [`AccessTracker::age`].
 const FINE_LEASE_MS: u64 = 10_000;
-/// Records per call of [`Shard::age_access_times`]. Ten calls per second then keep up with 70
+/// Records per call of [`AccessTracker::age`]. Ten calls per second then keep up with 70
 /// million keys.
 const AGED_PER_CALL_MAX: usize = 2048;
 /// While fine stamps are in use, longer idle times are reported as this.
@@ -44,6 +47,15 @@ pub(super) const USES_MASK: u32 = 3;
 /// By use count, the logarithm of how fast a key ages. A key that was never used again leaves 32
 /// times sooner than a popular one.
 const AGING_SHIFTS: [u32; 4] = [5, 3, 2, 0];
+
+/// A record's access data. The variant depends on the eviction policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// The time since the last access, for all policies except LFU.
+    IdleMs(u64),
+    /// Redis' logarithmic access counter, for the LFU policies.
+    Frequency(u8),
+}
 
 /// What the access bits record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,10 +67,12 @@ pub(crate) enum Tracking {
 }
 
 /// Reads and writes access bits.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub(crate) struct AccessTracker {
-    pub(crate) tracking: Tracking,
-    pub(crate) lfu: Lfu,
+    tracking: Tracking,
+    lfu: Lfu,
+    /// Empty unless the tracking is adaptive.
+    history: History,
     /// The stamp of the time `stamp_ms`.
     stamp: u32,
     stamp_ms: u64,
@@ -141,6 +155,67 @@ impl AccessClock {
 }
 
 impl AccessTracker {
+    #[inline(always)]
+    pub(crate) fn tracking(&self) -> Tracking {
+        self.tracking
+    }
+
+    pub(crate) fn lfu(&self) -> Lfu {
+        self.lfu
+    }
+
+    /// Existing access bits are reinterpreted, and correct themselves with use.
+    pub(crate) fn set_tracking(&mut self, heap: &mut Heap, tracking: Tracking, lfu: Lfu) {
+        self.tracking = tracking;
+        self.lfu = lfu;
+        if tracking != Tracking::Adaptive {
+            heap.note_directory(self.history.bytes(), 0);
+            self.history = History::default();
+        }
+    }
+
+    /// Its memory, which is charged to the heap.
+    pub(crate) fn bytes(&self) -> usize {
+        self.history.bytes()
+    }
+
+    /// Call before a victim is removed, with the number of earlier evictions.
+    #[inline(always)]
+    pub(crate) fn note_eviction(
+        &mut self,
+        heap: &mut Heap,
+        dbs: &[Keyspace],
+        victim: &Victim,
+        evictions: u64,
+    ) {
+        if self.tracking != Tracking::Adaptive {
+            return;
+        }
+        // Counting the keys takes too long for every eviction.
+        if self.history.bytes() == 0 || evictions.is_multiple_of(EVICTIONS_PER_ITERATION as u64) {
+            let before = self.history.bytes();
+            self.history.fit(dbs.iter().map(Keyspace::len).sum());
+            heap.note_directory(before, self.history.bytes());
+        }
+        let access = heap.record(victim.entry.handle).access();
+        self.history
+            .remember(victim.db, victim.partition, victim.entry.hash, access);
+    }
+
+    /// Orders records by their use. The highest is the least used.
+    #[inline(always)]
+    pub(crate) fn coldness(&self, access: u32, clock: AccessClock, now: u64) -> u64 {
+        match self.tracking {
+            Tracking::Recency => clock.idle_ms(access),
+            Tracking::Adaptive => clock.weighted_idle_ms(access),
+            // Among equal frequencies, the longest idle is the coldest.
+            Tracking::Frequency => {
+                u64::from(255 - self.decayed_counter(access, now)) << 16
+                    | u64::from(idle_minutes(access, now))
+            }
+        }
+    }
+
     #[inline]
     pub(crate) fn clock(&self, now: u64) -> AccessClock {
         AccessClock {
@@ -177,19 +252,24 @@ impl AccessTracker {
     fn renew_stamp(&mut self, now: u64) {
         let AccessClock { seconds, ticks, .. } = self.clock(now);
         let fine = (((seconds >> FINE_BITS) + 2) << FINE_BITS) & COARSE_MASK | ticks & FINE_MASK;
-        (self.stamp, self.stamp_ms) = (
-            if now < self.writes_fine_until_ms {
-                fine
-            } else {
-                seconds
-            },
-            now,
-        );
+        self.stamp = if now < self.writes_fine_until_ms {
+            fine
+        } else {
+            seconds
+        };
+        self.stamp_ms = now;
     }
 
-    /// The access bits of a new record. `uses` is the adaptive policy's initial count.
+    /// The access bits of a new record.
     #[inline]
-    pub(crate) fn created(&mut self, uses: u32, now: u64) -> u32 {
+    pub(crate) fn created(&mut self, db: Db, key: &Key<'_>, now: u64) -> u32 {
+        let uses = self.history.initial_uses(db, key.partition(), key.hash);
+        self.created_with(uses, now)
+    }
+
+    /// `uses` is the adaptive policy's initial count.
+    #[inline(always)]
+    pub(super) fn created_with(&mut self, uses: u32, now: u64) -> u32 {
         match self.tracking {
             Tracking::Recency => self.stamp(now),
             Tracking::Adaptive => self.stamp(now) & !USES_MASK | uses,
@@ -256,98 +336,85 @@ fn lfu_access(counter: u8, now: u64) -> u32 {
 
 /// The minutes since an LFU counter was last written.
 #[inline]
-pub(super) fn idle_minutes(access: u32, now: u64) -> u32 {
+fn idle_minutes(access: u32, now: u64) -> u32 {
     ((now / 60_000) as u32).wrapping_sub(access >> 8) & 0xFFFF
 }
 
-impl Shard {
-    /// Call about ten times per second. An LRU policy then tracks access times to 2 ms; without
-    /// these calls, to one second.
-    #[doc(hidden)]
-    pub fn age_access_times(&mut self, now: u64) {
-        let is_lru = |policy| matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru);
-        if self.access.tracking != Tracking::Frequency
-            && (is_lru(self.eviction) || self.spills() || self.bounds.policies().any(is_lru))
-        {
-            self.access.writes_fine_until_ms = now + FINE_LEASE_MS;
-            self.access.has_fine = true;
-            self.access.renew_stamp(now);
+impl AccessTracker {
+    /// Continues the pass that ages all stamps. Call it about ten times per second. With
+    /// `needs_fine`, fine stamps are written until shortly after the last call.
+    pub(crate) fn age(&mut self, heap: &mut Heap, dbs: &[Keyspace], needs_fine: bool, now: u64) {
+        let has_stamps = self.tracking != Tracking::Frequency;
+        if has_stamps && needs_fine {
+            self.writes_fine_until_ms = now + FINE_LEASE_MS;
+            self.has_fine = true;
+            self.renew_stamp(now);
         }
-        let elapsed_ms = now.saturating_sub(std::mem::replace(&mut self.access.aging.last_ms, now));
-        if self.access.has_fine && self.access.tracking != Tracking::Frequency {
-            let keys: usize = self.dbs.iter().map(|keyspace| keyspace.len()).sum();
-            // Each table costs a step, even if it is empty.
-            let steps = keys
-                + self
-                    .dbs
-                    .iter()
-                    .filter(|keyspace| keyspace.len() > 0)
-                    .count()
-                    * usize::from(PARTITION_COUNT);
-            let mut budget = ((steps as u64).saturating_mul(elapsed_ms).div_ceil(PASS_MS) as usize)
-                .min(AGED_PER_CALL_MAX);
-            while budget > 0 {
-                budget = budget.saturating_sub(self.age_next_bucket(now).max(1));
-            }
+        let elapsed_ms = now.saturating_sub(self.aging.last_ms);
+        self.aging.last_ms = now;
+        if !has_stamps || !self.has_fine {
+            return;
+        }
+
+        let keys: usize = dbs.iter().map(Keyspace::len).sum();
+        let used_dbs = dbs.iter().filter(|keyspace| keyspace.len() > 0).count();
+        // Each table costs a step, even if it is empty.
+        let steps_per_pass = keys + used_dbs * usize::from(PARTITION_COUNT);
+        let due_steps = (steps_per_pass as u64)
+            .saturating_mul(elapsed_ms)
+            .div_ceil(PASS_MS);
+        let mut budget = (due_steps as usize).min(AGED_PER_CALL_MAX);
+        while budget > 0 {
+            budget = budget.saturating_sub(self.age_next_bucket(heap, dbs, now).max(1));
         }
     }
 
     /// Returns the number of records visited.
-    fn age_next_bucket(&mut self, now: u64) -> usize {
-        let Aging {
-            db,
-            partition,
-            hash,
-            began_ms,
-            ..
-        } = self.access.aging;
-        let mut keyspaces = self
-            .dbs
-            .iter()
-            .enumerate()
-            .skip(db)
-            .filter(|(_, keyspace)| keyspace.len() > 0);
-        let Some((next_db, keyspace)) = keyspaces.next() else {
+    fn age_next_bucket(&mut self, heap: &mut Heap, dbs: &[Keyspace], now: u64) -> usize {
+        let Some(db) = (self.aging.db..dbs.len()).find(|db| dbs[*db].len() > 0) else {
             // A whole pass has run since the last fine stamp was old enough.
-            self.access.has_fine &= began_ms < self.access.writes_fine_until_ms + AGED_AFTER_MS;
-            self.access.aging = Aging {
+            self.has_fine &= self.aging.began_ms < self.writes_fine_until_ms + AGED_AFTER_MS;
+            self.aging = Aging {
                 began_ms: now,
                 last_ms: now,
                 ..Aging::default()
             };
             return 0;
         };
-        let (partition, hash) = if next_db == db {
-            (partition, hash)
-        } else {
-            (0, 0)
+        if db != self.aging.db {
+            self.aging.start_db(db);
+        }
+        let Some(table) = dbs[db].table(PartitionId(self.aging.partition)) else {
+            self.aging.start_db(db + 1);
+            return 0;
         };
-        let (clock, mut handles) = (self.access.clock(now), Vec::new());
-        let table = keyspace.table(PartitionId(partition));
-        let next_hash = table
-            .and_then(|table| table.visit_range(hash, &mut |entry| handles.push(entry.handle)));
-        let aging = &mut self.access.aging;
-        (aging.db, aging.partition, aging.hash) = match (table, next_hash) {
-            (None, _) => (next_db + 1, 0, 0),
-            (_, None) => (next_db, partition + 1, 0),
-            (_, Some(hash)) => (next_db, partition, hash),
-        };
+
+        let mut handles = Vec::new();
+        let next_hash = table.visit_range(self.aging.hash, &mut |entry| handles.push(entry.handle));
+        self.aging.hash = next_hash.unwrap_or(0);
+        if next_hash.is_none() {
+            self.aging.partition += 1;
+        }
+
+        let clock = self.clock(now);
         for &handle in &handles {
-            let access = Record::trusted(self.heap.bytes(handle)).access();
+            let access = heap.record(handle).access();
             let idle_ms = clock.idle_ms(access);
-            if idle_ms
-                > if clock.fine_idle_ms(access).is_some() {
-                    AGED_AFTER_MS
-                } else {
-                    IDLE_MS_MAX
-                }
-            {
-                record::set_access(
-                    self.heap.head_mut(handle),
-                    clock.coarse_at(idle_ms.min(IDLE_MS_MAX), access),
-                );
+            let is_fine = clock.fine_idle_ms(access).is_some();
+            let idle_ms_max = if is_fine { AGED_AFTER_MS } else { IDLE_MS_MAX };
+            if idle_ms > idle_ms_max {
+                let aged = clock.coarse_at(idle_ms.min(IDLE_MS_MAX), access);
+                record::set_access(heap.head_mut(handle), aged);
             }
         }
         handles.len()
+    }
+}
+
+impl Aging {
+    fn start_db(&mut self, db: usize) {
+        self.db = db;
+        self.partition = 0;
+        self.hash = 0;
     }
 }

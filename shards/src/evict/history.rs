@@ -17,10 +17,10 @@ const CLEARED_PER_EVICTION: usize = 64;
 /// The table's length is the vector's capacity. Entries beyond the vector's length have not been
 /// cleared yet, and count as empty.
 #[derive(Default)]
-pub(crate) struct History(Vec<u16>);
+pub(super) struct History(Vec<u16>);
 
 impl History {
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.0.capacity() * size_of::<u16>()
     }
 
@@ -48,7 +48,7 @@ impl History {
 
     /// The use count with which a new key starts.
     #[inline]
-    pub(crate) fn initial_uses(&self, db: Db, partition: PartitionId, hash: u32) -> u32 {
+    pub(super) fn initial_uses(&self, db: Db, partition: PartitionId, hash: u32) -> u32 {
         if self.0.is_empty() {
             return 0;
         }

@@ -4,26 +4,25 @@
 //! and members of different releases share a group, so the server is the only place that can
 //! protect all of them. The SDKs bound an inbox's length and lifetime.
 
-use crate::collection::LargeId;
+use super::{Context, Victim};
 use crate::collection::stream::stream_of;
-use crate::shard::Shard;
+use crate::collection::{LargeId, Larges};
 use crate::storage::record::{Kind, Record, Tag};
 
-impl Shard {
-    /// Whether the record is an inbox with messages. An empty inbox may be evicted, because the
+impl Context<'_> {
+    /// Whether the victim is an inbox with messages. An empty inbox may be evicted, because the
     /// next message creates it again.
     #[inline(always)]
-    pub(super) fn has_undelivered_messages(&self, record: Record<'_>) -> bool {
-        record.tag() == Tag::large(Kind::Stream) && self.is_nonempty_inbox(record)
+    pub(super) fn has_undelivered_messages(&self, victim: &Victim) -> bool {
+        let record = self.heap.record(victim.entry.handle);
+        record.tag() == Tag::large(Kind::Stream) && is_nonempty_inbox(self.larges, record)
     }
+}
 
-    #[cold]
-    fn is_nonempty_inbox(&self, stream: Record<'_>) -> bool {
-        let message_count = stream_of(self.larges.get(LargeId::of(stream)))
-            .entries()
-            .len();
-        message_count > 0 && is_inbox_name(stream.key())
-    }
+#[cold]
+fn is_nonempty_inbox(larges: &Larges, stream: Record<'_>) -> bool {
+    let message_count = stream_of(larges.get(LargeId::of(stream))).entries().len();
+    message_count > 0 && is_inbox_name(stream.key())
 }
 
 /// A group's name has no `/`, but a member's ID may.
@@ -38,7 +37,7 @@ fn is_inbox_name(key: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::command::test_support::{execute, run};
-    use crate::evict::{Eviction, Lfu};
+    use crate::evict::{Eviction, Lfu, evict_one};
     use crate::key::{Db, KeySeed};
     use crate::shard::{Shard, ShardConfig};
 
@@ -92,7 +91,7 @@ mod tests {
                     now,
                 );
             }
-            assert!(shard.counts.evicted > 0);
+            assert!(shard.counts().evicted > 0);
             assert_inboxes_are_kept(&mut shard, now);
         }
     }
@@ -111,7 +110,9 @@ mod tests {
         {
             let mut shard = shard_with_streams(eviction, &others);
             run(&mut shard, "XDEL groups/shop/inbox/idle 1-1", START);
-            let evicted = (0..20).filter(|_| shard.evict_one(only_db, START)).count();
+            let evicted = (0..20)
+                .filter(|_| evict_one(&mut shard, only_db, START))
+                .count();
             assert_eq!(evicted, others.len(), "{eviction:?} {only_db:?}");
             assert_inboxes_are_kept(&mut shard, START);
         }

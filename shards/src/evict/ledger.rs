@@ -6,13 +6,13 @@
 //! coldest victims, possibly itself, and admits the write. A debtor evicts until it has paid, or
 //! until its victims are no longer among the coldest; the remainder is then reassigned.
 //!
+//! This file has the shared accounts, and [`super::balance`] the steps that a shard takes.
+//!
 //! All values are hints with relaxed ordering. A lost update is corrected by the next shard that
 //! adds up the accounts.
 
-use super::{EVICTIONS_PER_CALL_MAX, Eviction};
-use crate::collection::LargeId;
-use crate::key::Db;
-use crate::shard::Shard;
+use super::Eviction;
+use crate::rng::Rng;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -26,20 +26,21 @@ const QUANTUM_BYTES_MAX: usize = 32 << 10;
 const DEBT_PARTS: usize = 64;
 
 /// If debtors fall behind by `limit / LAG_DIVISOR` (at least `LAG_BYTES_MIN`), a writer evicts its
-/// own keys regardless of rank. A writer without evictable keys rejects writes at
-/// `LAG_REJECT_FACTOR` times that.
+/// own keys regardless of rank.
 const LAG_DIVISOR: usize = 32;
 const LAG_BYTES_MIN: usize = 16 << 20;
-const LAG_REJECT_FACTOR: usize = 4;
 
 /// Ranks order victims across shards; the highest is evicted first.
-const RANK_NONE: u64 = 0;
-const RANK_KEY_MIN: u64 = 1;
+pub(super) const RANK_NONE: u64 = 0;
+pub(super) const RANK_KEY_MIN: u64 = 1;
 /// A flushed database is still being freed.
-const RANK_FLUSHED: u64 = u64::MAX;
+pub(super) const RANK_FLUSHED: u64 = u64::MAX;
 
 /// Victims whose idle time or TTL differs by less than one part in this many are equally cold.
 const RANK_TOLERANCE: u64 = 16;
+
+/// The newest victim has one part in this many of the mean victim size.
+const VICTIM_SIZE_SMOOTHING: usize = 8;
 
 /// The memory accounts of all shards of a server.
 pub struct MemoryLedger {
@@ -70,7 +71,7 @@ pub(crate) struct Membership {
     /// debtors are falling behind.
     excess_bytes_min: usize,
     new_debtors: Vec<usize>,
-    /// [`Shard::used_bytes`] at the last [`Shard::sync_ledger`].
+    /// The shard's used bytes at its last [`super::sync_ledger`].
     synced_bytes: usize,
 }
 
@@ -83,6 +84,18 @@ impl MemoryLedger {
         }
     }
 
+    pub(super) fn shard_count(&self) -> usize {
+        self.accounts.len()
+    }
+
+    /// Publishes the usage of a shard that does not share a limit. It takes no debt.
+    pub(super) fn publish_alone(&self, index: usize, used_bytes: usize) {
+        let account = &self.accounts[index];
+        account.used_bytes.store(used_bytes, Relaxed);
+        account.rank.store(RANK_NONE, Relaxed);
+        account.debt_bytes.store(0, Relaxed);
+    }
+
     fn sum(&self, field: impl Fn(&Account) -> &AtomicUsize) -> usize {
         self.accounts
             .iter()
@@ -91,15 +104,170 @@ impl MemoryLedger {
     }
 }
 
+// The shard's own account.
 impl Membership {
+    /// Continues `previous` if the limit is the same.
+    pub(super) fn new(
+        ledger: &Arc<MemoryLedger>,
+        index: usize,
+        limit_bytes: usize,
+        overhead_bytes: usize,
+        previous: Option<Box<Membership>>,
+    ) -> Membership {
+        let mut member = Membership {
+            ledger: ledger.clone(),
+            index,
+            limit_bytes,
+            overhead_bytes,
+            excess_bytes_min: usize::MAX,
+            new_debtors: Vec::new(),
+            synced_bytes: 0,
+        };
+        if let Some(previous) = previous
+            && previous.limit_bytes == limit_bytes
+        {
+            member.excess_bytes_min = previous.excess_bytes_min;
+            member.new_debtors = previous.new_debtors;
+        }
+        member
+    }
+
     #[inline]
     fn account(&self) -> &Account {
         &self.ledger.accounts[self.index]
     }
 
-    fn quantum_bytes(&self) -> usize {
+    /// Whether the shard has changed since it last read the ledger, or writes are being rejected.
+    #[inline(always)]
+    pub(crate) fn is_stale(&self, used_bytes: usize) -> bool {
+        self.synced_bytes != used_bytes || self.ledger.is_exhausted.load(Relaxed)
+    }
+
+    pub(super) fn set_synced_bytes(&mut self, used_bytes: usize) {
+        self.synced_bytes = used_bytes;
+    }
+
+    /// Whether there is debt to pay or a debtor to wake.
+    #[inline(always)]
+    pub(crate) fn has_work(&self) -> bool {
+        !self.new_debtors.is_empty() || self.account().debt_bytes.load(Relaxed) > 0
+    }
+
+    #[inline]
+    pub(super) fn take_new_debtor(&mut self) -> Option<usize> {
+        self.new_debtors.pop()
+    }
+
+    #[inline]
+    pub(super) fn debt_bytes(&self) -> usize {
+        self.account().debt_bytes.load(Relaxed)
+    }
+
+    pub(super) fn reduce_debt(&self, bytes: usize) {
+        self.account().debt_bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Drops the shard's debt, and lets all shards accept writes.
+    pub(super) fn cancel_debt(&self) {
+        self.account().debt_bytes.store(0, Relaxed);
+        self.ledger.is_exhausted.store(false, Relaxed);
+    }
+
+    /// The published rank of the shard's next victim.
+    #[inline]
+    pub(super) fn rank(&self) -> u64 {
+        self.account().rank.load(Relaxed)
+    }
+
+    /// Returns whether the usage changed.
+    #[inline]
+    pub(super) fn publish_usage(&self, retained_bytes: usize) -> bool {
+        let published = &self.account().used_bytes;
+        let bytes = retained_bytes + self.overhead_bytes;
+        // A needless store would take the cache line from the shards that read it.
+        let has_changed = published.load(Relaxed) != bytes;
+        if has_changed {
+            published.store(bytes, Relaxed);
+        }
+        has_changed
+    }
+
+    pub(super) fn publish_victim_bytes(&self, bytes: usize) {
+        let published = &self.account().victim_bytes;
+        let mean = match published.load(Relaxed) {
+            0 => bytes,
+            mean => ((VICTIM_SIZE_SMOOTHING - 1) * mean + bytes) / VICTIM_SIZE_SMOOTHING,
+        };
+        published.store(mean, Relaxed);
+    }
+
+    pub(super) fn publish_rank(&self, rank: u64, evictable_keys: usize) {
+        let account = self.account();
+        account.evictable_keys.store(evictable_keys, Relaxed);
+        account.rank.store(rank, Relaxed);
+    }
+}
+
+// All shards together.
+impl Membership {
+    #[inline]
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.ledger.is_exhausted.load(Relaxed)
+    }
+
+    pub(super) fn set_exhausted(&self, is_exhausted: bool) {
+        // Every shard reads this flag often, so it is written only when it changes.
+        if self.is_exhausted() != is_exhausted {
+            self.ledger.is_exhausted.store(is_exhausted, Relaxed);
+        }
+    }
+
+    /// Whether the memory outside the shard leaves any for data.
+    pub(super) fn has_room_for_data(&self) -> bool {
+        self.overhead_bytes < self.limit_bytes
+    }
+
+    /// The memory left under the limit, negative above it, with this shard's current usage.
+    pub(super) fn free_bytes(&self, retained_bytes: usize) -> isize {
+        let total_bytes = self.total_bytes();
+        let others_bytes = total_bytes.saturating_sub(self.account().used_bytes.load(Relaxed));
+        self.limit_bytes as isize - (others_bytes + self.overhead_bytes + retained_bytes) as isize
+    }
+
+    pub(super) fn quantum_bytes(&self) -> usize {
         (self.limit_bytes / QUANTUM_DIVISOR / self.ledger.accounts.len())
             .clamp(QUANTUM_BYTES_MIN, QUANTUM_BYTES_MAX)
+    }
+
+    /// At least any shard's quantum, and cheaper to compute.
+    pub(super) fn quantum_bytes_max(&self) -> usize {
+        QUANTUM_BYTES_MAX.min(self.limit_bytes / QUANTUM_DIVISOR)
+    }
+
+    /// How much the shard may grow before it reads the ledger again.
+    pub(super) fn grant_bytes(&self) -> usize {
+        let free_bytes = self.limit_bytes.saturating_sub(self.projected_bytes());
+        free_bytes.min(self.quantum_bytes())
+    }
+
+    /// What must be freed for one quantum to fit under the limit.
+    pub(super) fn needed_bytes(&self) -> usize {
+        (self.total_bytes() + self.quantum_bytes()).saturating_sub(self.limit_bytes)
+    }
+
+    /// By how much the excess has grown since it was smallest. `None` if there is no excess.
+    pub(super) fn measure_lag_bytes(&mut self) -> Option<usize> {
+        let excess_bytes = self.total_bytes().saturating_sub(self.limit_bytes);
+        if excess_bytes == 0 {
+            self.excess_bytes_min = usize::MAX;
+            return None;
+        }
+        self.excess_bytes_min = self.excess_bytes_min.min(excess_bytes);
+        Some(excess_bytes - self.excess_bytes_min)
+    }
+
+    pub(super) fn lag_bytes_max(&self) -> usize {
+        (self.limit_bytes / LAG_DIVISOR).max(LAG_BYTES_MIN)
     }
 
     fn total_bytes(&self) -> usize {
@@ -112,7 +280,7 @@ impl Membership {
             .saturating_sub(self.ledger.sum(|account| &account.debt_bytes))
     }
 
-    fn highest_other_rank(&self) -> u64 {
+    pub(super) fn highest_other_rank(&self) -> u64 {
         let others = self
             .ledger
             .accounts
@@ -123,6 +291,45 @@ impl Membership {
             .map(|(_, account)| account.rank.load(Relaxed))
             .max()
             .unwrap_or(RANK_NONE)
+    }
+
+    /// Distributes the unassigned excess over the coldest shards, so that each of their keys is
+    /// equally likely to be evicted.
+    pub(super) fn assign_debt(&mut self, eviction: Eviction, rng: &mut Rng, now: u64) {
+        let excess = self.projected_bytes().saturating_sub(self.limit_bytes);
+        if excess == 0 {
+            return;
+        }
+        let highest = self.highest_other_rank().max(self.rank());
+        let floor = eviction.rank_floor(highest, now).max(RANK_KEY_MIN);
+        let part = excess.div_ceil(DEBT_PARTS).max(self.quantum_bytes());
+
+        // Each candidate with the sum of the weights up to and including its own.
+        let mut debtors = Vec::new();
+        let mut total_weight = 0;
+        for (index, account) in self.ledger.accounts.iter().enumerate() {
+            if account.rank.load(Relaxed) < floor {
+                continue;
+            }
+            let victims_per_part = part.div_ceil(account.victim_bytes.load(Relaxed).max(1));
+            total_weight += 1 + account.evictable_keys.load(Relaxed) * (part / victims_per_part);
+            debtors.push((total_weight, index));
+        }
+        if debtors.is_empty() {
+            return;
+        }
+
+        for _ in 0..excess.div_ceil(part) {
+            let draw = (rng.next() % total_weight as u64) as usize;
+            let (_, index) = debtors[debtors.partition_point(|(weight, _)| *weight <= draw)];
+            let earlier_debt = self.ledger.accounts[index]
+                .debt_bytes
+                .fetch_add(part, Relaxed);
+            // A shard that already had debt has been woken for it.
+            if earlier_debt == 0 && index != self.index && !self.new_debtors.contains(&index) {
+                self.new_debtors.push(index);
+            }
+        }
     }
 }
 
@@ -143,7 +350,7 @@ impl Eviction {
     }
 
     /// The lowest rank that counts as equally cold.
-    fn rank_floor(self, rank: u64, now: u64) -> u64 {
+    pub(super) fn rank_floor(self, rank: u64, now: u64) -> u64 {
         if rank <= RANK_KEY_MIN || rank == RANK_FLUSHED {
             return rank;
         }
@@ -153,358 +360,6 @@ impl Eviction {
             (RANK_FLUSHED - rank).abs_diff(now)
         };
         rank.saturating_sub(age / RANK_TOLERANCE).max(RANK_KEY_MIN)
-    }
-}
-
-impl Shard {
-    /// Makes this shard number `index` of those that share `limit_bytes`; `None` disables the limit
-    /// and eviction. `overhead_bytes` is memory outside the shard that counts too. Call it
-    /// periodically, because reads change which keys are cold.
-    pub fn share_limit(
-        &mut self,
-        ledger: &Arc<MemoryLedger>,
-        index: usize,
-        limit_bytes: Option<usize>,
-        overhead_bytes: usize,
-        now: u64,
-    ) {
-        let previous = self.membership.take();
-        let Some(limit_bytes) = limit_bytes.filter(|_| ledger.accounts.len() > 1) else {
-            let account = &ledger.accounts[index];
-            account
-                .used_bytes
-                .store(self.used_bytes() + overhead_bytes, Relaxed);
-            account.rank.store(RANK_NONE, Relaxed);
-            account.debt_bytes.store(0, Relaxed);
-            return self
-                .set_memory_budget(limit_bytes.map(|limit| limit.saturating_sub(overhead_bytes)));
-        };
-        let (excess_bytes_min, new_debtors) = match previous {
-            Some(previous) if previous.limit_bytes == limit_bytes => {
-                (previous.excess_bytes_min, previous.new_debtors)
-            }
-            _ => (usize::MAX, Vec::new()),
-        };
-        let member = Box::new(Membership {
-            ledger: ledger.clone(),
-            index,
-            limit_bytes,
-            overhead_bytes,
-            excess_bytes_min,
-            new_debtors,
-            synced_bytes: 0,
-        });
-        self.publish_usage(&member);
-        self.pool.expire_credit();
-        self.publish_victim(&member, now);
-        self.pace.excess_bytes_min = None;
-        self.budget_bytes = Some(0);
-        self.membership = Some(member);
-    }
-
-    /// Publishes this shard's usage and takes note of its debt. Call it before and after each batch
-    /// of commands, and then [`Shard::make_room`] if [`Shard::is_over_budget`].
-    pub fn sync_ledger(&mut self, now: u64) {
-        let Some(mut member) = self.membership.take() else {
-            return;
-        };
-        member.synced_bytes = self.used_bytes();
-        let rank = member.account().rank.load(Relaxed);
-        let may_have_first_victim = self.publish_usage(&member) && rank < RANK_KEY_MIN;
-        if may_have_first_victim || (rank == RANK_FLUSHED) == self.pending_free.is_empty() {
-            self.publish_victim(&member, now);
-        }
-        let must_check = member.account().debt_bytes.load(Relaxed) > 0
-            || member.ledger.is_exhausted.load(Relaxed);
-        // Other shards may now use what this one has freed.
-        let budget = if must_check {
-            0
-        } else {
-            self.used_bytes() + QUANTUM_BYTES_MAX.min(member.limit_bytes / QUANTUM_DIVISOR)
-        };
-        self.budget_bytes = self.budget_bytes.min(Some(budget));
-        self.membership = Some(member);
-    }
-
-    /// Whether [`Shard::sync_ledger`] may have anything to do, provided that only single keys have
-    /// changed since its last call.
-    #[doc(hidden)]
-    #[inline]
-    pub fn needs_ledger_sync(&self) -> bool {
-        let is_stale = |member: &Membership| {
-            member.synced_bytes != self.used_bytes() || member.ledger.is_exhausted.load(Relaxed)
-        };
-        self.membership.as_deref().is_some_and(is_stale) || self.has_ledger_work()
-    }
-
-    /// Takes the index of a shard that was assigned debt. The caller must wake that shard's owner.
-    pub fn take_new_debtor(&mut self) -> Option<usize> {
-        self.membership.as_mut()?.new_debtors.pop()
-    }
-
-    /// Whether there is debt to pay or a debtor to wake.
-    #[inline(always)]
-    pub fn has_ledger_work(&self) -> bool {
-        self.membership.as_ref().is_some_and(|member| {
-            !member.new_debtors.is_empty() || member.account().debt_bytes.load(Relaxed) > 0
-        })
-    }
-
-    /// The slow path of [`Shard::make_room`].
-    #[inline(never)]
-    pub(super) fn reclaim(&mut self, now: u64) -> bool {
-        if self.has_relief() && !self.heap.is_almost_full() {
-            self.defer_to_spilling();
-            return true;
-        }
-        if self.awaits_quota_debt() && !self.heap.is_almost_full() {
-            return true;
-        }
-        let Some(mut member) = self.membership.take() else {
-            return self.reclaim_alone(now);
-        };
-        self.budget_bytes = None;
-        let has_addresses =
-            !self.heap.is_almost_full() || self.evict(RANK_NONE, EVICTIONS_PER_CALL_MAX, now);
-        let has_memory = self.balance(&mut member, now);
-        if member.ledger.is_exhausted.load(Relaxed) == has_memory {
-            member.ledger.is_exhausted.store(!has_memory, Relaxed);
-        }
-        let grant = member
-            .limit_bytes
-            .saturating_sub(member.projected_bytes())
-            .min(member.quantum_bytes());
-        let is_settled = has_memory && member.account().debt_bytes.load(Relaxed) == 0;
-        self.budget_bytes = Some(if is_settled {
-            self.used_bytes() + grant
-        } else {
-            0
-        });
-        self.membership = Some(member);
-        has_addresses && has_memory
-    }
-
-    /// Evicts nothing, and drops any debt.
-    #[cold]
-    fn defer_to_spilling(&mut self) {
-        self.pace.excess_bytes_min = None;
-        let Some(member) = &self.membership else {
-            return;
-        };
-        self.publish_usage(member);
-        member.account().debt_bytes.store(0, Relaxed);
-        member.ledger.is_exhausted.store(false, Relaxed);
-        self.budget_bytes = Some(self.used_bytes() + member.quantum_bytes());
-    }
-
-    /// Assigns the excess and pays a slice of this shard's debt. Returns whether a write may
-    /// proceed.
-    fn balance(&mut self, member: &mut Membership, now: u64) -> bool {
-        self.publish_usage(member);
-        self.publish_victim(member, now);
-        self.assign_debt(member, now);
-        // Two shards may have assigned the same excess, or deletions may have removed it.
-        let needed =
-            (member.total_bytes() + member.quantum_bytes()).saturating_sub(member.limit_bytes);
-        let debt = member.account().debt_bytes.load(Relaxed);
-        if debt > 0 {
-            let floor = self.eviction.rank_floor(member.highest_other_rank(), now);
-            let victims_max = self.pace.victims_max(now);
-            let freed = self.free_bytes(member, debt.min(needed), floor, victims_max, now);
-            let can_continue =
-                freed < needed && member.account().rank.load(Relaxed) >= floor.max(RANK_KEY_MIN);
-            member
-                .account()
-                .debt_bytes
-                .fetch_sub(if can_continue { freed.min(debt) } else { debt }, Relaxed);
-            self.assign_debt(member, now);
-        }
-        // Read before the total, because a debtor may evict its last key in between.
-        let others_can_free = member.highest_other_rank() != RANK_NONE;
-        let excess = member.total_bytes().saturating_sub(member.limit_bytes);
-        if excess == 0 {
-            member.excess_bytes_min = usize::MAX;
-            return true;
-        }
-        member.excess_bytes_min = member.excess_bytes_min.min(excess);
-        let (lag, lag_max) = (
-            excess - member.excess_bytes_min,
-            (member.limit_bytes / LAG_DIVISOR).max(LAG_BYTES_MIN),
-        );
-        let can_free = member.account().rank.load(Relaxed) != RANK_NONE;
-        if can_free && lag > lag_max {
-            self.free_bytes(member, lag - lag_max, RANK_NONE, usize::MAX, now);
-        }
-        member.overhead_bytes < member.limit_bytes
-            && (can_free || (others_can_free && lag <= lag_max * LAG_REJECT_FACTOR))
-    }
-
-    /// Evicts victims of rank `floor` or higher, up to `bytes` and `victims_max`. Returns the bytes
-    /// freed.
-    fn free_bytes(
-        &mut self,
-        member: &Membership,
-        bytes: usize,
-        floor: u64,
-        victims_max: usize,
-        now: u64,
-    ) -> usize {
-        let before = self.retained_bytes();
-        self.budget_bytes = Some(before.saturating_sub(bytes));
-        self.evict(floor, victims_max, now);
-        self.publish_usage(member);
-        self.publish_victim(member, now);
-        before.saturating_sub(self.retained_bytes())
-    }
-
-    /// Distributes the unassigned excess over the coldest shards, so that each of their keys is
-    /// equally likely to be evicted.
-    fn assign_debt(&mut self, member: &mut Membership, now: u64) {
-        let excess = member.projected_bytes().saturating_sub(member.limit_bytes);
-        if excess == 0 {
-            return;
-        }
-        let highest = member
-            .highest_other_rank()
-            .max(member.account().rank.load(Relaxed));
-        let floor = self.eviction.rank_floor(highest, now).max(RANK_KEY_MIN);
-        let part = excess.div_ceil(DEBT_PARTS).max(member.quantum_bytes());
-        let (mut total_weight, mut debtors) = (0, Vec::new());
-        for (index, account) in member
-            .ledger
-            .accounts
-            .iter()
-            .enumerate()
-            .filter(|(_, account)| account.rank.load(Relaxed) >= floor)
-        {
-            let victims_per_part = part.div_ceil(account.victim_bytes.load(Relaxed).max(1));
-            total_weight += 1 + account.evictable_keys.load(Relaxed) * (part / victims_per_part);
-            debtors.push((total_weight, index));
-        }
-        if debtors.is_empty() {
-            return;
-        }
-        for _ in 0..excess.div_ceil(part) {
-            let draw = (self.rng.next() % total_weight as u64) as usize;
-            let (_, index) = debtors[debtors.partition_point(|(weight, _)| *weight <= draw)];
-            let had_debt = member.ledger.accounts[index]
-                .debt_bytes
-                .fetch_add(part, Relaxed)
-                > 0;
-            if !had_debt && index != member.index && !member.new_debtors.contains(&index) {
-                member.new_debtors.push(index);
-            }
-        }
-    }
-
-    /// The memory left under the limit of all shards, negative above it. `None` without a limit.
-    #[doc(hidden)]
-    pub fn free_bytes_under_limit(&self) -> Option<isize> {
-        let Some(member) = &self.membership else {
-            return Some(self.budget_bytes? as isize - self.retained_bytes() as isize);
-        };
-        let others = member
-            .total_bytes()
-            .saturating_sub(member.account().used_bytes.load(Relaxed));
-        Some(
-            member.limit_bytes as isize
-                - (others + member.overhead_bytes + self.retained_bytes()) as isize,
-        )
-    }
-
-    /// Whether a key may be evicted at the quota of a database or, given `None`, at the server's
-    /// limit.
-    #[doc(hidden)]
-    pub fn can_evict(&self, db: Option<Db>) -> bool {
-        let Some(db) = db else {
-            return self.evictable_keys() > 0 || self.has_relief();
-        };
-        let (keyspace, eviction) = (&self.dbs[usize::from(db.0)], self.eviction_of(db));
-        eviction != Eviction::NoEviction
-            && if eviction.spares_lasting() {
-                keyspace.timed() > 0
-            } else {
-                keyspace.len() > 0
-            }
-    }
-
-    /// Used memory without deleted collections that are still being freed, the stores' uncharged
-    /// memory and what is about to be spilled.
-    #[inline(always)]
-    pub(crate) fn retained_bytes(&self) -> usize {
-        self.used_bytes().saturating_sub(
-            self.larges.removed_bytes()
-                + self.stores().uncharged_bytes()
-                + self.disk_credit_bytes(),
-        )
-    }
-
-    /// Returns whether the usage changed.
-    fn publish_usage(&self, member: &Membership) -> bool {
-        let (published, bytes) = (
-            &member.account().used_bytes,
-            self.retained_bytes() + member.overhead_bytes,
-        );
-        let has_changed = published.load(Relaxed) != bytes;
-        if has_changed {
-            published.store(bytes, Relaxed);
-        }
-        has_changed
-    }
-
-    /// Samples the next victim without evicting it.
-    fn publish_victim(&mut self, member: &Membership, now: u64) {
-        let (account, keys) = (member.account(), self.evictable_keys());
-        let mut rank = RANK_NONE;
-        if keys > 0
-            && let Some(victim) = self.next_victim(None, now)
-        {
-            let record = self.raw_record(victim.entry.handle);
-            let element_bytes = if record.tag().is_large() {
-                self.larges.get(LargeId::of(record)).element_bytes()
-            } else {
-                0
-            };
-            let bytes = self.heap.bytes_of(victim.entry.handle) + element_bytes;
-            let mean = account.victim_bytes.load(Relaxed);
-            account.victim_bytes.store(
-                if mean == 0 {
-                    bytes
-                } else {
-                    (7 * mean + bytes) / 8
-                },
-                Relaxed,
-            );
-            rank = self.eviction.rank(victim.score, now);
-            self.return_to_pool(&victim);
-        }
-        account.evictable_keys.store(keys, Relaxed);
-        account.rank.store(
-            if self.pending_free.is_empty() {
-                rank
-            } else {
-                RANK_FLUSHED
-            },
-            Relaxed,
-        );
-    }
-
-    fn evictable_keys(&self) -> usize {
-        if self.eviction == Eviction::NoEviction {
-            return 0;
-        }
-        let counts =
-            self.dbs
-                .iter()
-                .zip(0..)
-                .map(|(keyspace, db)| match self.eviction_of(Db(db)) {
-                    Eviction::NoEviction => 0,
-                    own if own.spares_lasting() || self.eviction.spares_lasting() => {
-                        keyspace.timed()
-                    }
-                    _ => keyspace.len(),
-                });
-        counts.sum()
     }
 }
 

@@ -4,17 +4,16 @@
 //! of the timer wheel. The best candidates of all samples so far wait in a pool. The choice depends
 //! only on the shard's seed and history.
 
-use super::Eviction;
-use super::access::{AccessClock, Tracking, idle_minutes};
+use super::{AccessClock, AccessTracker, Eviction, Evictor, Policies, Tracking};
+use crate::collection::{LargeId, Larges};
 use crate::expire::handle_of;
-use crate::key::{Db, PartitionId};
+use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::Keyspace;
 use crate::rng::Rng;
-use crate::scan::DRAWS_MAX;
-use crate::shard::Shard;
 use crate::storage::heap::Heap;
 use crate::storage::record::{self, Record};
-use crate::storage::table::{Entry, Place, Sample};
+use crate::storage::table::{DRAWS_MAX, Entry, Place, Sample};
+use crate::wheel::Wheel;
 
 /// Keys sampled per eviction.
 const SAMPLE: usize = 16;
@@ -30,8 +29,9 @@ const SAMPLE_BUCKETS: usize = 5;
 const SAMPLE_TABLES: usize = 8;
 /// The same under a volatile policy, where eligible keys may be rare.
 const SAMPLE_TABLES_TIMED: usize = 64;
-/// Wheel positions sampled, and chunks read from each.
+/// Wheel positions sampled, and the keys taken and chunks read from each.
 const SAMPLE_PLACES: usize = 16;
+const SAMPLE_PER_PLACE: u32 = 2;
 const SAMPLE_CHUNKS: usize = 64;
 /// Samples of the wheel before the tables are tried. A wheel that has shrunk is mostly empty
 /// chunks.
@@ -39,13 +39,10 @@ const SAMPLE_ATTEMPTS: usize = 4;
 /// Among this many keys, one is so seldom sampled twice that the pool is not searched for it.
 const KEYS_WITHOUT_REPEATS: usize = 1 << 14;
 /// The number of candidates kept from earlier samples.
-const POOL: usize = 16;
-/// Random keys that are tried before all count as pinned.
-const PINNED_DRAWS_MAX: usize = 128;
-
+pub(super) const POOL: usize = 16;
 /// The best candidates so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pool {
+pub(super) struct Pool {
     /// In ascending order of score.
     candidates: Vec<Candidate>,
     /// Evictions that the samples so far have paid for.
@@ -68,12 +65,25 @@ struct Candidate {
 }
 
 /// A candidate that still exists, with its current score. Valid until the shard changes.
-pub(super) struct Victim {
-    pub(super) db: Db,
-    pub(super) partition: PartitionId,
-    pub(super) place: Place,
-    pub(super) entry: Entry,
+pub(crate) struct Victim {
+    pub(crate) db: Db,
+    pub(crate) partition: PartitionId,
+    pub(crate) place: Place,
+    pub(crate) entry: Entry,
     pub(super) score: u64,
+}
+
+/// The parts of a shard from which victims are chosen.
+pub(crate) struct Context<'a> {
+    pub(crate) heap: &'a Heap,
+    pub(crate) dbs: &'a [Keyspace],
+    /// Flushed databases that are being freed.
+    pub(crate) flushed_dbs: &'a [Keyspace],
+    pub(crate) larges: &'a Larges,
+    pub(crate) wheel: &'a Wheel,
+    pub(crate) key_seed: &'a KeySeed,
+    pub(crate) access: &'a AccessTracker,
+    pub(crate) rng: &'a mut Rng,
 }
 
 impl Pool {
@@ -102,11 +112,12 @@ impl Pool {
         may_repeat: bool,
         score: impl Fn(Record<'_>) -> Option<u64>,
     ) -> usize {
-        let (mut count, mut score_min) = (0, self.score_min());
+        let mut count = 0;
+        let mut score_min = self.score_min();
         sample.visit(
             #[inline(always)]
             |entry| {
-                let Some(score) = score(Record::trusted(heap.bytes(entry.handle))) else {
+                let Some(score) = score(heap.record(entry.handle)) else {
                     return;
                 };
                 count += 1;
@@ -155,54 +166,62 @@ impl Pool {
     }
 }
 
-impl Shard {
-    /// The best candidate of all databases by the shard's policy, or of `only_db` by its own.
+impl Evictor {
+    /// Takes the best candidate by `eviction`, of all databases or of `only_db`.
     #[inline(always)]
-    pub(super) fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
-        if only_db.is_none() && !self.tracks_changes() {
-            let victim = self.victim_from_pool(None, self.eviction, now)?;
-            if !self.has_undelivered_messages(self.raw_record(victim.entry.handle)) {
-                return Some(victim);
+    pub(super) fn victim_from_pool(
+        &mut self,
+        cx: &mut Context<'_>,
+        only_db: Option<Db>,
+        eviction: Eviction,
+        now: u64,
+    ) -> Option<Victim> {
+        // Pooled candidates may have been accessed or removed since they were sampled. Stale ones
+        // are skipped, and a fresh sample follows.
+        let mut attempt = 0;
+        loop {
+            if self.pool.credit > 0
+                && let Some(Candidate { score, key }) = self.pool.candidates.pop()
+            {
+                let Some((db, place)) = key.locate(cx.dbs) else {
+                    continue;
+                };
+                let record = cx.heap.record(key.entry.handle);
+                let current = score_of(cx.access, eviction, record, cx.access.clock(now), now);
+                if (current >= score || eviction.is_random()) && self.policies.allow(db, record) {
+                    self.pool.credit -= 1;
+                    return Some(Victim {
+                        db,
+                        partition: key.partition,
+                        place,
+                        entry: key.entry,
+                        score: current,
+                    });
+                }
+            } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {
+                let mut sampler = Sampler {
+                    heap: cx.heap,
+                    dbs: cx.dbs,
+                    wheel: cx.wheel,
+                    key_seed: cx.key_seed,
+                    policies: &self.policies,
+                    pool: &mut self.pool,
+                    rng: cx.rng,
+                    only_db,
+                    eviction,
+                    keys_per_eviction: keys_per_eviction(eviction, cx.access.tracking()),
+                };
+                sampler.refill_pool(cx.access, attempt, now);
+                attempt += 1;
+            } else {
+                return None;
             }
         }
-        self.restricted_victim(only_db, now)
-    }
-
-    /// Skips pinned keys: inboxes with messages, and the keys that the change index needs. If the
-    /// policy keeps choosing those, it takes any other.
-    fn restricted_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
-        // The shard-wide pool does not apply to a single database.
-        let pool = only_db.map(|_| std::mem::take(&mut self.pool));
-        let policy = only_db.map_or(self.eviction, |db| self.eviction_of(db));
-        let random = if policy.spares_lasting() {
-            Eviction::VolatileRandom
-        } else {
-            Eviction::AllKeysRandom
-        };
-        let mut victim = None;
-        for eviction in
-            std::iter::repeat_n(policy, POOL).chain(std::iter::repeat_n(random, PINNED_DRAWS_MAX))
-        {
-            victim = self.victim_from_pool(only_db, eviction, now);
-            let Some(Victim { db, entry, .. }) = victim else {
-                break;
-            };
-            let key = self
-                .tracks_changes()
-                .then(|| self.raw_record(entry.handle).key().to_vec());
-            let is_inbox = self.has_undelivered_messages(self.raw_record(entry.handle));
-            if !is_inbox && !key.is_some_and(|key| self.is_pinned(db, &key, now)) {
-                break;
-            }
-            victim = None;
-        }
-        pool.into_iter().for_each(|pool| self.pool = pool);
-        victim
     }
 
     /// Returns a victim to the pool. Random policies keep no candidates.
     pub(super) fn return_to_pool(&mut self, victim: &Victim) {
-        if !self.eviction.is_random() {
+        if !self.policies.shard.is_random() {
             let key = Sampled {
                 entry: victim.entry,
                 partition: victim.partition,
@@ -215,166 +234,84 @@ impl Shard {
             self.pool.credit += 1;
         }
     }
+}
 
+impl Context<'_> {
     #[inline(always)]
-    fn victim_from_pool(
-        &mut self,
-        only_db: Option<Db>,
-        eviction: Eviction,
-        now: u64,
-    ) -> Option<Victim> {
-        // Pooled candidates may have been accessed or removed since they were sampled. Stale ones
-        // are skipped, and a fresh sample follows.
-        let mut attempt = 0;
-        loop {
-            if self.pool.credit > 0
-                && let Some(Candidate { score, key }) = self.pool.candidates.pop()
-            {
-                let Some((db, place)) = self.find_sampled(key) else {
-                    continue;
-                };
-                let record = self.raw_record(key.entry.handle);
-                let current = self.score(eviction, record, self.access.clock(now), now);
-                if (current >= score || eviction.is_random()) && self.is_evictable(db, record) {
-                    self.pool.credit -= 1;
-                    return Some(Victim {
-                        db,
-                        partition: key.partition,
-                        place,
-                        entry: key.entry,
-                        score: current,
-                    });
-                }
-            } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {
-                self.refill_pool(only_db, eviction, attempt, now);
-                attempt += 1;
-            } else {
-                return None;
-            }
-        }
+    pub(super) fn has_flushed_dbs(&self) -> bool {
+        !self.flushed_dbs.is_empty()
     }
 
-    #[inline(never)]
-    fn refill_pool(&mut self, only_db: Option<Db>, eviction: Eviction, attempt: usize, now: u64) {
-        // The wheel finds rare volatile keys, but only the tables give the uniform sample that a
-        // random policy needs.
-        let uses_tables = attempt
-            == if eviction.is_random() {
-                0
-            } else {
-                SAMPLE_ATTEMPTS
-            };
-        let (mut pool, mut rng, clock) = (
-            std::mem::take(&mut self.pool),
-            self.rng.clone(),
-            self.access.clock(now),
-        );
-        let keys_per_eviction =
-            if (eviction, self.access.tracking) == (Eviction::AllKeysLru, Tracking::Recency) {
-                SAMPLE_LRU
-            } else {
-                SAMPLE
-            };
-        let mut sampler = Sampler {
-            shard: self,
-            pool: &mut pool,
-            rng: &mut rng,
-            only_db,
-            eviction,
-            keys_per_eviction,
-        };
-        let score = |record: Record<'_>| self.score(eviction, record, clock, now);
-        let sampled = match (eviction, self.access.tracking) {
-            _ if only_db.is_none()
-                && eviction.spares_lasting()
-                && !uses_tables
-                && self.has_few_volatile_keys() =>
-            {
-                sampler.sample_wheel(score)
-            }
-            // The most common policies get their own loops.
-            (Eviction::AllKeysLru, Tracking::Recency) => {
-                sampler.sample_tables(move |record| Some(clock.idle_ms(record.access())))
-            }
-            (Eviction::AllKeysLru, _) => {
-                sampler.sample_tables(move |record| Some(clock.weighted_idle_ms(record.access())))
-            }
-            _ => sampler.sample_tables(|record| {
-                (!eviction.spares_lasting() || record.deadline().is_some()).then(|| score(record))
-            }),
-        };
-        pool.credit = (sampled / keys_per_eviction).max(1);
-        (self.pool, self.rng) = (pool, rng);
-    }
-
-    /// Whether the wheel is the better source of volatile keys. Each of its entries costs several
-    /// times as much as one of a table.
-    fn has_few_volatile_keys(&self) -> bool {
-        let (timed, all) = self.dbs.iter().fold((0, 0), |(timed, all), keyspace| {
-            (timed + keyspace.timed(), all + keyspace.len())
-        });
-        timed < all / 2
-    }
-
-    /// Where a sampled key is now, unless it was removed.
+    /// Whether a flushed database or a deleted collection has yet to be freed.
     #[inline(always)]
-    fn find_sampled(
-        &self,
-        Sampled {
-            entry,
-            partition,
-            db,
-        }: Sampled,
-    ) -> Option<(Db, Place)> {
-        match db {
-            Some(db) => self.find_entry(db, partition, entry),
-            None => (0..self.db_count()).find_map(|db| self.find_entry(Db(db), partition, entry)),
+    pub(super) fn has_deleted_data(&self) -> bool {
+        self.has_flushed_dbs() || self.larges.has_pending_free()
+    }
+
+    /// About what evicting the victim frees.
+    #[inline]
+    pub(super) fn bytes_of(&self, victim: &Victim) -> usize {
+        let record = self.heap.record(victim.entry.handle);
+        let element_bytes = if record.tag().is_large() {
+            self.larges.get(LargeId::of(record)).element_bytes()
+        } else {
+            0
+        };
+        self.heap.bytes_of(victim.entry.handle) + element_bytes
+    }
+}
+
+impl Sampled {
+    /// Where the key is now, unless it was removed.
+    #[inline(always)]
+    fn locate(self, dbs: &[Keyspace]) -> Option<(Db, Place)> {
+        match self.db {
+            Some(db) => self.locate_in(dbs, db),
+            None => (0..dbs.len() as u16).find_map(|db| self.locate_in(dbs, Db(db))),
         }
     }
 
     #[inline(always)]
-    fn find_entry(&self, db: Db, partition: PartitionId, entry: Entry) -> Option<(Db, Place)> {
-        let (place, _) = self.dbs[usize::from(db.0)]
-            .table(partition)?
-            .find(entry.hash, |other| other == entry.handle)?;
+    fn locate_in(self, dbs: &[Keyspace], db: Db) -> Option<(Db, Place)> {
+        let table = dbs[usize::from(db.0)].table(self.partition)?;
+        let (place, _) = table.find(self.entry.hash, |other| other == self.entry.handle)?;
         Some((db, place))
     }
+}
 
-    /// Whether the policy of the record's database allows evicting it.
-    #[inline(always)]
-    pub(crate) fn is_evictable(&self, db: Db, record: Record<'_>) -> bool {
-        let eviction = self.eviction_of(db);
-        eviction != Eviction::NoEviction
-            && (record.deadline().is_some() || !eviction.spares_lasting())
+/// How many sampled keys pay for one eviction.
+#[inline]
+fn keys_per_eviction(eviction: Eviction, tracking: Tracking) -> usize {
+    if eviction == Eviction::AllKeysLru && tracking == Tracking::Recency {
+        SAMPLE_LRU
+    } else {
+        SAMPLE
     }
+}
 
-    /// Orders records for spilling, whatever the policy. The highest is the least used.
-    pub(crate) fn coldness(&self, record: Record<'_>, now: u64) -> u64 {
-        self.score(Eviction::AllKeysLru, record, self.access.clock(now), now)
-    }
-
-    /// A record's eviction score. Higher scores are evicted first.
-    #[inline(always)]
-    fn score(&self, eviction: Eviction, record: Record<'_>, clock: AccessClock, now: u64) -> u64 {
-        let access = record.access();
-        match self.access.tracking {
-            _ if eviction == Eviction::VolatileTtl => {
-                u64::MAX - record.deadline().map_or(u64::MAX, |deadline| deadline.0)
-            }
-            Tracking::Recency => clock.idle_ms(access),
-            Tracking::Adaptive => clock.weighted_idle_ms(access),
-            // Among equal frequencies, evict the longest idle first.
-            Tracking::Frequency => {
-                u64::from(255 - self.access.decayed_counter(access, now)) << 16
-                    | u64::from(idle_minutes(access, now))
-            }
-        }
+/// A record's eviction score. Higher scores are evicted first.
+#[inline(always)]
+fn score_of(
+    access: &AccessTracker,
+    eviction: Eviction,
+    record: Record<'_>,
+    clock: AccessClock,
+    now: u64,
+) -> u64 {
+    if eviction == Eviction::VolatileTtl {
+        u64::MAX - record.deadline().map_or(u64::MAX, |deadline| deadline.0)
+    } else {
+        access.coldness(record.access(), clock, now)
     }
 }
 
 /// Offers random keys to a pool.
 struct Sampler<'a> {
-    shard: &'a Shard,
+    heap: &'a Heap,
+    dbs: &'a [Keyspace],
+    wheel: &'a Wheel,
+    key_seed: &'a KeySeed,
+    policies: &'a Policies,
     pool: &'a mut Pool,
     rng: &'a mut Rng,
     only_db: Option<Db>,
@@ -383,25 +320,71 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
+    /// Takes a new sample. `attempt` counts the earlier ones that yielded no victim.
+    #[inline(never)]
+    fn refill_pool(&mut self, access: &AccessTracker, attempt: usize, now: u64) {
+        let eviction = self.eviction;
+        // The wheel finds rare volatile keys, but only the tables give the uniform sample that a
+        // random policy needs.
+        let attempt_with_tables = if eviction.is_random() {
+            0
+        } else {
+            SAMPLE_ATTEMPTS
+        };
+        let clock = access.clock(now);
+        let score = |record: Record<'_>| score_of(access, eviction, record, clock, now);
+        let uses_wheel = self.only_db.is_none()
+            && eviction.spares_lasting()
+            && attempt != attempt_with_tables
+            && self.has_few_volatile_keys();
+        let sampled = match (eviction, access.tracking()) {
+            _ if uses_wheel => self.sample_wheel(score),
+            // The most common policies get their own loops.
+            (Eviction::AllKeysLru, Tracking::Recency) => {
+                self.sample_tables(move |record| Some(clock.idle_ms(record.access())))
+            }
+            (Eviction::AllKeysLru, _) => {
+                self.sample_tables(move |record| Some(clock.weighted_idle_ms(record.access())))
+            }
+            _ => self.sample_tables(|record| {
+                (!eviction.spares_lasting() || record.deadline().is_some()).then(|| score(record))
+            }),
+        };
+        self.pool.credit = (sampled / self.keys_per_eviction).max(1);
+    }
+
+    /// Whether the wheel is the better source of volatile keys. Each of its entries costs several
+    /// times as much as one of a table.
+    fn has_few_volatile_keys(&self) -> bool {
+        let mut volatile_keys = 0;
+        let mut all_keys = 0;
+        for keyspace in self.dbs {
+            volatile_keys += keyspace.timed();
+            all_keys += keyspace.len();
+        }
+        volatile_keys < all_keys / 2
+    }
+
     /// Samples neighbouring entries at random positions in any table, or in those of `only_db`.
     /// `score` returns `None` for a key that may not be evicted. Returns the number of the others.
     #[inline(never)]
     fn sample_tables(&mut self, score: impl Fn(Record<'_>) -> Option<u64> + Copy) -> usize {
         let Sampler {
-            shard,
+            heap,
+            policies,
             only_db,
             eviction,
             ..
         } = *self;
         let is_eligible = |db: Db| {
             only_db.map_or_else(
-                || shard.eviction_of(db) != Eviction::NoEviction,
+                || policies.of(db) != Eviction::NoEviction,
                 |only_db| db == only_db,
             )
         };
         let dbs: Vec<(Db, &Keyspace)> = (0..)
             .map(Db)
-            .zip(&shard.dbs)
+            .zip(self.dbs)
             .filter(|(db, keyspace)| keyspace.len() > 0 && is_eligible(*db))
             .collect();
         let len: usize = dbs.iter().map(|(_, keyspace)| keyspace.len()).sum();
@@ -433,7 +416,7 @@ impl Sampler<'_> {
                 let (db, partition, table) = draw_table(self.rng);
                 let entry = (0..DRAWS_MAX).find_map(|_| table.pick(self.rng.next()))?;
                 Some(Candidate {
-                    score: score(shard.raw_record(entry.handle))?,
+                    score: score(heap.record(entry.handle))?,
                     key: Sampled {
                         entry,
                         partition,
@@ -446,14 +429,12 @@ impl Sampler<'_> {
                 .map(|candidate| self.pool.offer(candidate))
                 .count();
         }
-        let (mut sampled, at_once) = (
-            0,
-            if only_db.is_some() {
-                1
-            } else {
-                (self.keys_per_eviction / 2).min(POSITIONS_AT_ONCE)
-            },
-        );
+        let at_once = if only_db.is_some() {
+            1
+        } else {
+            (self.keys_per_eviction / 2).min(POSITIONS_AT_ONCE)
+        };
+        let mut sampled = 0;
         for _ in 0..tables_max / at_once {
             let mut positions = [None; POSITIONS_AT_ONCE];
             for position in &mut positions[..at_once] {
@@ -465,10 +446,10 @@ impl Sampler<'_> {
             positions
                 .iter()
                 .flatten()
-                .for_each(|(_, _, sample)| prefetch_records(&shard.heap, *sample));
+                .for_each(|(_, _, sample)| prefetch_records(heap, *sample));
             for &(db, partition, sample) in positions.iter().flatten() {
                 sampled += self.pool.offer_sample(
-                    &shard.heap,
+                    heap,
                     sample,
                     (db, partition),
                     len < KEYS_WITHOUT_REPEATS,
@@ -484,19 +465,16 @@ impl Sampler<'_> {
 
     /// Samples keys with a TTL from the timer wheel. Returns their number.
     fn sample_wheel(&mut self, score: impl Fn(Record<'_>) -> u64) -> usize {
-        let (shard, limit) = (
-            self.shard,
-            if self.eviction.is_random() { 1 } else { SAMPLE },
-        );
+        let heap = self.heap;
+        let limit = if self.eviction.is_random() { 1 } else { SAMPLE };
         let mut handles = Vec::with_capacity(limit);
         for _ in 0..SAMPLE_PLACES {
-            let mut left = 2;
-            shard
-                .wheel
+            let mut left = SAMPLE_PER_PLACE;
+            self.wheel
                 .sample(self.rng.next(), SAMPLE_CHUNKS, &mut |id| {
                     let handle = handle_of(id);
-                    if !record::is_dead(shard.heap.bytes(handle))
-                        && shard.raw_record(handle).deadline().is_some()
+                    if !record::is_dead(heap.bytes(handle))
+                        && heap.record(handle).deadline().is_some()
                     {
                         handles.push(handle);
                         left -= 1;
@@ -508,9 +486,9 @@ impl Sampler<'_> {
             }
         }
         for &handle in &handles {
-            let score = score(shard.raw_record(handle));
+            let score = score(heap.record(handle));
             if score >= self.pool.score_min() {
-                let key = shard.key(shard.raw_record(handle).key());
+                let key = Key::new(heap.record(handle).key(), self.key_seed);
                 let key = Sampled {
                     entry: Entry {
                         hash: key.hash,

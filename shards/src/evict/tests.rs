@@ -1,9 +1,11 @@
 //! Compares eviction with a model of Redis' algorithm, and tests each policy's guarantees.
 
+use super::pace::{EVICTIONS_PER_CALL_MAX, EVICTIONS_PER_ITERATION};
 use super::*;
-use crate::key::KeySeed;
+use crate::key::{Db, KeySeed};
 use crate::rng::Rng;
-use crate::shard::{Expiry, ShardConfig};
+use crate::shard::{Expiry, Shard, ShardConfig};
+use crate::storage::heap::Heap;
 use crate::storage::record::{Deadline, Kind};
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ fn shard(seed: u64, eviction: Eviction, budget: usize) -> Shard {
 
 fn tracker(tracking: Tracking) -> AccessTracker {
     let mut tracker = AccessTracker::default();
-    tracker.tracking = tracking;
+    tracker.set_tracking(&mut Heap::new(), tracking, Lfu::default());
     tracker
 }
 
@@ -90,7 +92,7 @@ impl Redis {
             self.evict(now);
         }
         self.access
-            .insert(key, (self.keys.len(), self.tracker.created(0, now)));
+            .insert(key, (self.keys.len(), self.tracker.created_with(0, now)));
         self.keys.push(key);
         false
     }
@@ -99,7 +101,7 @@ impl Redis {
         for _ in 0..5 {
             let key = self.keys[self.rng.below(self.keys.len())];
             let access = self.access[&key].1;
-            let score = if self.tracker.tracking == Tracking::Frequency {
+            let score = if self.tracker.tracking() == Tracking::Frequency {
                 u64::from(255 - self.tracker.decayed_counter(access, now))
             } else {
                 self.tracker.clock(now).idle_ms(access)
@@ -330,7 +332,7 @@ fn one_seed_evicts_the_same_keys() {
 #[test]
 fn lfu_counter_grows_logarithmically_and_decays() {
     let (mut rng, mut lfu) = (Rng::new(1), tracker(Tracking::Frequency));
-    let mut access = lfu.created(0, START);
+    let mut access = lfu.created_with(0, START);
     let mut after = Vec::new();
     for uses in 1..=1_000_000 {
         access = lfu.used(access, START, &mut rng);
@@ -349,7 +351,11 @@ fn lfu_counter_grows_logarithmically_and_decays() {
     );
     assert_eq!(lfu.decayed_counter(access, START + 60_000 * 55), 200);
     assert_eq!(lfu.decayed_counter(access, START + 60_000 * 1000), 0);
-    lfu.lfu.decay_minutes = 0;
+    let without_decay = Lfu {
+        decay_minutes: 0,
+        ..Lfu::default()
+    };
+    lfu.set_tracking(&mut Heap::new(), Tracking::Frequency, without_decay);
     assert_eq!(lfu.decayed_counter(access, START + 60_000 * 1000), 255);
 }
 
@@ -367,11 +373,10 @@ fn look_aside(shard: &mut Shard, index: usize, expiry: Expiry, now: u64) -> bool
 
 fn idle_ms(shard: &Shard, index: usize, now: u64) -> u64 {
     let bytes = key_bytes(index);
-    let access = shard
-        .live_record(Db(0), &shard.key(&bytes), now)
-        .unwrap()
-        .access();
-    shard.access.clock(now).idle_ms(access)
+    match shard.inspect(Db(0), &shard.key(&bytes), now).unwrap().usage {
+        Usage::IdleMs(idle_ms) => idle_ms,
+        Usage::Frequency(_) => panic!("the policy tracks no times"),
+    }
 }
 
 /// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only

@@ -16,9 +16,9 @@ const NEXT_AT: usize = 5;
 const FIRES_AT: usize = 8;
 const _: () = assert!(FIRES_AT + size_of::<u64>() <= RECORD_BYTES_MIN);
 
-pub(crate) struct DeadSlots {
-    pub(crate) count: usize,
-    pub(crate) bytes: usize,
+pub(super) struct DeadSlots {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
     /// By size class, the slot that died last.
     first: Box<[Option<Handle>; CLASS_COUNT]>,
 }
@@ -59,7 +59,7 @@ impl DeadSlots {
     /// Takes a slot for a record of `bytes` whose timer must fire by `first_expiry`. The record is
     /// then armed.
     #[inline(always)]
-    pub(crate) fn reuse(
+    pub(super) fn reuse(
         &mut self,
         heap: &mut Heap,
         bytes: usize,
@@ -96,10 +96,11 @@ impl DeadSlots {
     }
 
     /// Asserts that the lists hold only dead slots of their class, linked both ways.
-    pub(crate) fn check(&self, heap: &Heap) {
+    pub(super) fn check(&self, heap: &Heap) {
         let mut count = 0;
         for (class, first) in self.first.iter().enumerate() {
-            let (mut previous, mut current) = (None, *first);
+            let mut previous = None;
+            let mut current = *first;
             while let Some(handle) = current {
                 let slot = heap.bytes(handle);
                 assert!(
@@ -107,7 +108,9 @@ impl DeadSlots {
                         && heap.class_of(handle) == class
                         && link(slot, PREVIOUS_AT) == previous
                 );
-                (previous, current, count) = (current, link(slot, NEXT_AT), count + 1);
+                previous = current;
+                current = link(slot, NEXT_AT);
+                count += 1;
             }
         }
         assert!(count <= self.count);

@@ -4,6 +4,7 @@
 use super::*;
 use crate::command::test_support::run;
 use crate::key::KeySeed;
+use crate::shard::Shard;
 use crate::shard::ShardConfig;
 
 fn events(shard: &mut Shard) -> String {

@@ -4,6 +4,7 @@ use super::*;
 use crate::command::test_support::{command_of, spans_of};
 use crate::command::{Call, Handler};
 use crate::rng::Rng;
+use crate::wal::Entry;
 use crate::wal::{PARTITION_ALL, Words};
 use crate::{KeySeed, ShardConfig, Slot};
 use wire::{Args, Proto, Reply};

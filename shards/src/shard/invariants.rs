@@ -1,10 +1,10 @@
 //! Checks a shard's internal invariants.
 
 use super::Shard;
-use crate::cold::stub::charged_bytes;
 use crate::collection::LargeId;
 use crate::key::Db;
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
+use crate::storage::stub::charged_bytes;
 
 impl Shard {
     /// Asserts the invariants of the tables, the totals and the wheel, which has one entry per
@@ -80,16 +80,11 @@ impl Shard {
             directories
                 + self.larges.directory_bytes()
                 + self.stores().resident_bytes()
-                + self.history.bytes(),
+                + self.access.bytes(),
             self.heap.bytes_directories() - self.indexing.bytes()
         );
         self.larges.check(&self.heap);
-        assert_eq!(
-            self.wheel.len(),
-            armed + self.dead.count,
-            "one entry for each armed or dead handle"
-        );
-        self.dead.check(&self.heap);
+        self.expirer.check(&self.heap, armed);
         self.heap.check();
     }
 }

@@ -1,6 +1,7 @@
 //! Stores a key's whole value.
 
-use super::{Deadline, Expiry, Kind, Shard, may_stay_armed};
+use super::write::may_stay_armed;
+use super::{Deadline, Expiry, Kind, Shard};
 use crate::collection::LargeId;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
@@ -159,7 +160,7 @@ impl Shard {
             keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
             keyspace.note_deadline(None, deadline);
             keyspace.note_field_deadlines(false, field_end.is_some());
-            return self.arm(handle, now);
+            return self.expirer.arm(&mut self.heap, handle, now);
         };
         let record = self.raw_record(handle);
         let (old_deadline, old_first_expiry, armed) =
@@ -178,7 +179,8 @@ impl Shard {
             if armed {
                 record::set_armed(target, true);
             } else if let Some(first_expiry) = new.first_expiry {
-                self.arm_at(handle, first_expiry, now);
+                self.expirer
+                    .arm_at(&mut self.heap, handle, first_expiry, now);
             }
             return;
         }
@@ -196,17 +198,14 @@ impl Shard {
         now: u64,
     ) -> u32 {
         if let Some((_, handle)) = expired {
-            self.touch_key(db, key.bytes, Shard::fate_of(self.raw_record(handle)));
+            self.touch_key(db, key.bytes, Fate::of_expired(self.raw_record(handle)));
             self.counts.expired += 1;
-            self.expired.note(db, key.bytes);
+            self.expirer.reports_mut().push_key(db, key.bytes);
         }
-        if self.made_noted {
+        if self.records_new_keys {
             self.touch_key(db, key.bytes, Fate::Made);
         }
-        self.access.created(
-            self.history.initial_uses(db, key.partition(), key.hash),
-            now,
-        )
+        self.access.created(db, key, now)
     }
 
     /// Writes a record to the offered buffer, a dead slot or new memory.
@@ -226,26 +225,13 @@ impl Shard {
                 record::write_header(&mut header, tag, access, deadline, key.len(), value.len());
             return self.heap.adopt(offer, &header[..len]);
         }
-        let (handle, is_armed) = self.take_slot(new.bytes(), first_expiry, now);
+        let (handle, is_armed) =
+            self.expirer
+                .allocate(&mut self.heap, new.bytes(), first_expiry, now);
         let target = self.heap.bytes_mut(handle);
         record::write(target, tag, access, deadline, key, value);
         record::set_armed(target, is_armed);
         handle
-    }
-
-    /// Allocates memory for a record. Also returns whether it comes with a timer that fires by
-    /// `first_expiry`.
-    #[inline]
-    pub(super) fn take_slot(
-        &mut self,
-        bytes: usize,
-        first_expiry: Option<Deadline>,
-        now: u64,
-    ) -> (Handle, bool) {
-        match self.dead.reuse(&mut self.heap, bytes, first_expiry, now) {
-            Some(handle) => (handle, true),
-            None => (self.heap.take(bytes), false),
-        }
     }
 
     /// Stores a validated external value: a string, or packed elements, which become a large

@@ -287,14 +287,14 @@ proptest! {
         shard.clear(Db(0));
         shard.clear(Db(1));
         now += 1 << 41;
-        while shard.tick(now, 1000) > 0 || shard.backlog() > 0 || shard.wheel.is_sweeping() {}
+        while shard.tick(now, 1000) > 0 || shard.backlog() > 0 || shard.expirer.is_sweeping() {}
         shard.check();
         prop_assert_eq!(
             (
                 shard.memory().records,
                 shard.memory().buckets,
-                shard.dead.count,
-                shard.dead.bytes
+                shard.expirer.dead_count(),
+                shard.expirer.dead_bytes()
             ),
             (0, 0, 0, 0)
         );
@@ -319,7 +319,11 @@ fn shortening_ttls_keeps_dead_slots_bounded() {
         }
         shard.tick(START, 10_000);
     }
-    assert!(shard.dead.count < 16_000, "{:?}", shard.dead.count);
+    assert!(
+        shard.expirer.dead_count() < 16_000,
+        "{:?}",
+        shard.expirer.dead_count()
+    );
     assert!(shard.memory().records < 16_000 * 32);
     shard.check();
 }
@@ -339,7 +343,10 @@ fn extending_a_ttl_adds_no_wheel_entry() {
         );
         shard.tick(START + round, 10);
     }
-    assert_eq!((shard.wheel.len(), shard.dead.count), (1, 0));
+    assert_eq!(
+        (shard.expirer.wheel().len(), shard.expirer.dead_count()),
+        (1, 0)
+    );
     assert_eq!(shard.len(Db(0)), 1);
     shard.tick(START + 1_000_000, 10);
     shard.tick(START + 1_000_000, 10);

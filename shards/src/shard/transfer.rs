@@ -49,7 +49,7 @@ impl Shard {
     #[inline]
     pub(crate) fn insert_copy(&mut self, db: Db, key: &Key<'_>, record: Record<'_>, now: u64) {
         self.changes += 1;
-        if self.made_noted {
+        if self.records_new_keys {
             self.touch_key(db, key.bytes, Fate::Made);
         }
         self.touch_key(db, key.bytes, Fate::Written);
@@ -62,7 +62,7 @@ impl Shard {
         keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
         keyspace.note_deadline(None, record.deadline());
         keyspace.note_field_deadlines(false, record.has_field_deadlines());
-        self.arm(handle, now);
+        self.expirer.arm(&mut self.heap, handle, now);
     }
 
     /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change
@@ -77,9 +77,9 @@ impl Shard {
         record: &[u8],
         now: u64,
     ) -> Result<(), MalformedRecord> {
-        let noted = std::mem::replace(&mut self.touches_noted, false);
+        let noted = std::mem::replace(&mut self.records_key_events, false);
         let outcome = self.import(db, key, record, now);
-        self.touches_noted = noted;
+        self.records_key_events = noted;
         self.touch_key(db, key.bytes, Fate::Kept);
         outcome
     }
@@ -125,8 +125,8 @@ impl Shard {
     /// A raw record's bytes with its full value. Reads a cold value, and packs a large collection
     /// in O(n).
     pub(crate) fn whole<'s>(&'s self, record: Record<'s>) -> Cow<'s, [u8]> {
-        let Some(value) = self.flattened(record) else {
-            return self.resolve_once(record);
+        let Some(value) = self.value_of(record, 0).flattened() else {
+            return self.residency.resolve_once(record);
         };
         let (key, deadline) = (record.key(), record.deadline());
         let shape = Shape::new(key.len(), value.len(), deadline);

@@ -1,8 +1,8 @@
 //! The items that incremental snapshots add to [`SnapshotItem`].
 
 use super::{SnapshotItem, fixed, take};
-use crate::cold::Location;
 use crate::wal::{LinkedSegment, LogError, varint};
+use store::spill::Location;
 
 const SEGMENT: u8 = 13;
 const COLD: u8 = 14;
@@ -79,7 +79,7 @@ impl<'a> Item<'a> {
 }
 
 /// Makes the next item an [`Item::Cold`].
-pub(super) fn put_location(
+pub(crate) fn put_location(
     Location {
         segment,
         offset,

@@ -1,4 +1,4 @@
-//! The snapshot file format, and the shard scan that produces it.
+//! The snapshot file format. `shard/snapshot.rs` has the scan that produces it.
 //!
 //! A file is a sequence of blocks of whole items. Each partition has a
 //! [`SnapshotItem::SectionStart`], its records, and a [`SnapshotItem::SectionEnd`] with their count
@@ -9,18 +9,13 @@
 pub mod digest;
 #[doc(hidden)]
 pub mod incremental;
-mod walk;
-
-pub use walk::Step;
-pub(crate) use walk::{NOT_WALKING, Walk};
 
 pub use crate::collection::stream::StreamRest;
 
-use crate::key::{Db, Key, PartitionId};
-use crate::partitions::Ownership;
-use crate::scan::{RecordDigest, digest_of};
-use crate::shard::{Found, Shard};
+use crate::key::Db;
+use crate::ownership::Ownership;
 use crate::storage::record::{Deadline, Kind, MalformedRecord, Record, Tag};
+use crate::value::RecordDigest;
 use crate::wal::{Generation, LogError, Lsn, varint};
 
 /// A longer record is emitted in slices.
@@ -262,7 +257,7 @@ fn put_named(tag: u8, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends a record as an item. Clears the armed flag, which is local to a shard.
-fn put_record(db: Db, bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_record(db: Db, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(RECORD);
     varint::put(u64::from(db.0), out);
     varint::put(bytes.len() as u64, out);
@@ -350,6 +345,23 @@ fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (taken, rest) = bytes.split_at_checked(len)?;
     *bytes = rest;
     Some(taken)
+}
+
+/// The outcome of one scan step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The scan has more to emit.
+    More,
+    /// The scan is complete.
+    Done {
+        /// The number of records emitted.
+        count: u64,
+        /// XOR of the record digests.
+        digest: u64,
+    },
+    /// The partition was flushed or swapped. The scan has ended, and its output must be discarded.
+    /// Start a new one.
+    Restart,
 }
 
 /// Whether a loaded record is a whole value or part of one.
@@ -594,7 +606,7 @@ impl Tally {
         self.digest ^= match *item {
             SnapshotItem::Part { offset, .. } => digest_of_part(record, &[offset]),
             SnapshotItem::StreamPart { rest, .. } => digest_of_part(record, &place_of(rest)),
-            _ => digest_of(&Found::new(record)),
+            _ => RecordDigest::of_record(record),
         };
         Ok(Some(Loaded {
             db,
@@ -605,88 +617,18 @@ impl Tally {
 }
 
 /// A part's position in its stream.
-fn place_of(rest: StreamRest) -> [u64; 4] {
+pub(crate) fn place_of(rest: StreamRest) -> [u64; 4] {
     [rest.nodes, rest.groups, rest.consumers, rest.pending]
 }
 
 /// The digest of a collection part and its position.
-fn digest_of_part(record: Record<'_>, place: &[u64]) -> u64 {
+pub(crate) fn digest_of_part(record: Record<'_>, place: &[u64]) -> u64 {
     let mut digest = RecordDigest::new(record.key(), record.value().len());
     digest.value(record.value());
     place
         .iter()
         .for_each(|number| digest.value(&number.to_le_bytes()));
     digest.finish(record.deadline())
-}
-
-impl Shard {
-    /// Reserves capacity for `count` keys that are about to be loaded into a partition, so that its
-    /// table need not grow incrementally. Does nothing if the table has entries.
-    pub fn load_ahead(&mut self, db: Db, partition: PartitionId, count: usize) {
-        if db.0 < self.db_count() {
-            self.dbs[usize::from(db.0)].reserve(&mut self.heap, partition, count);
-        }
-    }
-
-    /// Loads a snapshot's record. `now` is its section's clock, and `key` is the record's key if it
-    /// is already hashed.
-    ///
-    /// # Errors
-    /// If the record is malformed, is in a database that does not exist, or does not continue the
-    /// preceding one. Nothing is stored then.
-    pub fn load(
-        &mut self,
-        loaded: &Loaded<'_>,
-        key: Option<Key<'_>>,
-        now: u64,
-    ) -> Result<(), LogError> {
-        let Loaded {
-            db,
-            bytes: record,
-            extent,
-        } = *loaded;
-        let malformed =
-            |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
-        if db.0 >= self.db_count() {
-            let why = format!(
-                "a record of database {}, and there are {}: set `databases` as it was",
-                db.0,
-                self.db_count()
-            );
-            return Err(LogError {
-                place: 0,
-                why: why.into(),
-            });
-        }
-        let key = match key {
-            Some(key) => key,
-            None => self.key(Record::check(record).map_err(malformed)?.key()),
-        };
-        match extent {
-            Extent::Whole => self.import(db, &key, record, now).map_err(malformed),
-            Extent::First(_) | Extent::FirstOfStream => {
-                self.import_part(db, &key, Record::check(record).map_err(malformed)?, now);
-                Ok(())
-            }
-            Extent::Next
-                if self.import_more(db, &key, Record::check(record).map_err(malformed)?, now) =>
-            {
-                Ok(())
-            }
-            Extent::Next => Err(LogError::new(
-                0,
-                "collection part does not match the preceding collection",
-            )),
-        }
-    }
-
-    /// Releases the capacity that [`Shard::load_ahead`] reserved for a partition but that was not
-    /// used.
-    pub fn loaded(&mut self, partition: PartitionId) {
-        for keyspace in &mut self.dbs {
-            keyspace.fit(&mut self.heap, partition);
-        }
-    }
 }
 
 #[cfg(test)]

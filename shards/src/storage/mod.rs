@@ -5,4 +5,5 @@ pub(crate) mod bytes;
 pub(crate) mod heap;
 pub(crate) mod record;
 pub(crate) mod retained;
+pub(crate) mod stub;
 pub(crate) mod table;

@@ -12,13 +12,11 @@
 //! expiry time. Records in the shard's heap are trusted; all others must first pass
 //! [`Record::check`], which validates the layout and lengths.
 
-use crate::collection::pack::Pack;
+use super::heap::{Handle, Heap};
 use crate::storage::bytes;
-use crate::value::Type;
-use rkyv::Portable;
 use rkyv::bytecheck::CheckBytes;
-use rkyv::rancor;
 use rkyv::rend::unaligned::u32_ule;
+use rkyv::{Portable, rancor};
 
 /// The type of a value, stored in four bits of its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -75,7 +73,7 @@ impl Tag {
     /// as a varint.
     pub(crate) const EXTENSION: Tag = Tag(KIND_EXTENSION);
 
-    /// The tag of a [stub](crate::cold::stub), which has no [`Kind`]. Meaningful only in one
+    /// The tag of a [stub](crate::storage::stub), which has no [`Kind`]. Meaningful only in one
     /// shard's memory.
     pub(crate) const STUB: Tag = Tag(KIND_STUB);
 
@@ -331,6 +329,14 @@ impl Shape {
 #[derive(Clone, Copy)]
 pub(crate) struct Record<'a>(&'a [u8]);
 
+impl Heap {
+    /// The record in an allocation, as it is in memory. It may be a [stub](super::stub).
+    #[inline(always)]
+    pub(crate) fn record(&self, handle: Handle) -> Record<'_> {
+        Record::trusted(self.bytes(handle))
+    }
+}
+
 impl<'a> Record<'a> {
     /// Wraps bytes that this process wrote as a record and that have stayed in its memory.
     #[inline]
@@ -344,9 +350,10 @@ impl<'a> Record<'a> {
         Record(bytes)
     }
 
-    /// Validates untrusted bytes: exactly one record, of a known type, in the canonical layout for
-    /// its lengths.
-    pub(crate) fn check(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
+    /// The part of [`Record::check`] that does not depend on the value's type: exactly one record,
+    /// in the canonical layout for its lengths.
+    #[inline]
+    pub(crate) fn check_layout(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
         let head = bytes.get(..HEAD_BYTES).ok_or(MalformedRecord)?;
         let head = rkyv::access::<Head, rancor::Failure>(head).map_err(|_| MalformedRecord)?;
         if head.kind_flags & (FLAG_ARMED | KIND_LARGE) != 0 {
@@ -358,11 +365,9 @@ impl<'a> Record<'a> {
         }
         let is_long = head.kind_flags & FLAG_LONG != 0;
         let blank = head.key_bytes == 0 && head.value_bytes == 0;
-        let is_valid = Type::identify(record.tag(), record.value())
-            .is_some_and(|value_type| value_type.is_valid(record.value()));
+
         if is_long != record.shape().is_long()
             || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide))
-            || !is_valid
         {
             return Err(MalformedRecord);
         }
@@ -430,6 +435,12 @@ impl<'a> Record<'a> {
         self.tag().kind()
     }
 
+    /// Whether its value is of this kind, in any form.
+    #[inline]
+    pub(crate) fn is(self, kind: Kind) -> bool {
+        self.kind() == kind
+    }
+
     #[inline]
     pub(crate) fn tag(self) -> Tag {
         Tag(self.head().kind_flags & (KIND_MASK | FLAG_EXTENDED))
@@ -461,14 +472,6 @@ impl<'a> Record<'a> {
     #[inline(always)]
     pub(crate) fn has_key(self, key: &[u8]) -> bool {
         bytes::are_equal(self.key(), key)
-    }
-
-    /// The elements of a packed collection.
-    pub(crate) fn elements(self) -> Pack<'a> {
-        let packed = FieldEnds::take(self.value())
-            .filter(|_| self.tag().is_timed())
-            .map(|(_, packed)| packed);
-        Pack::trusted(packed.unwrap_or(self.value()))
     }
 
     #[inline]

@@ -9,23 +9,25 @@
 //! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their
 //! type use neither.
 
+mod digest;
 pub mod json;
 #[cfg(test)]
 pub(crate) mod samples;
 pub(crate) mod string;
 
-use crate::cold::stub::Stub;
+pub(crate) use digest::RecordDigest;
+
 use crate::collection::members::Members;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX};
-use crate::collection::{self, LargeId, PackLimits, View, field_ttl};
-use crate::key::{Db, Key};
+use crate::collection::{self, LargeId, Larges, PackLimits, View, field_ttl};
+use crate::key::KeySeed;
 use crate::number::Digits;
 use crate::rdb::{self, Dialect, Encoder, Family, Form};
-use crate::scan::RecordDigest;
-use crate::shard::{Expiry, Shard};
 use crate::storage::heap::{Heap, Relocation};
-use crate::storage::record::{FIELD_ENDS_BYTES, Kind, Record, Tag};
+use crate::storage::record::FieldEnds;
+use crate::storage::record::{FIELD_ENDS_BYTES, Kind, MalformedRecord, Record, Tag};
+use crate::storage::stub::Stub;
 use crate::wal::varint;
 use std::borrow::Cow;
 use store::FeatureLevel;
@@ -58,11 +60,11 @@ macro_rules! value_types {
 
             /// See [`ValueType::unpack`].
             #[allow(unreachable_code, reason = "a type may have no large form")]
-            pub(crate) fn unpack(self, packed: &[u8], shard: &mut Shard) -> Large {
+            pub(crate) fn unpack(self, packed: &[u8], cx: UnpackContext<'_>) -> Large {
                 match self {
                     $(
                         $(#[$attribute])* Type::$name => Large::$name(
-                            <$type>::unpack(packed, shard)
+                            <$type>::unpack(packed, cx)
                         ),
                     )+
                 }
@@ -115,6 +117,13 @@ value_types! { $
 /// Receives the arguments of one command at a time.
 pub(crate) type Emit<'e> = dyn FnMut(&[&[u8]]) + 'e;
 
+/// What a value needs from its shard to take its large form.
+pub(crate) struct UnpackContext<'a> {
+    pub(crate) heap: &'a mut Heap,
+    pub(crate) key_seed: &'a KeySeed,
+    pub(crate) limits: &'a PackLimits,
+}
+
 /// The identity and the serialized forms of a value type. The defaults suit an extension type.
 pub(crate) trait ValueType {
     type Large: LargeValue;
@@ -141,8 +150,8 @@ pub(crate) trait ValueType {
     /// Whether a packed value is small enough to stay in its record.
     fn fits(packed: &[u8], limits: &PackLimits) -> bool;
 
-    /// Builds the large form, and charges its memory to the shard's heap.
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Self::Large;
+    /// Builds the large form, and charges its memory to the heap.
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Self::Large;
 
     /// Packs the whole value. O(n).
     fn pack(large: &Self::Large, heap: &Heap) -> Vec<u8>;
@@ -154,12 +163,12 @@ pub(crate) trait ValueType {
     /// Digests `name` and the value. The result must not depend on the value's form or on the
     /// shard, because replicas compare it.
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
-        let flattened = value.shard.flattened(value.record);
+        let flattened = value.flattened();
         RecordDigest::of(name, flattened.as_deref().unwrap_or(value.record.value()))
     }
 
     /// Emits commands that replace the key with this value and its expiry time; see
-    /// [`Shard::remake`].
+    /// [`crate::Shard::remake`].
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
         collection::rewrite::as_restore(value, emit);
     }
@@ -221,7 +230,7 @@ pub(crate) trait ValueType {
 ///
 /// Every change of [`LargeValue::directory_bytes`] must be reported with [`Heap::note_directory`].
 pub(crate) trait LargeValue {
-    /// The number of elements. [`Shard::close_large`] deletes a key that has none.
+    /// The number of elements. [`crate::Shard::close_large`] deletes a key that has none.
     fn len(&self) -> usize;
 
     /// The memory used by elements. O(1).
@@ -288,13 +297,14 @@ pub(crate) trait LargeValue {
 }
 
 impl Type {
-    /// The type of a trusted record.
+    /// The type of a trusted record, or of the one that a stub stands for.
     #[inline]
     pub(crate) fn of(record: Record<'_>) -> Type {
-        let identified = Type::identify(record.tag(), record.value());
-        identified
-            .or_else(|| Stub::of(record).map(Stub::value_type))
-            .expect("a stored record has a known type")
+        let identified = Type::identify(record.tag(), record.value()).or_else(|| {
+            let stub = Stub::of(record)?;
+            Type::identify(stub.tag, &[stub.first_byte])
+        });
+        identified.expect("a stored record has a known type")
     }
 
     /// The type without a prefix that a public [`Kind`] names.
@@ -378,6 +388,26 @@ impl Type {
     }
 }
 
+impl<'a> Record<'a> {
+    /// Validates untrusted bytes: exactly one record, in the canonical layout for its lengths, with
+    /// a valid value of a known type.
+    pub(crate) fn check(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
+        let record = Record::check_layout(bytes)?;
+        match Type::identify(record.tag(), record.value()) {
+            Some(value_type) if value_type.is_valid(record.value()) => Ok(record),
+            _ => Err(MalformedRecord),
+        }
+    }
+
+    /// The elements of a packed collection.
+    pub(crate) fn elements(self) -> Pack<'a> {
+        let packed = FieldEnds::take(self.value())
+            .filter(|_| self.tag().is_timed())
+            .map(|(_, packed)| packed);
+        Pack::trusted(packed.unwrap_or(self.value()))
+    }
+}
+
 impl Large {
     #[inline]
     pub(crate) fn len(&self) -> usize {
@@ -404,7 +434,9 @@ impl Large {
 /// A key's value in its shard, in either form.
 #[derive(Clone, Copy)]
 pub(crate) struct Stored<'a> {
-    pub(crate) shard: &'a Shard,
+    pub(crate) larges: &'a Larges,
+    pub(crate) heap: &'a Heap,
+    pub(crate) limits: &'a PackLimits,
     pub(crate) record: Record<'a>,
     pub(crate) now: u64,
 }
@@ -418,62 +450,31 @@ impl<'a> Stored<'a> {
         self.record
             .tag()
             .is_large()
-            .then(|| self.shard.larges.get(LargeId::of(self.record)))
+            .then(|| self.larges.get(LargeId::of(self.record)))
     }
 
     /// The packed form. O(n) for a large value.
     pub(crate) fn packed(self) -> Cow<'a, [u8]> {
         match self.large() {
-            Some(large) => with_large!(large, large: T => T::pack(large, &self.shard.heap)).into(),
+            Some(large) => with_large!(large, large: T => T::pack(large, self.heap)).into(),
             None => self.value_type().split(self.record.value()).1.into(),
         }
     }
 
+    /// The value that a large value's record would have if it were packed, or `None` if it already
+    /// is.
+    pub(crate) fn flattened(self) -> Option<Vec<u8>> {
+        let is_large = self.record.tag().is_large();
+        is_large.then(|| self.value_type().with_prefix(self.packed()).into_owned())
+    }
+
     /// The elements of a list, set, sorted set or hash.
     pub(crate) fn view(self) -> View<'a> {
-        self.shard.view_of(self.record, self.now)
+        View::of(self.record, self.larges, self.heap, self.now)
     }
 
     /// The key's expiry time as a command argument.
     pub(crate) fn expires_at(self) -> Option<Digits> {
         self.record.deadline().map(|at| Digits::of_u64(at.0))
-    }
-}
-
-impl Shard {
-    /// The value of a live key, without side effects.
-    pub(crate) fn stored(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Stored<'_>> {
-        self.live_record(db, key, now).map(|record| Stored {
-            shard: self,
-            record,
-            now,
-        })
-    }
-
-    /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension
-    /// types.
-    #[doc(hidden)]
-    pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
-        self.live_raw_record(db, key, now)
-            .map(|record| Type::of(record).name())
-    }
-
-    /// Stores a validated packed value, in the large form if it exceeds the pack limits.
-    pub(crate) fn put_value(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        (value_type, packed): (Type, Cow<'_, [u8]>),
-        expiry: Expiry,
-        now: u64,
-    ) {
-        self.put_packed_as(
-            db,
-            key,
-            value_type.tag(),
-            &value_type.with_prefix(packed),
-            expiry,
-            now,
-        );
     }
 }

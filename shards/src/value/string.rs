@@ -1,9 +1,8 @@
 //! Strings as a value type. A string is its own packed form, at any length.
 
-use super::{Emit, LargeValue, Stored, ValueType};
+use super::{Emit, LargeValue, Stored, UnpackContext, ValueType};
 use crate::collection::PackLimits;
 use crate::hyperloglog::Sketch;
-use crate::shard::Shard;
 use crate::storage::heap::Heap;
 use crate::storage::record::{Kind, Tag};
 use crate::{number, rdb};
@@ -28,7 +27,7 @@ impl ValueType for StringType {
         true
     }
 
-    fn unpack(_: &[u8], _: &mut Shard) -> NeverLarge {
+    fn unpack(_: &[u8], _: UnpackContext<'_>) -> NeverLarge {
         unreachable!("a string always fits in its record")
     }
 

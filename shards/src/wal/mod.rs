@@ -142,3 +142,11 @@ impl fmt::Display for LogError {
 }
 
 impl std::error::Error for LogError {}
+
+/// The error for an entry or a snapshot item that is intact, but cannot be applied.
+pub(crate) fn refused(why: impl Into<String>) -> LogError {
+    LogError {
+        place: 0,
+        why: why.into().into(),
+    }
+}

@@ -268,7 +268,7 @@ impl<K: Kernel> Rules<'_, K> {
     fn merge_error(&self) -> Option<Vec<u8>> {
         let definitions = Some(self.core.regions.definitions())
             .filter(|all| !all.is_empty() && self.command.flags.has(Flags::WRITE))?;
-        shards::change_index::refusal(
+        shards::command::change_rules::refusal(
             definitions,
             self.command,
             self.request.args(),

@@ -126,11 +126,11 @@ fn ceilings_are_stored_from_level_6_and_leave_with_their_consumer() {
             DB,
             PartitionId::of(Slot::of(b"t")),
             region.now,
-            |partition| {
+            |partition, _| {
                 partition
                     .rows
                     .rows_from(&[])
-                    .filter(|(key, _)| key[0] == partition::CEILING)
+                    .filter(|(key, _)| key[0] == rows::CEILING)
                     .count()
             },
         )

@@ -2,12 +2,13 @@
 //! memory.
 
 use super::*;
-use crate::collection::PackLimits;
 use crate::collection::stream::NodeLimits;
+use crate::collection::{PackLimits, WrongKind};
 use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, errors, resolve};
-use crate::key::{KeySeed, PartitionId};
+use crate::key::{Db, KeySeed, PartitionId};
 use crate::rng::Rng;
-use crate::shard::{Deadline, Expiry, ShardConfig};
+use crate::shard::editors::Editor;
+use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ fn shard(limits: PackLimits) -> Shard {
         chance_seed: 5,
         db_count: 1,
     });
-    shard.pack_limits = limits;
+    shard.set_pack_limits(limits);
     shard
 }
 

@@ -5,11 +5,9 @@ use crate::collection::members::{Elements, Members};
 use crate::collection::pack::{Pack, Packer, take_element};
 use crate::collection::{PackLimits, rewrite};
 use crate::rdb::{self, Dialect, Encoder, Family, Form, Since, listpack, ziplist, zipmap};
-use crate::scan::RecordDigest;
-use crate::shard::Shard;
 use crate::storage::heap::Heap;
 use crate::storage::record::{Deadline, Kind, Tag, take_field_deadline};
-use crate::value::{Emit, Large, LargeValue, Stored, Type, ValueType};
+use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, Type, UnpackContext, ValueType};
 
 const RDB_TYPE_TIMED_VALKEY: u8 = 22;
 /// Redis 7.4, which introduced hash field expiry.
@@ -33,8 +31,8 @@ impl ValueType for HashType {
         pack.len() <= count_max && pack.iter().all(|element| element.len() <= bytes_max)
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Members {
-        Members::of(Pack::trusted(packed).pairs(), shard)
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Members {
+        Members::of(Pack::trusted(packed).pairs(), cx.key_seed, cx.heap)
     }
 
     fn pack(members: &Members, heap: &Heap) -> Vec<u8> {
@@ -119,11 +117,11 @@ impl ValueType for TimedHashType {
                 .all(|field| field.name.len().max(field.value.len()) <= bytes_max)
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> TimedMembers {
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> TimedMembers {
         TimedMembers::of_fields(
             field_ttl::fields(&Pack::trusted(packed)),
-            &shard.config.key_seed,
-            &mut shard.heap,
+            cx.key_seed,
+            cx.heap,
         )
     }
 

@@ -6,7 +6,7 @@ use crate::wal::varint;
 use std::ops::Range;
 
 /// An editable copy of a packed list.
-pub(super) struct PackedList {
+pub(crate) struct PackedList {
     bytes: Vec<u8>,
     len: usize,
     /// Encoded length of the count prefix.
@@ -15,7 +15,7 @@ pub(super) struct PackedList {
 
 impl PackedList {
     /// Wraps a record's value, or starts an empty list.
-    pub(super) fn of(bytes: Option<Vec<u8>>) -> PackedList {
+    pub(crate) fn of(bytes: Option<Vec<u8>>) -> PackedList {
         let bytes = bytes.unwrap_or_else(|| vec![0]);
         let len = Pack::trusted(&bytes).len();
         PackedList {
@@ -26,24 +26,24 @@ impl PackedList {
     }
 
     #[inline]
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// The new record value.
     #[inline]
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     /// The elements.
     #[inline]
-    pub(super) fn pack(&self) -> Pack<'_> {
+    pub(crate) fn pack(&self) -> Pack<'_> {
         Pack::trusted(&self.bytes)
     }
 
     /// Pushes each element in turn at one end.
-    pub(super) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
+    pub(crate) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
         let (count, more) = elements.clone().fold((0, 0), |(count, bytes), element| {
             (count + 1, bytes + packed_bytes(element.len()))
         });
@@ -73,14 +73,14 @@ impl PackedList {
     }
 
     /// Replaces `cut` elements at `index` with `element`.
-    pub(super) fn replace(&mut self, index: usize, cut: usize, element: &[u8]) {
+    pub(crate) fn replace(&mut self, index: usize, cut: usize, element: &[u8]) {
         let bytes = packed_bytes(element.len());
         let at = self.splice(index..index + cut, 1, bytes);
         write(&mut self.bytes[at..at + bytes], element);
     }
 
     /// Removes up to `count` elements from one end, passing each to `visit` in pop order.
-    pub(super) fn pop(&mut self, end: End, count: usize, visit: &mut dyn FnMut(&[u8])) {
+    pub(crate) fn pop(&mut self, end: End, count: usize, visit: &mut dyn FnMut(&[u8])) {
         let count = count.min(self.len);
         let popped = match end {
             End::Head => 0..count,
@@ -100,7 +100,7 @@ impl PackedList {
 
     /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
     /// removed.
-    pub(super) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
+    pub(crate) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
         let matches = self.pack().iter().filter(|other| *other == element).count();
         let to_remove = matches.min(limit);
         if to_remove == 0 {
@@ -128,7 +128,7 @@ impl PackedList {
     }
 
     /// Keeps only the elements in `keep`.
-    pub(super) fn trim(&mut self, keep: Range<usize>) {
+    pub(crate) fn trim(&mut self, keep: Range<usize>) {
         self.splice(keep.end..self.len, 0, 0);
         self.splice(0..keep.start, 0, 0);
     }
@@ -178,7 +178,7 @@ impl PackedList {
 
 /// The encoded size of an element in a pack.
 #[inline]
-pub(super) fn packed_bytes(element_bytes: usize) -> usize {
+pub(crate) fn packed_bytes(element_bytes: usize) -> usize {
     varint::len(element_bytes as u64) + element_bytes
 }
 

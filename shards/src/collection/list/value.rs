@@ -5,11 +5,9 @@ use crate::collection::pack::{Pack, Packer};
 use crate::collection::snapshot_cursor::Budget;
 use crate::collection::{PackLimits, rewrite};
 use crate::rdb::{Encoder, Family, Form, ziplist};
-use crate::scan::RecordDigest;
-use crate::shard::Shard;
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{Kind, Tag};
-use crate::value::{Emit, Large, LargeValue, Stored, ValueType};
+use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, UnpackContext, ValueType};
 use std::collections::VecDeque;
 
 pub(crate) struct ListType;
@@ -29,8 +27,8 @@ impl ValueType for ListType {
         limits.fits_list(Pack::trusted(packed).len(), packed.len())
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> List {
-        List::of(Pack::trusted(packed).iter(), &mut shard.heap)
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> List {
+        List::of(Pack::trusted(packed).iter(), cx.heap)
     }
 
     fn pack(list: &List, _: &Heap) -> Vec<u8> {

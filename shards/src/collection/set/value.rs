@@ -4,11 +4,9 @@ use crate::collection::members::{Elements, Members};
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::{PackLimits, rewrite};
 use crate::rdb::{Encoder, Family, Form, intset, listpack};
-use crate::scan::RecordDigest;
-use crate::shard::Shard;
 use crate::storage::heap::Heap;
 use crate::storage::record::{Kind, Tag};
-use crate::value::{Emit, Stored, ValueType};
+use crate::value::{Emit, RecordDigest, Stored, UnpackContext, ValueType};
 
 pub(crate) struct SetType;
 
@@ -29,12 +27,13 @@ impl ValueType for SetType {
             || limits.fits_int_set(&pack)
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Members {
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Members {
         Members::of(
             Pack::trusted(packed)
                 .iter()
                 .map(|member| (member, &b""[..])),
-            shard,
+            cx.key_seed,
+            cx.heap,
         )
     }
 
@@ -45,13 +44,7 @@ impl ValueType for SetType {
     fn encoding(value: Stored<'_>) -> &'static str {
         match value.large() {
             Some(_) => "hashtable",
-            None if value
-                .shard
-                .pack_limits
-                .fits_int_set(&value.record.elements()) =>
-            {
-                "intset"
-            }
+            None if value.limits.fits_int_set(&value.record.elements()) => "intset",
             None => "listpack",
         }
     }

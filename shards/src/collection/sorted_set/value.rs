@@ -6,11 +6,9 @@ use crate::collection::ranked::Ranked;
 use crate::collection::{PackLimits, rewrite};
 use crate::number;
 use crate::rdb::{Encoder, Family, Form, listpack, ziplist};
-use crate::scan::RecordDigest;
-use crate::shard::Shard;
 use crate::storage::heap::Heap;
 use crate::storage::record::{Kind, Tag};
-use crate::value::{Emit, Stored, ValueType};
+use crate::value::{Emit, RecordDigest, Stored, UnpackContext, ValueType};
 
 pub(crate) struct SortedSetType;
 
@@ -36,8 +34,8 @@ impl ValueType for SortedSetType {
         pack.len() <= count_max && pack.scored().all(|(member, _)| member.len() <= bytes_max)
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Ranked {
-        Ranked::of(Pack::trusted(packed).scored(), shard)
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Ranked {
+        Ranked::of(Pack::trusted(packed).scored(), cx.key_seed, cx.heap)
     }
 
     fn pack(ranked: &Ranked, heap: &Heap) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::collection::snapshot_cursor::Budget;
+use crate::key::Db;
 use crate::storage::heap::Heap;
 use proptest::prelude::*;
 use std::ops::{Bound, ControlFlow};
@@ -428,7 +429,7 @@ fn tiny_stream_is_small_and_removals_free_memory() {
     shard.doom_stream_part(cut.expect("a large trim is freed later"));
     shard.check();
     shard.delete(db, &key, 1);
-    while shard.larges.has_pending_free() {
+    while shard.larges().has_pending_free() {
         shard.free_pending_larges(100);
         shard.check();
     }

@@ -4,11 +4,9 @@ use super::{ConsumerTimes, NodeLimits, Part, Stream, stream_of};
 use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX};
 use crate::collection::{LargeId, Larges, PackLimits, rewrite};
 use crate::rdb::{self, Encoder, Family, Form};
-use crate::scan::RecordDigest;
-use crate::shard::Shard;
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{Kind, Tag};
-use crate::value::{Emit, Large, LargeValue, Stored, ValueType};
+use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, UnpackContext, ValueType};
 
 pub(crate) struct StreamType;
 
@@ -27,10 +25,10 @@ impl ValueType for StreamType {
         false
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Box<Stream> {
-        let stream = Stream::unpack(packed, shard.pack_limits.stream)
-            .expect("the caller validated the bytes");
-        shard.heap.note_directory(0, stream.bytes());
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Box<Stream> {
+        let stream =
+            Stream::unpack(packed, cx.limits.stream).expect("the caller validated the bytes");
+        cx.heap.note_directory(0, stream.bytes());
         Box::new(stream)
     }
 

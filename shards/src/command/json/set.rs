@@ -198,7 +198,7 @@ pub(in crate::command) fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
             ]
         })
         .collect();
-    shard.retell(
+    shard.propagate_as(
         &commands
             .iter()
             .map(|command| &command[..])
@@ -246,7 +246,7 @@ fn try_writes(
     writes: &[&Write<'_>],
     budget: &mut Budget,
 ) -> Outcome {
-    let mut trial = Trial::new(root, shard.config.key_seed);
+    let mut trial = Trial::new(root, *shard.key_seed());
     writes.iter().try_for_each(|write| {
         write
             .plan(trial.root(), budget)

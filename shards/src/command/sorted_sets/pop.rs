@@ -2,10 +2,10 @@
 
 use super::super::Call;
 use crate::collection::order::Direction;
-use crate::collection::sorted_set::SortedSetEdit;
 use crate::command::errors;
 use crate::key::Key;
 use crate::number::Digits;
+use crate::shard::editors::SortedSetEdit;
 use crate::shard::{Kind, Shard};
 use std::ops::Range;
 use wire::Proto;
@@ -95,7 +95,7 @@ fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
     call.reply.array(3);
     call.reply.bulk(key.bytes);
     take(call, set, ranks, direction, false);
-    shard.retell(&[&[pop_name(direction), key.bytes]]);
+    shard.propagate_as(&[&[pop_name(direction), key.bytes]]);
 }
 
 /// The name of the single-key command that pops from this end.
@@ -161,7 +161,7 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     call.reply.array(ranks.len());
     let count = Digits::of_u64(ranks.len() as u64);
     take(call, set, ranks, direction, true);
-    shard.retell(&[&[pop_name(direction), key.bytes, count.as_bytes()]]);
+    shard.propagate_as(&[&[pop_name(direction), key.bytes, count.as_bytes()]]);
 }
 
 /// Opens the first existing key among the arguments at `keys`. Replies and returns `None` if all

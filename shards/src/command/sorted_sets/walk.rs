@@ -52,7 +52,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         sample_distinct(shard, len, wanted)
     };
     let (mut rng, limit) = (
-        shard.rng.clone(),
+        shard.rng().clone(),
         ReplyLimit::new(shard, call.db, &call.reply),
     );
     let Ok(Some(view)) = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) else {
@@ -70,7 +70,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             .unwrap_or_else(|| rng.below(len)));
         call.member(member, score, with_scores);
     }
-    shard.rng = rng;
+    *shard.rng_mut() = rng;
 }
 
 fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -80,7 +80,7 @@ fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(len) = set.map(|set| set.len()) else {
         return call.reply.null();
     };
-    let rank = shard.rng.below(len);
+    let rank = shard.rng_mut().below(len);
     match shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) {
         Ok(Some(view)) => call.reply.bulk(SortedSet::of(view).at(rank).0),
         _ => call.reply.null(),
@@ -91,7 +91,7 @@ fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
 fn sample_distinct(shard: &mut Shard, len: usize, wanted: usize) -> Vec<usize> {
     let mut chosen = BTreeSet::new();
     for last in len - wanted..len {
-        let rank = shard.rng.below(last + 1);
+        let rank = shard.rng_mut().below(last + 1);
         chosen.insert(if chosen.contains(&rank) { last } else { rank });
     }
     chosen.into_iter().collect()

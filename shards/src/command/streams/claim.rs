@@ -5,12 +5,13 @@
 
 use super::{id_at, reply_no_group, start_at, write_entry};
 use crate::collection::WrongKind;
-use crate::collection::stream::{ConsumerId, EntryId, FoundStream, Group, Pending, Row};
+use crate::collection::stream::{ConsumerId, EntryId, Group, Pending, Row};
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
+use crate::shard::editors::FoundStream;
 use wire::Reply;
 
 /// The options of a claim.
@@ -356,5 +357,5 @@ fn propagate(
     commands.extend(last_id_changed.then_some(&setid[..]));
     commands.extend((!claimed.ids.is_empty()).then_some(&xclaim[..]));
     shard.note_stream_kept(call.db, &call.key, found, call.now);
-    shard.retell(&commands);
+    shard.propagate_as(&commands);
 }

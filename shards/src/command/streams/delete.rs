@@ -7,10 +7,11 @@
 
 use super::INVALID_ID;
 use crate::collection::WrongKind;
-use crate::collection::stream::{EntryId, FoundStream, Keep, Stream, Trim};
+use crate::collection::stream::{EntryId, Keep, Stream, Trim};
 use crate::command::{Call, errors};
 use crate::number;
 use crate::shard::Shard;
+use crate::shard::editors::FoundStream;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -154,7 +155,7 @@ impl Deletion {
             .iter()
             .map(|args| args.iter().map(Vec::as_slice).collect())
             .collect();
-        shard.retell(
+        shard.propagate_as(
             &first
                 .into_iter()
                 .chain(commands.iter().map(Vec::as_slice))

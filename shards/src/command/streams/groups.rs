@@ -2,9 +2,10 @@
 
 use super::{end_at, id_at, ids_from, reply_no_group, reply_subcommand_error, start_at};
 use crate::collection::WrongKind;
-use crate::collection::stream::{EntryId, FoundStream, Group, Stream};
+use crate::collection::stream::{EntryId, Group, Stream};
 use crate::command::{Call, errors};
 use crate::shard::Shard;
+use crate::shard::editors::FoundStream;
 use wire::Reply;
 
 /// `XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]`

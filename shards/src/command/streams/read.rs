@@ -751,7 +751,7 @@ impl Rewrite<'_> {
             .iter()
             .map(|command| command.iter().map(|arg| &**arg).collect())
             .collect();
-        shard.retell(
+        shard.propagate_as(
             &commands
                 .iter()
                 .map(|command| &**command)

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::evict::Lfu;
-use crate::key::KeySeed;
-use crate::shard::{Deadline, Expiry, Kind, ShardConfig};
+use crate::evict::balance::LAG_REJECT_FACTOR;
+use crate::key::{Db, KeySeed};
+use crate::shard::{Deadline, Expiry, Kind, Shard, ShardConfig};
 
 const LIMIT: usize = 4 << 20;
 const HOUR_MS: u64 = 3_600_000;

@@ -14,11 +14,10 @@
 mod bucket;
 mod segment;
 
+use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
 pub(crate) use bucket::Entry;
 use bucket::{BUCKET_ENTRIES, Bucket};
 use segment::Segment;
-
-use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
 
 /// The size in buckets at which a segment splits ranges from this to twice this, depending on the
 /// partition.
@@ -68,6 +67,10 @@ impl Drop for Table {
         }
     }
 }
+
+/// Maximum draws to find an occupied slot in one table. All but the emptiest tables are at least
+/// three eighths full.
+pub(crate) const DRAWS_MAX: usize = 64;
 
 /// The position of an entry. Valid until the table changes.
 #[derive(Clone, Copy, Debug)]

@@ -13,12 +13,12 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 /// Replaces the whole entries from `place` to `end` with others.
-pub(super) struct Edit<'v> {
+pub(crate) struct Edit<'v> {
     pub(super) place: Place,
     end: u32,
     pub(super) bytes: Cow<'v, [u8]>,
     /// Whether it replaces a scalar with one of the same length, so that nothing else changes.
-    pub(super) is_overwrite: bool,
+    pub(crate) is_overwrite: bool,
 }
 
 impl Edit<'_> {
@@ -227,7 +227,7 @@ impl<'v> Plan<'v> {
     /// The edits in the order of their positions. Of those with the same range, only the first is
     /// kept.
     #[inline]
-    pub(super) fn sorted_edits(&mut self) -> &[Edit<'v>] {
+    pub(crate) fn sorted_edits(&mut self) -> &[Edit<'v>] {
         if self.edits.len() > 1 {
             self.edits.sort_by_key(Edit::position);
             self.edits.dedup_by_key(|edit| edit.position());

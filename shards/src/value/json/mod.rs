@@ -30,8 +30,8 @@ pub use parse::Document;
 pub(crate) use path::find_simple;
 pub use path::{Budget, Path};
 pub(crate) use print::{Format, Printer};
-pub(crate) use storage::JsonType;
 pub use storage::JsonView;
+pub(crate) use storage::{JsonType, overwrite, rewrite, root_of};
 pub(crate) use trial::Trial;
 pub use view::{Kind, Value};
 

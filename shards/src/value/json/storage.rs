@@ -1,16 +1,15 @@
-//! The JSON value type, and access to the documents of a shard.
+//! The JSON value type, and its `DUMP` and RDB forms.
 
-use super::edit::Rewriter;
+use super::edit::{Edit, Rewriter};
 use super::tree::{INLINE_BYTES_MAX, Tree};
-use super::{Document, Plan, Value, cbor, encoding};
-use crate::collection::{LargeId, PackLimits, WrongKind};
-use crate::key::{Db, Key, PartitionId};
-use crate::modified_keys::Fate;
+use super::{Document, Value, cbor, encoding};
+use crate::collection::PackLimits;
+use crate::collection::{LargeId, Larges, WrongKind};
+use crate::key::PartitionId;
 use crate::rdb::{self, Encoder};
-use crate::shard::{Expiry, Shard};
-use crate::storage::heap::{Handle, Heap};
-use crate::storage::record::Tag;
-use crate::value::{Large, LargeValue, Stored, Type, ValueType};
+use crate::storage::heap::Heap;
+use crate::storage::record::{Record, Tag};
+use crate::value::{Large, LargeValue, Stored, Type, UnpackContext, ValueType};
 use std::io::{self, Write};
 use store::FeatureLevel;
 
@@ -36,9 +35,9 @@ impl ValueType for JsonType {
         packed.len() <= INLINE_BYTES_MAX
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Box<Tree> {
-        let tree = Box::new(Tree::build(packed, shard.config.key_seed));
-        shard.heap.note_directory(0, tree.element_bytes());
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Box<Tree> {
+        let tree = Box::new(Tree::build(packed, *cx.key_seed));
+        cx.heap.note_directory(0, tree.element_bytes());
         tree
     }
 
@@ -78,6 +77,10 @@ impl Document {
         })
     }
 
+    pub(crate) fn packed(&self) -> &[u8] {
+        &self.packed
+    }
+
     /// The `DUMP` payload.
     pub fn dump(&self) -> Vec<u8> {
         let mut payload = Vec::new();
@@ -107,98 +110,31 @@ pub struct JsonView<'a> {
     pub expires_at: Option<u64>,
 }
 
-#[doc(hidden)]
-impl Shard {
-    /// Looks up a document without counting an access. `None` if the key is missing or has another
-    /// type.
-    pub fn json_view(&self, db: Db, key: &[u8], now: u64) -> Option<JsonView<'_>> {
-        let key = self.key(key);
-        let handle = self.locate_readable(db, &key, now)?;
-        let expires_at = self.record(handle).deadline().map(|at| at.0);
-        Some(JsonView {
-            root: self.json_at(handle).ok()?,
-            partition: key.partition(),
-            expires_at,
-        })
-    }
-
-    /// The document in a record.
-    #[inline]
-    pub(crate) fn json_at(&self, handle: Handle) -> Result<Value<'_>, WrongKind> {
-        let record = self.record(handle);
-        match (record.tag(), record.value()) {
-            (tag, [CODE, packed @ ..]) if tag == Tag::EXTENSION => Ok(Value::root(packed, None)),
-            (tag, value @ [CODE, ..]) if tag.is_extension() => {
-                match self.larges.get(LargeId::of_value(value)) {
-                    Large::Json(tree) => Ok(tree.root()),
-                    _ => unreachable!("the record has the code of a document"),
-                }
+/// The document that a record holds or refers to.
+#[inline]
+pub(crate) fn root_of<'a>(record: Record<'a>, larges: &'a Larges) -> Result<Value<'a>, WrongKind> {
+    match (record.tag(), record.value()) {
+        (tag, [CODE, packed @ ..]) if tag == Tag::EXTENSION => Ok(Value::root(packed, None)),
+        (tag, value @ [CODE, ..]) if tag.is_extension() => {
+            match larges.get(LargeId::of_value(value)) {
+                Large::Json(tree) => Ok(tree.root()),
+                _ => unreachable!("the record has the code of a document"),
             }
-            _ => Err(WrongKind),
         }
+        _ => Err(WrongKind),
     }
+}
 
-    /// Stores a whole document. Keeps the key's TTL.
-    pub(crate) fn put_json(&mut self, db: Db, key: &Key<'_>, document: &Document, now: u64) {
-        self.put_value(
-            db,
-            key,
-            (Type::Json, (&document.packed).into()),
-            Expiry::Keep,
-            now,
-        );
-    }
+/// Applies an edit that keeps its length to the value of a record with a packed document.
+#[inline]
+pub(crate) fn overwrite(value: &mut [u8], edit: &Edit<'_>) {
+    edit.overwrite(&mut value[1..]);
+}
 
-    /// Applies a plan to the document for which it was made. Returns the number of edits that were
-    /// not inside another.
-    pub(crate) fn edit_json(
-        &mut self,
-        db: Db,
-        key: &Key<'_>,
-        handle: Handle,
-        plan: &mut Plan<'_>,
-        now: u64,
-    ) -> usize {
-        let edits = plan.sorted_edits();
-        if edits.is_empty() {
-            return 0;
-        }
-        let applied = self.change_large(
-            db,
-            key,
-            Some(handle),
-            Tag::EXTENSION.with_large(true),
-            now,
-            |large, heap| {
-                let Large::Json(tree) = large else {
-                    unreachable!("the plan was made for a document")
-                };
-                let (before, applied) = (tree.element_bytes(), tree.apply(edits));
-                heap.note_directory(before, tree.element_bytes());
-                (applied, true)
-            },
-        );
-        applied.unwrap_or_else(|| match edits {
-            [edit] if edit.is_overwrite => {
-                let found = self
-                    .locate(db, key)
-                    .expect("the plan was made for this key");
-                let handle = self.make_resident(db, key.partition(), found);
-                self.before_change(db, key);
-                edit.overwrite(&mut self.value_mut(handle)[1..]);
-                self.note_change_at(db, key, handle, Fate::Written, now);
-                1
-            }
-            _ => {
-                let Rewriter { out, applied, .. } = Rewriter::run(
-                    &[CODE],
-                    &self.record(handle).value()[1..],
-                    edits,
-                    &mut Vec::new(),
-                );
-                self.put_packed_as(db, key, Tag::EXTENSION, &out, Expiry::Keep, now);
-                applied
-            }
-        })
-    }
+/// The value of such a record after any sorted edits, and the number of those that were not inside
+/// another.
+#[inline]
+pub(crate) fn rewrite(value: &[u8], edits: &[Edit<'_>]) -> (Vec<u8>, usize) {
+    let Rewriter { out, applied, .. } = Rewriter::run(&[CODE], &value[1..], edits, &mut Vec::new());
+    (out, applied)
 }

@@ -3,13 +3,10 @@
 
 mod tests;
 
-use super::{Large, LargeValue, Stored, Type, ValueType};
+use super::{LargeValue, Stored, UnpackContext, ValueType};
+use crate::collection::PackLimits;
 use crate::collection::undo::UndoLog;
-use crate::collection::{PackLimits, WrongKind};
-use crate::key::{Db, Key};
-use crate::shard::{Expiry, Shard};
 use crate::storage::heap::Heap;
-use crate::storage::record::Tag;
 use store::FeatureLevel;
 
 const PACKED_LEN_MAX: usize = 8;
@@ -32,8 +29,8 @@ impl ValueType for SamplesType {
         packed.len() <= PACKED_LEN_MAX
     }
 
-    fn unpack(packed: &[u8], shard: &mut Shard) -> Samples {
-        shard.heap.note_directory(0, packed.len());
+    fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Samples {
+        cx.heap.note_directory(0, packed.len());
         Samples {
             values: packed.to_vec(),
             undo: UndoLog::default(),
@@ -92,43 +89,4 @@ impl LargeValue for Samples {
     fn undo(&mut self, heap: &mut Heap) {
         self.undo.take().for_each(|len| self.truncate(heap, len));
     }
-}
-
-/// Appends samples, as a command handler would.
-fn append(
-    shard: &mut Shard,
-    db: Db,
-    key: &Key<'_>,
-    values: &[u8],
-    now: u64,
-) -> Result<(), WrongKind> {
-    let found = shard.locate_live(db, key, now).map(|(_, handle)| handle);
-    if found.is_some_and(|handle| Type::of(shard.record(handle)) != Type::Samples) {
-        return Err(WrongKind);
-    }
-    let in_place = shard.change_large(
-        db,
-        key,
-        found,
-        Tag::EXTENSION.with_large(true),
-        now,
-        |large, heap| {
-            let Large::Samples(samples) = large else {
-                unreachable!("the type was checked")
-            };
-            samples.undo.record(|| samples.values.len());
-            samples.values.extend(values);
-            heap.note_directory(0, values.len());
-            ((), true)
-        },
-    );
-    if in_place.is_none() {
-        let old = shard
-            .stored(db, key, now)
-            .map(Stored::packed)
-            .unwrap_or_default();
-        let packed = [&old, values].concat();
-        shard.put_value(db, key, (Type::Samples, packed.into()), Expiry::Keep, now);
-    }
-    Ok(())
 }

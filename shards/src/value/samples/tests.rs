@@ -1,18 +1,60 @@
 //! Tests that the generic code handles an extension type, in both forms.
 
 use super::*;
+use crate::collection::WrongKind;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
-use crate::key::KeySeed;
+use crate::key::{Db, Key, KeySeed};
 use crate::rdb::{self, Binding, Entry, Item, Leaf, OtherKind, Reader, Value};
 use crate::savepoint::Savepoint;
-use crate::shard::{Deadline, ShardConfig};
+use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
+use crate::storage::record::Tag;
+use crate::value::{Large, Type};
 use wire::{Args, Proto, Reply, Span};
 
 const DB: Db = Db(0);
 const NOW: u64 = 1_000;
 /// One packed value, and one large enough that a collection would be snapshotted in parts.
 const VALUES: [&[u8]; 2] = [b"abc", &[b'x'; 1_000]];
+
+/// Appends samples, as a command handler would.
+fn append(
+    shard: &mut Shard,
+    db: Db,
+    key: &Key<'_>,
+    values: &[u8],
+    now: u64,
+) -> Result<(), WrongKind> {
+    let found = shard.locate_live(db, key, now).map(|(_, handle)| handle);
+    if found.is_some_and(|handle| Type::of(shard.record(handle)) != Type::Samples) {
+        return Err(WrongKind);
+    }
+    let in_place = shard.change_large(
+        db,
+        key,
+        found,
+        Tag::EXTENSION.with_large(true),
+        now,
+        |large, heap| {
+            let Large::Samples(samples) = large else {
+                unreachable!("the type was checked")
+            };
+            samples.undo.record(|| samples.values.len());
+            samples.values.extend(values);
+            heap.note_directory(0, values.len());
+            ((), true)
+        },
+    );
+    if in_place.is_none() {
+        let old = shard
+            .stored(db, key, now)
+            .map(Stored::packed)
+            .unwrap_or_default();
+        let packed = [&old, values].concat();
+        shard.put_value(db, key, (Type::Samples, packed.into()), Expiry::Keep, now);
+    }
+    Ok(())
+}
 
 fn new_shard() -> Shard {
     Shard::new(ShardConfig {
@@ -397,7 +439,7 @@ fn large_value_is_freed_incrementally() {
         }
         assert!(ticks >= 10, "{line}: {ticks}");
         assert_eq!(
-            (shard.removed_large_now(), shard.larges.directory_bytes()),
+            (shard.removed_large_now(), shard.larges().directory_bytes()),
             (0, 0),
             "{line}"
         );

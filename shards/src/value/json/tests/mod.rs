@@ -301,7 +301,7 @@ fn large_document_is_freed_incrementally() {
         .count();
     assert!(ticks >= 10, "{ticks}");
     assert_eq!(
-        (shard.removed_large_now(), shard.larges.directory_bytes()),
+        (shard.removed_large_now(), shard.larges().directory_bytes()),
         (0, 0)
     );
     shard.check();

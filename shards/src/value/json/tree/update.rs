@@ -19,7 +19,7 @@ impl Tree {
     /// Applies sorted edits. Returns the number that were not inside a value which another replaced
     /// or removed.
     #[inline]
-    pub(in crate::value::json) fn apply(&mut self, edits: &[Edit<'_>]) -> usize {
+    pub(crate) fn apply(&mut self, edits: &[Edit<'_>]) -> usize {
         match edits {
             [edit] if edit.is_overwrite && self.undo.is_none() => {
                 edit.overwrite(&mut self.blocks[edit.place.block as usize].bytes);

@@ -1,0 +1,119 @@
+//! What a sink exchanges with the server: its cursor, and the pages that make up a reply.
+
+use super::copy::CopyCursor;
+use super::{PARTITIONS, Position, Sink};
+use crate::key::PartitionId;
+use rkyv::{Archive, Deserialize, Serialize};
+use wire::Reply;
+
+pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would \
+    overwrite newer rows; to continue from the rows, run `connect load --replace` and `connect \
+    sink --drop`";
+
+/// A cursor is encoded as the sink's ID and two numbers per partition, all little-endian.
+const CURSOR_BYTES: usize = (1 + 2 * PARTITIONS) * size_of::<u64>();
+
+/// A sink's place in the whole namespace.
+pub struct SinkCursor {
+    sink: u64,
+    /// By partition.
+    positions: Vec<Position>,
+}
+
+/// One shard's part of a reply.
+#[derive(Default, Archive, Serialize, Deserialize)]
+pub struct SinkPage {
+    /// The partitions that the shard serves, and how many of them have nothing more.
+    pub(super) served: u16,
+    pub(super) complete: u16,
+    /// The partitions whose keys were all deleted before the entries.
+    pub(super) flushed: Vec<u16>,
+    pub(super) count: u32,
+    /// That many RESP2 arrays.
+    pub(super) entries: Vec<u8>,
+    /// Each served partition with its next sequence and copy cursor.
+    positions: Vec<(u16, u64, u64)>,
+    /// Whether the cursor shows that a partition has [gone back in time](super::history).
+    pub(super) is_rolled_back: bool,
+}
+
+impl SinkPage {
+    pub(super) fn push_position(&mut self, partition: PartitionId, position: Position) {
+        self.positions
+            .push((partition.0, position.sequence, position.copy.0));
+    }
+}
+
+impl SinkCursor {
+    /// `None` if it is malformed. An empty cursor, or that of another sink, starts from the
+    /// beginning.
+    pub fn decode(bytes: &[u8], sink: &Sink) -> Option<SinkCursor> {
+        if !bytes.is_empty() && bytes.len() != CURSOR_BYTES {
+            return None;
+        }
+        let positions = if SinkCursor::issuer(bytes) == Some(sink.id) {
+            let (numbers, _) = bytes[size_of::<u64>()..].as_chunks();
+            let (pairs, _) = numbers.as_chunks();
+            let position = |&[sequence, copy]: &[[u8; 8]; 2]| Position {
+                sequence: u64::from_le_bytes(sequence),
+                copy: CopyCursor(u64::from_le_bytes(copy)),
+            };
+            pairs.iter().map(position).collect()
+        } else {
+            vec![Position::default(); PARTITIONS]
+        };
+        Some(SinkCursor {
+            sink: sink.id,
+            positions,
+        })
+    }
+
+    /// The ID of the sink that issued a cursor.
+    pub fn issuer(bytes: &[u8]) -> Option<u64> {
+        bytes.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(CURSOR_BYTES);
+        bytes.extend(self.sink.to_le_bytes());
+        for position in &self.positions {
+            bytes.extend(position.sequence.to_le_bytes());
+            bytes.extend(position.copy.0.to_le_bytes());
+        }
+        bytes
+    }
+
+    /// Writes the reply to `SINK READ`: the next cursor, the time, the served and complete
+    /// partitions, the flushed ones, and the entries.
+    pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
+        if pages.iter().any(|page| page.is_rolled_back) {
+            return reply.error(&format!("SUSPENDED {SINK_ROLLED_BACK}"));
+        }
+        pages.iter().for_each(|page| self.advance(page));
+        reply.array(6);
+        reply.bulk(&self.encode());
+        reply.integer(now as i64);
+        reply.integer(pages.iter().map(|page| i64::from(page.served)).sum());
+        reply.integer(pages.iter().map(|page| i64::from(page.complete)).sum());
+        reply.array(pages.iter().map(|page| page.flushed.len()).sum());
+        pages
+            .iter()
+            .flat_map(|page| &page.flushed)
+            .for_each(|partition| reply.integer((*partition).into()));
+        reply.array(pages.iter().map(|page| page.count as usize).sum());
+        pages.iter().for_each(|page| reply.raw(&page.entries));
+    }
+
+    pub(super) fn advance(&mut self, page: &SinkPage) {
+        for &(partition, sequence, copy) in &page.positions {
+            self.positions[usize::from(partition)] = Position {
+                sequence,
+                copy: CopyCursor(copy),
+            };
+        }
+    }
+
+    pub(crate) fn position(&self, partition: PartitionId) -> Position {
+        self.positions[usize::from(partition.0)]
+    }
+}

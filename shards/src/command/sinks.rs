@@ -1,0 +1,218 @@
+//! The parts of a [sink](crate::change_index) that depend on commands: reading a value as a client
+//! would, and saving unread values before a flush or swap.
+
+use super::change_rules::replaces;
+use super::{Call, Command, Handler, find};
+use crate::change_index::{
+    SinkCursor, SinkKeys, SinkPage, SinkPageBuilder, partitions, partitions_from,
+};
+use crate::key::{Db, Key, PartitionId};
+use crate::shard::{PartitionKeys, Shard};
+use crate::storage::record::Deadline;
+use crate::value::Type;
+use store::FeatureLevel;
+use wire::{Args, Proto, Reply, Span};
+
+/// The most that one command may leave saved on a shard. It is logged as one atomic group.
+const SAVED_BYTES_MAX: usize = 16 << 20;
+
+const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, \
+    which this command would lose; let its connector catch up, or run SINK DROP\r\n";
+const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, \
+    and saving them needs feature level 6; let its connector catch up, or upgrade every node and \
+    run `corewheel cluster finalize-upgrade`\r\n";
+
+#[doc(hidden)]
+impl Shard {
+    /// Acknowledges `cursor`, and reads what follows it. `None` unless its sink is in force. The
+    /// page may be sent once everything that this shard has logged is committed.
+    pub fn read_sink(
+        &mut self,
+        db: Db,
+        cursor: &[u8],
+        is_served: &dyn Fn(PartitionId) -> bool,
+        now: u64,
+    ) -> Option<SinkPage> {
+        let definition = self.change_definitions().get(&db)?.clone();
+        let issuer = SinkCursor::issuer(cursor)?;
+        let sink = definition.sinks.iter().find(|sink| sink.id == issuer)?;
+        let cursor = SinkCursor::decode(cursor, sink)?;
+        let mut builder = SinkPageBuilder::default();
+        without_access(self, |shard| {
+            for id in partitions_from(now as usize).filter(|id| is_served(*id)) {
+                shard.with_index(db, id, now, |partition, keys| {
+                    partition.read_sink(keys, sink, cursor.position(id), &mut builder)
+                });
+            }
+        });
+        Some(builder.finish())
+    }
+
+    /// The error reply for a flush or swap before which [`Shard::save_backlogs`] would have to save
+    /// too much.
+    pub fn backlog_refusal(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        selected: Db,
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let (bytes_max, error) = if can_save_backlogs(self) {
+            (SAVED_BYTES_MAX, TOO_FAR_BEHIND)
+        } else {
+            (0, NEEDS_UPGRADE)
+        };
+        let mut saved_bytes = 0;
+        let mut added_bytes = 0;
+        for db in replaced_sources(self, command, args, selected) {
+            for id in partitions() {
+                self.with_index(db, id, now, |partition, keys| {
+                    saved_bytes += partition.saved_bytes();
+                    added_bytes += partition.unread_bytes(keys, bytes_max);
+                });
+                // A command that adds nothing is allowed, however much is saved.
+                if added_bytes > 0 && saved_bytes + added_bytes > bytes_max {
+                    return Some(error);
+                }
+            }
+        }
+        None
+    }
+
+    /// Call it before a flush or swap, once [`Shard::backlog_refusal`] has accepted that.
+    pub fn save_backlogs(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
+        if !can_save_backlogs(self) {
+            return;
+        }
+        for db in replaced_sources(self, command, args, selected) {
+            assert!(
+                !self.change_index().has_captured(),
+                "a flush cannot be rolled back, so no savepoint holds writes back"
+            );
+            without_access(self, |shard| {
+                for id in partitions() {
+                    shard.with_index(db, id, now, |partition, keys| partition.save_backlog(keys));
+                }
+            });
+        }
+    }
+
+    /// Makes sinks start over in the databases that a command has just flushed or swapped.
+    pub fn capture_databases(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
+        let dbs = self.change_definitions().keys().copied();
+        let replaced: Vec<Db> = dbs
+            .filter(|db| replaces(command, args, selected, *db))
+            .collect();
+        for db in replaced {
+            for id in partitions() {
+                self.with_index(db, id, now, |partition, _| partition.record_flush());
+            }
+        }
+    }
+}
+
+/// An older leader would ignore saved entries.
+fn can_save_backlogs(shard: &Shard) -> bool {
+    shard.feature_level() >= FeatureLevel::V6
+}
+
+/// The namespaces with sinks whose keys a command replaces.
+fn replaced_sources(shard: &Shard, command: &Command, args: Args<'_>, selected: Db) -> Vec<Db> {
+    shard
+        .change_definitions()
+        .iter()
+        .filter(|(db, definition)| {
+            !definition.sinks.is_empty() && replaces(command, args, selected, **db)
+        })
+        .map(|(db, _)| *db)
+        .collect()
+}
+
+/// Reads keys without affecting the statistics or the order of eviction.
+fn without_access(shard: &mut Shard, read: impl FnOnce(&mut Shard)) {
+    let counts = shard.pause_lookup_counts();
+    shard.set_no_touch(true);
+    read(shard);
+    shard.set_no_touch(false);
+    shard.resume_lookup_counts(counts);
+}
+
+impl SinkKeys for PartitionKeys<'_> {
+    /// Writes `[key]` for a deleted key, and otherwise
+    /// `[key, type, expiry time, is DUMP payload, value]`. If that time is the last field's, the
+    /// key's own follows.
+    fn write_entry(&mut self, key: Key<'_>, out: &mut Vec<u8>) {
+        let mut reply = Reply::new(out, Proto::Resp2);
+        let Some(record) = self.shard.live_raw_record(self.db, &key, self.now) else {
+            reply.array(1);
+            return reply.bulk(key.bytes);
+        };
+        let value_type = Type::of(record);
+        let ends_at = record.ends_at();
+        let deadline = record.deadline();
+        let ends_with_last_field = ends_at != deadline;
+        let read_command = read_command_for(value_type);
+        let unix_ms = |time: Option<Deadline>| time.map_or(0, |at| at.0 as i64);
+
+        reply.array(if ends_with_last_field { 6 } else { 5 });
+        reply.bulk(key.bytes);
+        reply.bulk(value_type.name().as_bytes());
+        reply.integer(unix_ms(ends_at));
+        reply.integer(read_command.is_none().into());
+        run_read(
+            self,
+            key,
+            read_command.unwrap_or(("DUMP", &[])),
+            reply.reborrow(),
+        );
+        if ends_with_last_field {
+            reply.integer(unix_ms(deadline));
+        }
+    }
+}
+
+/// A command's name, and the arguments after its key.
+type ReadCommand = (&'static str, &'static [&'static str]);
+
+/// The command whose reply holds all of a value, if there is one.
+fn read_command_for(value_type: Type) -> Option<ReadCommand> {
+    match value_type {
+        Type::String => Some(("GET", &[])),
+        Type::Hash => Some(("HGETALL", &[])),
+        Type::List => Some(("LRANGE", &["0", "-1"])),
+        Type::Set => Some(("SMEMBERS", &[])),
+        Type::SortedSet => Some(("ZRANGE", &["0", "-1", "WITHSCORES"])),
+        Type::Json => Some(("JSON.GET", &[])),
+        _ => None,
+    }
+}
+
+fn run_read(
+    keys: &mut PartitionKeys<'_>,
+    key: Key<'_>,
+    (name, options): ReadCommand,
+    reply: Reply<'_>,
+) {
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
+    let options = options.iter().map(|option| option.as_bytes());
+    for arg in [name.as_bytes(), key.bytes].into_iter().chain(options) {
+        spans.push(Span {
+            start: bytes.len() as u32,
+            len: arg.len() as u32,
+        });
+        bytes.extend_from_slice(arg);
+    }
+    let Some(Handler::Shard(handler)) = find(name.as_bytes()).map(|(_, command)| command.handler)
+    else {
+        unreachable!("{name} reads a key")
+    };
+    let mut call = Call {
+        args: Args::new(&bytes, &spans),
+        key,
+        db: keys.db,
+        now: keys.now,
+        reply,
+    };
+    handler(keys.shard, &mut call);
+}

@@ -1,0 +1,306 @@
+//! Edits a sorted set in either encoding.
+
+use crate::collection::pack::{Pack, Packer, SCORE_BYTES};
+use crate::collection::ranked::{Ranked, ScoredLookup};
+use crate::collection::sorted_set::{Point, SortedSet};
+use crate::collection::{Large, LargeId, View, WrongKind};
+use crate::key::{Db, Key};
+use crate::shard::collections::{Open, OpenLarge};
+use crate::shard::{Expiry, Kind, Shard};
+use crate::storage::heap::Heap;
+use crate::storage::record::Tag;
+use crate::wal::varint;
+use std::ops::Range;
+
+/// An open edit of a sorted set. It must be closed, which stores the changes.
+pub(crate) struct SortedSetEdit<'s, 'k> {
+    shard: &'s mut Shard,
+    db: Db,
+    key: Key<'k>,
+    now: u64,
+    form: Form,
+    changed: bool,
+}
+
+enum Form {
+    /// The value of its record.
+    Packed(Vec<u8>),
+    /// Already large before this edit.
+    Large(OpenLarge),
+    /// Outgrew the packed form during this edit. Boxed because it is rare.
+    Grown(Box<Ranked>),
+}
+
+impl<'s, 'k> SortedSetEdit<'s, 'k> {
+    /// Opens a sorted set for editing. The key need not exist.
+    ///
+    /// # Errors
+    /// If the key holds another type.
+    pub(crate) fn open(
+        shard: &'s mut Shard,
+        db: Db,
+        key: &Key<'k>,
+        now: u64,
+    ) -> Result<SortedSetEdit<'s, 'k>, WrongKind> {
+        let form = match shard.open(db, key, Kind::SortedSet, now)? {
+            Open::Packed(bytes) => {
+                Form::Packed(bytes.unwrap_or_else(|| Packer::default().finish()))
+            }
+            Open::Large(open) => Form::Large(open),
+        };
+        Ok(SortedSetEdit {
+            shard,
+            db,
+            key: *key,
+            now,
+            form,
+            changed: false,
+        })
+    }
+
+    /// The current contents.
+    pub(crate) fn view(&self) -> SortedSet<'_> {
+        match &self.form {
+            Form::Packed(bytes) => SortedSet::Packed(Pack::trusted(bytes)),
+            Form::Large(open) => SortedSet::of(self.shard.view_of_large(open.id)),
+            Form::Grown(ranked) => SortedSet::Large(ranked, &self.shard.heap),
+        }
+    }
+
+    /// Sets a member's score to the result of `decide`, which receives the current score, if any.
+    /// Returns the old and new scores. Nothing changes if they are equal or `decide` returns
+    /// `None`.
+    ///
+    /// # Errors
+    /// If `decide` fails.
+    pub(crate) fn update<E>(
+        &mut self,
+        member: &[u8],
+        decide: impl FnOnce(Option<f64>) -> Result<Option<f64>, E>,
+    ) -> Result<(Option<f64>, Option<f64>), E> {
+        let found = match self.view() {
+            SortedSet::Packed(_) => None,
+            SortedSet::Large(ranked, heap) => Some(ranked.seek(heap, member)),
+        };
+        let before = found.map_or_else(|| self.view().score(member), |found| found.score);
+        let after = decide(before)?;
+        if let Some(score) = after.filter(|score| before != Some(*score)) {
+            self.set(member, found, score);
+        }
+        Ok((before, after))
+    }
+
+    /// Inserts a member or updates its score. `found` is its lookup result if the set is large.
+    fn set(&mut self, member: &[u8], found: Option<ScoredLookup>, score: f64) {
+        debug_assert!(!score.is_nan());
+        self.changed = true;
+        if let Form::Packed(bytes) = &mut self.form {
+            cut_member(bytes, member);
+            let (count_max, bytes_max) = self.shard.pack_limits.sorted_set;
+            let pack = Pack::trusted(bytes);
+            if pack.len() < count_max && member.len() <= bytes_max {
+                return put_member(bytes, member, packed_score(score));
+            }
+            let ranked = Ranked::of(
+                pack.scored(),
+                &self.shard.config.key_seed,
+                &mut self.shard.heap,
+            );
+            self.form = Form::Grown(Box::new(ranked));
+        }
+        let (ranked, heap) = self.large();
+        match found {
+            Some(found) => ranked.set_at(heap, found, member, score),
+            None => ranked.set(heap, member, score),
+        }
+    }
+
+    /// Removes a member. Returns whether it existed.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        let removed = if let Form::Packed(bytes) = &mut self.form {
+            cut_member(bytes, member)
+        } else {
+            let (ranked, heap) = self.large();
+            ranked.remove(heap, member)
+        };
+        self.changed |= removed;
+        removed
+    }
+
+    /// Removes the members in a range of ranks, all of which must exist.
+    pub(crate) fn remove_places(&mut self, places: Range<usize>) {
+        self.changed |= !places.is_empty();
+        if let Form::Packed(bytes) = &mut self.form {
+            return cut_places(bytes, places);
+        }
+        if matches!(self.form, Form::Large(_)) && places.len() == self.view().len() {
+            // Closing then deletes the key, and the collection is freed incrementally.
+            self.form = Form::Packed(Packer::default().finish());
+            return;
+        }
+        let id = if let Form::Large(open) = &self.form {
+            Some(open.id)
+        } else {
+            None
+        };
+        let (ranked, heap) = self.large();
+        let was_queued = ranked.needs_purge();
+        ranked.remove_places(heap, places, id.is_some());
+        if ranked.needs_purge()
+            && !was_queued
+            && let Some(id) = id
+        {
+            self.shard.larges.purge_later(id);
+        }
+    }
+
+    /// Stores any changes, deleting the key if it is now empty.
+    pub(crate) fn close(self) {
+        if !self.changed {
+            return;
+        }
+        match self.form {
+            Form::Packed(bytes) => {
+                self.shard
+                    .close(self.db, &self.key, Kind::SortedSet, &bytes, self.now)
+            }
+            Form::Large(open) => self.shard.close_large(self.db, &self.key, open, self.now),
+            Form::Grown(ranked) => {
+                self.shard.close_as_large(
+                    self.db,
+                    &self.key,
+                    Kind::SortedSet,
+                    Large::SortedSet(*ranked),
+                    self.now,
+                );
+            }
+        }
+    }
+
+    /// The large form and its heap. The set must not be packed.
+    fn large(&mut self) -> (&mut Ranked, &mut Heap) {
+        match &mut self.form {
+            Form::Packed(_) => unreachable!("the caller checked that the set is large"),
+            Form::Grown(ranked) => (ranked, &mut self.shard.heap),
+            Form::Large(open) => match self.shard.large_mut(open.id) {
+                (Large::SortedSet(ranked), heap) => (ranked, heap),
+                _ => unreachable!("the record is tagged as a sorted set"),
+            },
+        }
+    }
+}
+
+impl Shard {
+    /// Replaces the key's value with a sorted set of these distinct, sorted members, or deletes the
+    /// key if there are none.
+    pub(crate) fn store_sorted_set(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        scored: &[(&[u8], f64)],
+        now: u64,
+    ) {
+        let (count_max, bytes_max) = self.pack_limits.sorted_set;
+        if scored.is_empty() {
+            self.delete(db, key, now);
+        } else if scored.len() <= count_max
+            && scored.iter().all(|(member, _)| member.len() <= bytes_max)
+        {
+            let mut packer = Packer::default();
+            scored
+                .iter()
+                .for_each(|(member, score)| packer.push_scored(member, packed_score(*score)));
+            self.put(
+                db,
+                key,
+                Kind::SortedSet,
+                &packer.finish(),
+                Expiry::Never,
+                now,
+            );
+        } else {
+            let ranked = Ranked::of(
+                scored.iter().copied(),
+                &self.config.key_seed,
+                &mut self.heap,
+            );
+            let id = self.larges.insert(Large::SortedSet(ranked));
+            self.put_tagged(
+                db,
+                key,
+                Tag::large(Kind::SortedSet),
+                &id.bytes(),
+                Expiry::Never,
+                now,
+            );
+        }
+    }
+
+    fn view_of_large(&self, id: LargeId) -> View<'_> {
+        let (large, heap) = self.large(id);
+        View::Large(large, heap)
+    }
+}
+
+/// Normalizes negative zero, as Redis does in small sorted sets only.
+fn packed_score(score: f64) -> f64 {
+    score + 0.0
+}
+
+/// The encoded size of a member and its score.
+fn packed_bytes(member: &[u8]) -> usize {
+    varint::len(member.len() as u64) + member.len() + SCORE_BYTES
+}
+
+/// Rewrites a pack's count prefix.
+fn recount(bytes: &mut Vec<u8>, count: usize) {
+    let before = Pack::trusted(bytes).len();
+    let mut head = Vec::new();
+    varint::put(count as u64, &mut head);
+    bytes.splice(..varint::len(before as u64), head);
+}
+
+/// Removes a member from a pack. Returns whether it existed.
+fn cut_member(bytes: &mut Vec<u8>, member: &[u8]) -> bool {
+    let found = SortedSet::Packed(Pack::trusted(bytes)).find(member);
+    if let Some((place, _)) = found {
+        cut_places(bytes, place..place + 1);
+    }
+    found.is_some()
+}
+
+fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
+    let pack = Pack::trusted(bytes);
+    let (count, start) = (pack.len(), offset_of(&pack, places.start));
+    let length: usize = pack
+        .scored()
+        .skip(places.start)
+        .take(places.len())
+        .map(|(member, _)| packed_bytes(member))
+        .sum();
+    bytes.drain(start..start + length);
+    recount(bytes, count - places.len());
+}
+
+/// Inserts a new member into a pack.
+fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
+    let pack = Pack::trusted(bytes);
+    let place = SortedSet::Packed(pack).place(&Point::At(score, member));
+    let (count, start) = (pack.len(), offset_of(&pack, place));
+    let mut element = Vec::with_capacity(packed_bytes(member));
+    varint::put(member.len() as u64, &mut element);
+    element.extend_from_slice(member);
+    element.extend_from_slice(&score.to_le_bytes());
+    bytes.splice(start..start, element);
+    recount(bytes, count + 1);
+}
+
+/// The byte offset of the member at a rank.
+fn offset_of(pack: &Pack<'_>, place: usize) -> usize {
+    varint::len(pack.len() as u64)
+        + pack
+            .scored()
+            .take(place)
+            .map(|(member, _)| packed_bytes(member))
+            .sum::<usize>()
+}

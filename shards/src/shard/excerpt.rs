@@ -1,0 +1,184 @@
+//! Excerpts: as much of a value as one cross-shard command needs.
+//!
+//! A command whose keys depend on each other runs on a scratch shard that holds their excerpts. An
+//! excerpt is never much larger than what the command reads on a single shard, so its complexity
+//! does not depend on where the keys are.
+
+use super::{Deadline, Expiry, Kind, Shard};
+use crate::collection::list::List;
+use crate::collection::pack::Packer;
+use crate::collection::{Large, LargeId, View};
+use crate::key::{Db, Key};
+use crate::storage::record::Record;
+
+/// What a command needs of an existing key.
+#[derive(Clone, Debug)]
+pub struct Excerpt {
+    content: Content,
+    expires_at: Option<Deadline>,
+    /// The memory of the whole key.
+    memory_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Content {
+    /// The whole record.
+    Record(Vec<u8>),
+    /// Some elements, packed.
+    Elements(Kind, Vec<u8>),
+    /// Nothing: the command overwrites the key, tests its existence or rejects its type.
+    Opaque,
+    /// A large collection that is read in its own shard; see [`Shard::guests_mut`].
+    InPlace(Kind),
+    /// The large source of `RENAME` or `COPY`; see [`Shard::carry_from`].
+    Deferred,
+}
+
+impl Excerpt {
+    pub(crate) fn new(
+        content: Content,
+        expires_at: Option<Deadline>,
+        memory_bytes: usize,
+    ) -> Excerpt {
+        Excerpt {
+            content,
+            expires_at,
+            memory_bytes,
+        }
+    }
+
+    /// Whether the command needs access to the key's shard.
+    pub fn needs_shard(&self) -> bool {
+        matches!(self.content, Content::InPlace(_) | Content::Deferred)
+    }
+
+    /// Whether the command moves or copies a placeholder, which [`Shard::carry_from`] must replace.
+    pub fn is_deferred(&self) -> bool {
+        matches!(self.content, Content::Deferred)
+    }
+
+    /// The bytes that were copied out of the shard.
+    pub fn size_bytes(&self) -> usize {
+        if let Content::Record(bytes) | Content::Elements(_, bytes) = &self.content {
+            bytes.len()
+        } else {
+            0
+        }
+    }
+}
+
+impl Shard {
+    /// Stores an excerpt in a scratch shard.
+    ///
+    /// # Panics
+    /// If the exporting shard was corrupt.
+    pub fn put_excerpt(&mut self, db: Db, key: &Key<'_>, excerpt: &Excerpt, now: u64) {
+        let (expiry, mut placeholder) = (
+            excerpt.expires_at.map_or(Expiry::Never, Expiry::At),
+            Packer::default(),
+        );
+        if let Some(headroom) = &mut self.headroom {
+            headroom.note_original(db, key.bytes, excerpt.memory_bytes);
+        }
+        match &excerpt.content {
+            Content::Record(record) => self
+                .import(db, key, record, now)
+                .expect("a shard exported it"),
+            Content::Elements(kind, packed) => self.put_packed(db, key, *kind, packed, expiry, now),
+            Content::InPlace(kind) => self.put(db, key, *kind, &placeholder.finish(), expiry, now),
+            Content::Opaque | Content::Deferred => {
+                // No multi-key command accepts a hash as its input.
+                placeholder.push_pair(b"", b"");
+                self.put(db, key, Kind::Hash, &placeholder.finish(), expiry, now);
+            }
+        }
+    }
+
+    /// The shards whose collections a scratch shard reads in place of its own placeholders.
+    pub fn guests_mut(&mut self) -> &mut Vec<Shard> {
+        &mut self.foreign_shards
+    }
+
+    /// The collection under `key`, whose record in this shard is `record`.
+    #[inline]
+    pub(super) fn view_or_foreign<'s>(
+        &'s self,
+        db: Db,
+        key: &Key<'_>,
+        record: Record<'s>,
+        now: u64,
+    ) -> View<'s> {
+        if !self.foreign_shards.is_empty()
+            && let Some(view) = self.foreign_view(db, key, record.kind(), now)
+        {
+            return view;
+        }
+        self.view_of(record, now)
+    }
+
+    #[cold]
+    fn foreign_view(&self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Option<View<'_>> {
+        self.foreign_shards
+            .iter()
+            .find_map(|foreign_shard| foreign_shard.peek_view(db, key, kind, now).ok()?)
+    }
+
+    /// Stores the value of `from` in `source` under `to`, with the expiry time of the record
+    /// `placeholder`. Returns the bytes copied.
+    ///
+    /// With `is_move`, the caller must delete `from` next. A list, a stream or a detached
+    /// collection then changes owner in O(1), unless a snapshot still has to write it.
+    ///
+    /// # Panics
+    /// If `from` does not exist.
+    pub fn carry_from(
+        &mut self,
+        source: &mut Shard,
+        [from, to]: [(Db, Key<'_>); 2],
+        placeholder: &[u8],
+        is_move: bool,
+        now: u64,
+    ) -> usize {
+        let expiry = Record::trusted(placeholder)
+            .deadline()
+            .map_or(Expiry::Never, Expiry::At);
+        if is_move {
+            source.before_change(from.0, &from.1);
+        }
+        let record = source
+            .live_record(from.0, &from.1, now)
+            .expect("the source exists");
+        let (tag, access, mut copied) = (record.tag(), record.access(), 0);
+        if is_move && tag.is_large() && source.larges.can_change_shard(LargeId::of(record)) {
+            let (id, mut value) = (LargeId::of(record), record.value().to_vec());
+            if let Some(members) = source.larges.members(id) {
+                members.transfer_accounting(&mut source.heap, &mut self.heap);
+            }
+            let large = std::mem::replace(source.larges.get_mut(id), Large::List(List::default()));
+            source.heap.note_directory(large.directory_bytes(), 0);
+            self.heap.note_directory(0, large.directory_bytes());
+            *value.last_chunk_mut().expect("the value ends with the ID") =
+                self.larges.insert(large).bytes();
+            self.put_tagged(to.0, &to.1, tag, &value, expiry, now);
+        } else if let Some(copy) = source.duplicate(from.0, &from.1, Some(&mut self.heap), now) {
+            copied = copy.copied_bytes();
+            self.put_duplicate(to.0, &to.1, copy, Some(expiry), now);
+        } else {
+            let record = source
+                .live_record(from.0, &from.1, now)
+                .expect("the source exists");
+            let packed = source.value_of(record, 0).flattened();
+            let value = packed.as_deref().unwrap_or(record.value());
+            self.put_packed_as(to.0, &to.1, tag.with_large(false), value, expiry, now);
+            copied = value.len();
+        }
+        self.set_access(to.0, &to.1, source.access.clock(now).coarse(access));
+        copied
+    }
+
+    /// Takes over the keyspace hits and misses of a scratch shard.
+    pub fn adopt_lookup_counts(&mut self, scratch: &mut Shard) {
+        self.counts.hits += std::mem::take(&mut scratch.counts.hits);
+        self.counts.misses += std::mem::take(&mut scratch.counts.misses);
+    }
+}

@@ -1,0 +1,686 @@
+//! An incremental, point-in-time scan of one partition, interleaved with commands.
+//!
+//! Each record is emitted once: when the scan reaches it, or just before a command modifies or
+//! deletes it. Keys emitted early are remembered until the partition is done, so that their new
+//! values are skipped. Extra memory is proportional to the changes during one partition's scan.
+//!
+//! Long records are emitted in slices, and large collections in parts by the same algorithm over
+//! their elements ([`crate::collection::snapshot_cursor`]). A collection modified before the scan
+//! reaches it starts its cursor then and is queued.
+//!
+//! A cold value is queued while it is read from the disk, and stays cold. An incremental scan emits
+//! its location instead, if it can.
+
+use super::Shard;
+use super::digest::DigestScan;
+use crate::cold::Reader;
+use crate::collection::pack::Packer;
+use crate::collection::snapshot_cursor::Budget;
+use crate::collection::stream::Part;
+use crate::collection::{LargeId, field_ttl};
+use crate::evict::AccessClock;
+use crate::key::{Db, Key, PartitionId};
+use crate::snapshot::incremental::put_location;
+use crate::snapshot::{
+    RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, Step, digest_of_part, place_of, put_record,
+};
+use crate::storage::heap::Handle;
+use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
+use crate::storage::table::Entry;
+use crate::value::RecordDigest;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The value of `Shard::scanned_from` while no scan is running. It is above every partition number.
+pub(super) const NOT_WALKING: u16 = u16::MAX;
+
+/// Entries per batch, so that their records are prefetched before the first is read.
+const ENTRIES_AHEAD: usize = 16;
+/// Cold values that are read at once.
+const COLD_AHEAD: usize = 96;
+
+/// The state of a scan in progress.
+pub(super) struct Walk {
+    partition: PartitionId,
+    /// Records that expire by this time are omitted.
+    clock_ms: u64,
+    /// The scan position: the first database and hash not yet visited.
+    db: u16,
+    hash: u32,
+    /// Keys ahead of the scan whose old record has been emitted, or that had none.
+    changed: BTreeMap<u16, BTreeSet<Box<[u8]>>>,
+    changed_bytes: usize,
+    /// Items emitted between steps.
+    out: Vec<u8>,
+    /// Long records that the scan has reached. The first may be partly emitted.
+    long: VecDeque<Long>,
+    /// Large collections that the scan has reached, or that were modified ahead of it. They are
+    /// emitted one at a time, after the long records.
+    collections: VecDeque<Collection>,
+    /// Keys that the scan has reached, and whose values are being read.
+    cold: VecDeque<(Db, Box<[u8]>)>,
+    /// The last step could not continue without one of those.
+    awaits_disk: bool,
+    count: u64,
+    digest: u64,
+    is_invalidated: bool,
+    is_incremental: bool,
+}
+
+/// A long record that is being emitted in slices.
+struct Long {
+    db: Db,
+    key: Box<[u8]>,
+    hash: u32,
+    /// The number of bytes emitted.
+    offset: usize,
+    digest: RecordDigest,
+}
+
+/// A large collection that is being emitted in parts, unaffected by later changes to it or its key.
+struct Collection {
+    db: Db,
+    id: LargeId,
+    /// The metadata of its record when its snapshot began.
+    tag: Tag,
+    access: u32,
+    deadline: Option<Deadline>,
+    key: Box<[u8]>,
+    /// Its original number of elements, and the number emitted. For a stream, `offset` counts
+    /// parts.
+    total: usize,
+    offset: usize,
+}
+
+impl Collection {
+    /// Appends some of its elements as a record. Returns their digest.
+    fn emit(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
+        let (len, packed) = (packer.len(), packer.finish());
+        let bytes = self.record_of(&if self.tag.is_timed() {
+            field_ttl::value_of(&packed)
+        } else {
+            packed
+        });
+        let (total, offset) = (self.total as u64, self.offset as u64);
+        SnapshotItem::Part {
+            db: self.db,
+            total,
+            offset,
+            bytes: &bytes,
+        }
+        .encode(out);
+        self.offset += len;
+        digest_of_part(Record::trusted(&bytes), &[offset])
+    }
+
+    /// Like [`Collection::emit`], for a part of a stream.
+    fn emit_stream(&mut self, part: &Part, out: &mut Vec<u8>) -> u64 {
+        let bytes = self.record_of(&part.packed);
+        SnapshotItem::StreamPart {
+            db: self.db,
+            rest: part.rest,
+            bytes: &bytes,
+        }
+        .encode(out);
+        self.offset += 1;
+        digest_of_part(Record::trusted(&bytes), &place_of(part.rest))
+    }
+
+    /// Wraps a part's value in a record.
+    fn record_of(&self, value: &[u8]) -> Vec<u8> {
+        let shape = Shape::new(self.key.len(), value.len(), self.deadline);
+        let mut bytes = vec![0; shape.bytes()];
+        record::write(
+            &mut bytes,
+            self.tag,
+            self.access,
+            self.deadline,
+            &self.key,
+            value,
+        );
+        bytes
+    }
+}
+
+impl Walk {
+    /// Whether it is emitting this key's record in slices, for which that must stay in memory.
+    pub(super) fn is_slicing(&self, db: Db, key: &[u8]) -> bool {
+        self.long
+            .iter()
+            .any(|long| long.db == db && *long.key == *key)
+    }
+
+    /// Emits a record, unless it has expired.
+    fn emit(&mut self, db: Db, record: Record<'_>, clock: AccessClock) {
+        if !record.is_over(self.clock_ms) {
+            self.count += 1;
+            self.digest ^= RecordDigest::of_record(record);
+            put_record(db, record.bytes(), &mut self.out);
+            let from = self.out.len() - record.bytes().len();
+            clock.export(&mut self.out[from..]);
+        }
+    }
+
+    fn has_changed(&self, db: u16, key: &[u8]) -> bool {
+        self.changed
+            .get(&db)
+            .is_some_and(|changed| changed.contains(key))
+    }
+
+    /// Emits the next slice of the first long record, up to `bytes_max`.
+    fn emit_slice(&mut self, record: Record<'_>, bytes_max: usize, clock: AccessClock) {
+        let Some(long) = self.long.front_mut() else {
+            return;
+        };
+        let bytes = record.bytes();
+        let piece = &bytes[long.offset..bytes.len().min(long.offset.saturating_add(bytes_max))];
+        let item = SnapshotItem::Slice {
+            db: long.db,
+            total: bytes.len() as u64,
+            offset: long.offset as u64,
+            bytes: piece,
+        };
+        item.encode(&mut self.out);
+        if long.offset == 0 {
+            let first = self.out.len() - piece.len();
+            clock.export(&mut self.out[first..]);
+        }
+        let value_at = bytes.len() - record.value().len();
+        let value_from = value_at.max(long.offset).min(long.offset + piece.len());
+        long.digest.value(&piece[value_from - long.offset..]);
+        long.offset += piece.len();
+        if long.offset == bytes.len() {
+            self.count += 1;
+            self.digest ^= long.digest.finish(record.deadline());
+            self.long.pop_front();
+        }
+    }
+}
+
+impl Shard {
+    /// Starts a point-in-time scan of one partition in all databases, aborting any previous scan.
+    /// Records that expire by `clock_ms`, the entry clock, are omitted. The shard may change freely
+    /// between steps. O(1).
+    pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
+        self.snapshot_abort();
+        self.snapshot = Some(Box::new(Walk {
+            partition,
+            clock_ms,
+            db: 0,
+            hash: 0,
+            changed: BTreeMap::new(),
+            changed_bytes: 0,
+            out: Vec::new(),
+            long: VecDeque::new(),
+            collections: VecDeque::new(),
+            cold: VecDeque::new(),
+            awaits_disk: false,
+            count: 0,
+            digest: 0,
+            is_invalidated: false,
+            is_incremental: false,
+        }));
+        self.update_scanned_from();
+    }
+
+    /// Appends whole items to `out`: first those emitted by commands since the last step, then up
+    /// to about `records` records or `bytes` bytes, and at least one if any remain. Returns
+    /// [`Step::Restart`] if no scan is in progress.
+    pub fn snapshot_step(&mut self, records: usize, bytes: usize, out: &mut Vec<u8>) -> Step {
+        let Some(mut walk) = self.snapshot.take() else {
+            return Step::Restart;
+        };
+        if walk.is_invalidated {
+            self.update_scanned_from();
+            return Step::Restart;
+        }
+        out.append(&mut walk.out);
+        // A step writes to the caller's buffer. Items emitted between steps wait in the scan's own.
+        std::mem::swap(&mut walk.out, out);
+        let from = walk.out.len();
+        let mut left = records.max(1);
+        walk.awaits_disk = false;
+        let is_done = loop {
+            if !walk.long.is_empty() {
+                self.step_long(&mut walk, SLICE_BYTES);
+            } else if !walk.collections.is_empty() {
+                let budget = Budget {
+                    len: left,
+                    bytes: bytes.saturating_sub(walk.out.len() - from),
+                };
+                left = left.saturating_sub(self.step_collection(&mut walk, budget).max(1));
+            } else if self.step_cold(&mut walk) {
+                left -= 1;
+            } else if walk.cold.len() >= COLD_AHEAD
+                || (!walk.cold.is_empty() && usize::from(walk.db) == self.dbs.len())
+            {
+                walk.awaits_disk = true;
+                break false;
+            } else {
+                let (seen, is_end) = self.step_entries(&mut walk, left.min(ENTRIES_AHEAD));
+                left = left.saturating_sub(seen.max(1));
+                if is_end
+                    && walk.long.is_empty()
+                    && walk.collections.is_empty()
+                    && walk.cold.is_empty()
+                {
+                    break true;
+                }
+            }
+            if left == 0 || walk.out.len() - from >= bytes {
+                break false;
+            }
+        };
+        std::mem::swap(&mut walk.out, out);
+        if is_done {
+            self.update_scanned_from();
+            return Step::Done {
+                count: walk.count,
+                digest: walk.digest,
+            };
+        }
+        self.snapshot = Some(walk);
+        Step::More
+    }
+
+    /// Makes the scan that has just begun refer to the cold values in linked segments instead of
+    /// reading them.
+    #[doc(hidden)]
+    pub fn snapshot_set_incremental(&mut self) {
+        self.snapshot
+            .iter_mut()
+            .for_each(|walk| walk.is_incremental = true);
+    }
+
+    /// Whether a scan may need this key's value before it changes.
+    pub(crate) fn scans_value(&self, db: Db, key: &Key<'_>) -> bool {
+        let is_linked = || {
+            self.locate(db, key).is_some_and(|(_, handle)| {
+                self.residency
+                    .placeholder(self.raw_record(handle))
+                    .is_some()
+            })
+        };
+        let is_incremental = self.digests.is_empty()
+            && self
+                .snapshot
+                .as_ref()
+                .is_some_and(|walk| walk.is_incremental);
+        self.is_scanned(key.partition()) && !(is_incremental && is_linked())
+    }
+
+    /// Whether the next step of the scan needs a read from the spill log to complete.
+    #[doc(hidden)]
+    pub fn snapshot_awaits_disk(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|walk| walk.awaits_disk)
+    }
+
+    /// Whether a snapshot or a digest is in progress.
+    #[inline]
+    pub(crate) fn has_scan(&self) -> bool {
+        self.scanned_from != NOT_WALKING
+    }
+
+    /// Ends the scan, finished or not.
+    pub fn snapshot_abort(&mut self) {
+        if let Some(walk) = self.snapshot.take() {
+            self.end_collections(walk.collections);
+        }
+        self.update_scanned_from();
+    }
+
+    /// Whether a change in this partition must first call [`Shard::before_write`]. One comparison
+    /// while nothing is scanned.
+    #[inline]
+    pub(super) fn is_scanned(&self, partition: PartitionId) -> bool {
+        partition.0 >= self.scanned_from && self.has_scan_of(partition)
+    }
+
+    #[cold]
+    fn has_scan_of(&self, partition: PartitionId) -> bool {
+        !self.digests.is_empty() || self.walked() == Some(partition)
+    }
+
+    /// The partition of the snapshot scan.
+    pub(super) fn walked(&self) -> Option<PartitionId> {
+        self.snapshot
+            .as_ref()
+            .filter(|walk| !walk.is_invalidated)
+            .map(|walk| walk.partition)
+    }
+
+    pub(super) fn update_scanned_from(&mut self) {
+        let partitions = self
+            .digests
+            .iter()
+            .filter_map(DigestScan::first_partition)
+            .chain(self.walked());
+        self.scanned_from = partitions
+            .min()
+            .map_or(NOT_WALKING, |partition| partition.0);
+    }
+
+    /// Extra memory held by the current scan, roughly the data that has changed since it began and
+    /// is not yet written out.
+    pub fn snapshot_bytes(&self) -> usize {
+        let Some(walk) = &self.snapshot else { return 0 };
+        let snapshot_saved_bytes = walk
+            .collections
+            .iter()
+            .map(|collection| self.larges.snapshot_saved_bytes(collection.id))
+            .sum::<usize>();
+        walk.changed_bytes + walk.out.capacity() + snapshot_saved_bytes
+    }
+
+    /// Call before a key in a scanned partition changes, so that its old value is emitted first.
+    /// `old` is its record, unless it has none or the value is lost.
+    #[cold]
+    pub(super) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
+        self.digest_before_change(db, key, old);
+        let Some(mut walk) = self
+            .snapshot
+            .take_if(|walk| walk.partition == key.partition() && !walk.is_invalidated)
+        else {
+            return;
+        };
+        let (hash, key) = (key.hash, key.bytes);
+        if (db.0, hash) < (walk.db, walk.hash) {
+            if let Some(index) = walk
+                .long
+                .iter()
+                .position(|long| long.db == db && *long.key == *key)
+            {
+                self.finish_long(&mut walk, index);
+            } else if let Some(index) = walk
+                .cold
+                .iter()
+                .position(|cold| cold.0 == db && *cold.1 == *key)
+            {
+                walk.cold.remove(index);
+                if let Some(old) = old {
+                    self.emit_whole(&mut walk, db, old);
+                }
+            }
+        } else if !walk.has_changed(db.0, key) {
+            if let Some(old) = old
+                && !self.begin_collection(&mut walk, db, old)
+            {
+                self.emit_whole(&mut walk, db, old);
+            }
+            walk.changed.entry(db.0).or_default().insert(key.into());
+            walk.changed_bytes += key.len() + size_of::<Box<[u8]>>();
+        }
+        self.snapshot = Some(walk);
+    }
+
+    /// Like [`Shard::before_write`], for a record that is about to be removed.
+    #[cold]
+    pub(super) fn before_removal(&mut self, db: Db, handle: Handle) {
+        let key = self.raw_record(handle).key().to_vec();
+        self.before_write(db, &self.key(&key), Some(handle));
+    }
+
+    /// Call before databases are flushed or swapped. This invalidates the scan, unless it has
+    /// finished all of them or all are empty in its partition.
+    pub(super) fn before_replacing_dbs(&mut self, dbs: &[Db]) {
+        self.indexing.note_databases(dbs);
+        if let Some(headroom) = &mut self.headroom {
+            headroom.invalidate();
+        }
+        self.digest_before_replacing(|_, db| dbs.contains(&db));
+        let Some(walk) = &mut self.snapshot else {
+            return;
+        };
+        let is_finished = |db: &Db| {
+            db.0 < walk.db
+                && walk.long.iter().all(|long| long.db != *db)
+                && walk.cold.iter().all(|cold| cold.0 != *db)
+        };
+        // An empty table may have had records when the scan began, but all have been emitted by
+        // now.
+        let is_empty = |db: &Db| {
+            self.dbs[usize::from(db.0)]
+                .table(walk.partition)
+                .is_none_or(|table| table.len() == 0)
+        };
+        if !dbs.iter().all(is_finished) && !dbs.iter().all(is_empty) {
+            walk.is_invalidated = true;
+            walk.changed = BTreeMap::new();
+            walk.changed_bytes = 0;
+            walk.out = Vec::new();
+            walk.long = VecDeque::new();
+            walk.cold = VecDeque::new();
+            let collections = std::mem::take(&mut walk.collections);
+            self.update_scanned_from();
+            self.end_collections(collections);
+        }
+    }
+
+    /// Ends the snapshots of these collections.
+    fn end_collections(&mut self, collections: VecDeque<Collection>) {
+        collections
+            .into_iter()
+            .for_each(|collection| self.larges.end_snapshot(&mut self.heap, collection.id));
+    }
+
+    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting
+    /// one if the record can be emitted at once.
+    fn begin_collection(&mut self, walk: &mut Walk, db: Db, handle: Handle) -> bool {
+        let record = Record::trusted(self.heap.bytes(handle));
+        if !record.tag().is_large() {
+            return false;
+        }
+        if record.is_over(walk.clock_ms) {
+            return true; // Expired, so nothing is emitted.
+        }
+        let id = LargeId::of(record);
+        let Some(total) = self.larges.begin_snapshot(id) else {
+            return false;
+        };
+        let (tag, access, deadline) = (
+            record.tag().with_large(false),
+            self.access.latest_clock().coarse(record.access()),
+            record.deadline(),
+        );
+        walk.collections.push_back(Collection {
+            db,
+            id,
+            tag,
+            access,
+            deadline,
+            key: record.key().into(),
+            total,
+            offset: 0,
+        });
+        true
+    }
+
+    /// Emits the next part of the first queued collection. Returns the number of elements emitted.
+    fn step_collection(&mut self, walk: &mut Walk, budget: Budget) -> usize {
+        let Some(collection) = walk.collections.front_mut() else {
+            return 0;
+        };
+        let was_first = collection.offset == 0;
+        let (len, digest, is_over) = if collection.tag.kind() == Kind::Stream {
+            let Some(part) = self
+                .larges
+                .emit_stream_part(&mut self.heap, collection.id, budget)
+            else {
+                return 0;
+            };
+            (
+                part.len,
+                collection.emit_stream(&part, &mut walk.out),
+                part.rest.is_over(),
+            )
+        } else {
+            let mut packer = Packer::default();
+            let is_over = self
+                .larges
+                .emit_next(&mut self.heap, collection.id, budget, &mut packer);
+            let len = packer.len();
+            (
+                len,
+                if len > 0 {
+                    collection.emit(packer, &mut walk.out)
+                } else {
+                    0
+                },
+                is_over,
+            )
+        };
+        walk.count += u64::from(was_first && collection.offset > 0);
+        walk.digest ^= digest;
+        if is_over {
+            // Each part of a stream carries its own count of what remains.
+            let is_complete =
+                collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
+            assert!(
+                is_complete,
+                "a snapshot emits exactly the original elements"
+            );
+            self.larges.end_snapshot(&mut self.heap, collection.id);
+            walk.collections.pop_front();
+        }
+        len
+    }
+
+    fn emit_whole(&self, walk: &mut Walk, db: Db, handle: Handle) {
+        let record = self.raw_record(handle);
+        if record.is_over(walk.clock_ms) || self.emit_location(walk, db, record) {
+            return;
+        }
+        let whole = if record.is_stub() {
+            self.resolve_or_omit(db, record)
+        } else {
+            Some(self.whole(record))
+        };
+        if let Some(whole) = whole {
+            walk.emit(db, Record::trusted(&whole), self.access.latest_clock());
+        }
+    }
+
+    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns
+    /// whether it did.
+    fn emit_location(&self, walk: &mut Walk, db: Db, record: Record<'_>) -> bool {
+        let Some((location, placeholder)) = walk
+            .is_incremental
+            .then(|| self.residency.placeholder(record))
+            .flatten()
+        else {
+            return false;
+        };
+        put_location(location, &mut walk.out);
+        walk.emit(
+            db,
+            Record::trusted(&placeholder.encode()),
+            self.access.latest_clock(),
+        );
+        true
+    }
+
+    /// Emits the first queued cold value if it has been read. Returns whether it did.
+    fn step_cold(&self, walk: &mut Walk) -> bool {
+        let Some(&(db, ref key)) = walk.cold.front() else {
+            return false;
+        };
+        let (_, handle) = self
+            .locate(db, &self.key(key))
+            .expect("the key is unchanged since the scan reached it");
+        let is_ready = self
+            .residency
+            .prefetch(self.raw_record(handle), Reader::Background);
+        if is_ready {
+            walk.cold.pop_front();
+            self.emit_whole(walk, db, handle);
+        }
+        is_ready
+    }
+
+    /// Emits the rest of a long record that is about to change.
+    fn finish_long(&self, walk: &mut Walk, index: usize) {
+        if index == 0 {
+            self.step_long(walk, usize::MAX);
+        } else if let Some(long) = walk.long.remove(index) {
+            let record = self
+                .record_of(walk.partition, &long)
+                .expect("the record is unchanged since the scan reached it");
+            walk.emit(long.db, record, self.access.latest_clock());
+        }
+    }
+
+    fn record_of(&self, partition: PartitionId, long: &Long) -> Option<Record<'_>> {
+        let table = self.dbs[usize::from(long.db.0)].table(partition)?;
+        let (_, handle) = table.find(long.hash, |handle| {
+            self.raw_record(handle).key() == &*long.key
+        })?;
+        Some(self.raw_record(handle))
+    }
+
+    /// Emits the next slice of the first long record.
+    fn step_long(&self, walk: &mut Walk, bytes_max: usize) {
+        let Some(long) = walk.long.front() else {
+            return;
+        };
+        let record = self
+            .record_of(walk.partition, long)
+            .expect("the record is unchanged since the scan reached it");
+        walk.emit_slice(record, bytes_max, self.access.latest_clock());
+    }
+
+    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the
+    /// end.
+    fn step_entries(&mut self, walk: &mut Walk, limit: usize) -> (usize, bool) {
+        let mut entries: Vec<(Db, Entry)> = Vec::with_capacity(2 * ENTRIES_AHEAD);
+        while entries.len() < limit {
+            let Some(keyspace) = self.dbs.get(usize::from(walk.db)) else {
+                break;
+            };
+            let db = Db(walk.db);
+            let next = keyspace.table(walk.partition).and_then(|table| {
+                table.visit_range(walk.hash, &mut |entry| {
+                    self.heap.prefetch(entry.handle);
+                    entries.push((db, entry));
+                })
+            });
+            match next {
+                Some(next) => walk.hash = next,
+                None => (walk.db, walk.hash) = (walk.db + 1, 0),
+            }
+        }
+        for (db, Entry { hash, handle }) in &entries {
+            let record = self.raw_record(*handle);
+            if walk.has_changed(db.0, record.key()) {
+                continue;
+            }
+            if record.is_over(walk.clock_ms) || self.begin_collection(walk, *db, *handle) {
+                continue;
+            }
+            let record = self.raw_record(*handle);
+            if record.is_stub() {
+                if !self.emit_location(walk, *db, record) {
+                    self.residency.prefetch(record, Reader::Background);
+                    walk.cold.push_back((*db, record.key().into()));
+                }
+                continue;
+            }
+            let whole = self.whole(record);
+            // Slices are read from the record, which does not hold a large value.
+            if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
+                walk.emit(*db, Record::trusted(&whole), self.access.latest_clock());
+            } else {
+                let digest = RecordDigest::new(record.key(), record.value().len());
+                walk.long.push_back(Long {
+                    db: *db,
+                    key: record.key().into(),
+                    hash: *hash,
+                    offset: 0,
+                    digest,
+                });
+            }
+        }
+        (entries.len(), usize::from(walk.db) == self.dbs.len())
+    }
+}
+
+#[cfg(test)]
+mod tests;
