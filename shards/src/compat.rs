@@ -3,6 +3,8 @@
 
 #![allow(missing_docs)]
 
+mod found;
+mod scan;
 mod shard;
 
 pub mod log {
@@ -63,6 +65,16 @@ pub mod wire {
 /// Re-exported by [`crate::command`].
 pub(crate) mod in_command {
     pub use crate::command::{blocking as patience, errors as texts, hash_expire as fields};
+}
+
+/// Re-exported by [`crate::command::scan`].
+pub(crate) mod in_scan {
+    pub use super::scan::{Filter, KindFilter};
+}
+
+/// Re-exported by [`crate::shard`].
+pub(crate) mod in_shard {
+    pub use super::found::Found;
 }
 
 /// Re-exported by [`crate::propagation`].

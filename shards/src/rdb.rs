@@ -245,9 +245,8 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
     match decode_packed(payload)? {
         (Type::String, text) => Ok(Decoded::String(text)),
         (Type::TimedHash, packed) => Ok(Decoded::TimedHash(packed.into_owned())),
-        (value_type, _) if value_type.tag().is_extension() => Err(RdbError::Format),
         (value_type, packed) => Ok(Decoded::Collection {
-            kind: value_type.tag().kind(),
+            kind: value_type.kind().ok_or(RdbError::Format)?,
             packed: packed.into_owned(),
         }),
     }

@@ -42,11 +42,16 @@ mod system;
 mod transfer;
 mod write;
 
+pub use crate::compat::in_shard::*;
 pub use crate::evict::Usage;
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 #[doc(hidden)]
+pub use crate::value::Type;
+#[doc(hidden)]
 pub use prefetch::SoughtIn;
-pub use read::{Found, Inspected};
+pub use read::Inspected;
+#[doc(hidden)]
+pub use read::KeyView;
 pub use scan::Cursor;
 #[doc(hidden)]
 pub use short::HashedKey;

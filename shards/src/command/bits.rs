@@ -26,7 +26,7 @@ pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (byte_index, mask) = (offset / 8, 0x80 >> (offset % 8));
     let is_on = |shard: &Shard| {
         shard
-            .peek(call.db, &call.key, call.now)
+            .peek_key(call.db, &call.key, call.now)
             .is_some_and(|found| found.value[byte_index] & mask != 0)
     };
     if byte_index < len && is_on(shard) == on {
@@ -44,10 +44,10 @@ pub fn getbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(offset) = bit_offset(call.args.get(2)) else {
         return call.reply.error(errors::BIT_OFFSET);
     };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     let byte = value.get(offset / 8).copied().unwrap_or(0);
@@ -96,10 +96,10 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         _ => return call.reply.error(errors::SYNTAX),
     };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     if start < 0 && end < 0 && start > end {
@@ -159,10 +159,10 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let Some(end) = end else { return };
     // A missing key reads as an infinite string of zeros.
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.integer(if wanted { -1 } else { 0 });
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     let bits = match unit {
@@ -241,9 +241,9 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut mask = Vec::new();
     for index in 3..call.args.len() {
         let key = call.key_at(shard, index);
-        let source = match shard.read(call.db, &key, call.now) {
+        let source = match shard.read_key(call.db, &key, call.now) {
             None => b"",
-            Some(found) => match call.string(&found) {
+            Some(found) => match call.string_of(&found) {
                 Some(value) => value,
                 None => return,
             },
@@ -356,7 +356,7 @@ pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     call.reply.array(steps.len());
     if end <= len
-        && let Some(found) = shard.peek(call.db, &call.key, call.now)
+        && let Some(found) = shard.peek_key(call.db, &call.key, call.now)
         && !steps.iter().any(|step| step.changes(found.value))
     {
         // A no-op write must not signal a key change.
@@ -389,9 +389,9 @@ pub fn bitfield_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn read_fields(shard: &mut Shard, call: &mut Call<'_, '_>, steps: &[Step]) {
-    let value = match shard.read(call.db, &call.key, call.now) {
+    let value = match shard.read_key(call.db, &call.key, call.now) {
         None => b"",
-        Some(found) => match call.string(&found) {
+        Some(found) => match call.string_of(&found) {
             Some(value) => value,
             None => return,
         },

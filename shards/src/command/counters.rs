@@ -36,10 +36,10 @@ pub fn decrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// A missing key starts at zero. An existing key keeps its TTL.
 fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
-    let current = match shard.peek(call.db, &call.key, call.now) {
+    let current = match shard.peek_key(call.db, &call.key, call.now) {
         None => 0,
         Some(found) => {
-            let Some(value) = call.string(&found) else {
+            let Some(value) = call.string_of(&found) else {
                 return;
             };
             match number::parse_i64(value) {
@@ -63,10 +63,10 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
 
 /// `INCRBYFLOAT key increment`
 pub fn incrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let current = match shard.peek(call.db, &call.key, call.now) {
+    let current = match shard.peek_key(call.db, &call.key, call.now) {
         None => Some(LongDouble::ZERO),
         Some(found) => {
-            let Some(value) = call.string(&found) else {
+            let Some(value) = call.string_of(&found) else {
                 return;
             };
             LongDouble::parse(value)

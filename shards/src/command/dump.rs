@@ -9,7 +9,7 @@ use crate::value::{ValueType, with_type};
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if shard.read(call.db, &call.key, call.now).is_none() {
+    if shard.read_key(call.db, &call.key, call.now).is_none() {
         return call.reply.null();
     }
     if !shard.is_portable(call.db, &call.key, call.now) {

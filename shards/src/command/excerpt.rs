@@ -37,14 +37,14 @@ impl Shard {
         } = *command.properties();
         let takes_any_type = matches!(transfer, Transfer::Copy | Transfer::Rename)
             || inputs == Inputs::FirstAndPatterns;
-        let content = match (transfer, found.kind) {
+        let content = match (transfer, found.kind()) {
             _ if !reads_value(command, args, key.bytes) => Content::Opaque,
             (Transfer::Copy | Transfer::Rename, _)
                 if found.is_large || self.value_bytes(db, key, now) > EAGER_COPY_BYTES_MAX =>
             {
                 Content::Deferred
             }
-            (Transfer::Member, Kind::Set) => {
+            (Transfer::Member, Some(Kind::Set)) => {
                 let (set, member) = (self.peek_set(db, key, now).ok()??, args.get(3));
                 // One filler stands for all other members, so that the excerpt becomes empty only
                 // if the set does.
@@ -58,20 +58,17 @@ impl Shard {
                 ];
                 elements(Kind::Set, members.into_iter().flatten())
             }
-            (_, Kind::List) if command.spread == Spread::Move => list_ends(self, db, key, now)?,
+            (_, Some(Kind::List)) if command.spread == Spread::Move => {
+                list_ends(self, db, key, now)?
+            }
             _ if transfer == Transfer::Member || command.spread == Spread::Move => Content::Opaque,
-            (_, Kind::String) if is_on_strings || takes_any_type => {
+            (_, Some(Kind::String)) if is_on_strings || takes_any_type => {
                 Content::Record(self.export(db, key, now)?)
             }
-            (_, Kind::Stream)
-                if !is_on_strings && self.live_record(db, key, now)?.tag().is_extension() =>
-            {
-                Content::Record(self.export(db, key, now)?)
-            }
-            (_, kind) if is_on_strings || matches!(kind, Kind::String | Kind::Stream) => {
-                Content::Opaque
-            }
-            (_, kind) if found.is_large => Content::InPlace(kind),
+            _ if is_on_strings => Content::Opaque,
+            (_, Some(Kind::String | Kind::Stream)) => Content::Opaque,
+            // An extension type cannot be read in place.
+            (_, Some(kind)) if found.is_large => Content::InPlace(kind),
             _ => Content::Record(self.export(db, key, now)?),
         };
         Some(Excerpt::new(

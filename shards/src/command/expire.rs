@@ -220,7 +220,7 @@ pub fn pexpiretime(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Replies with the converted expiry time, -2 if the key is missing, or -1 if it has no TTL.
 fn reply_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, convert: impl FnOnce(Deadline) -> u64) {
     call.reply
-        .integer(match shard.look(call.db, &call.key, call.now) {
+        .integer(match shard.read_metadata(call.db, &call.key, call.now) {
             None => -2,
             Some(found) => found
                 .deadline

@@ -43,8 +43,8 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<TimedEd
 /// other arguments.
 fn is_hash(shard: &Shard, call: &mut Call<'_, '_>) -> bool {
     let is_hash = shard
-        .peek(call.db, &call.key, call.now)
-        .is_none_or(|found| found.kind == crate::shard::Kind::Hash);
+        .peek_key(call.db, &call.key, call.now)
+        .is_none_or(|found| found.is(crate::shard::Kind::Hash));
     if !is_hash {
         call.reply.error(errors::WRONG_TYPE);
     }

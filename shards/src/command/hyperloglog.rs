@@ -26,10 +26,10 @@ impl Call<'_, '_> {
 pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (args, sparse_bytes_max) = (call.args, shard.pack_limits().hyperloglog);
     let updates = || args.iter_from(2).map(Update::of);
-    let mut value = match shard.peek(call.db, &call.key, call.now) {
+    let mut value = match shard.peek_key(call.db, &call.key, call.now) {
         None => sketches::empty(),
         Some(found) => {
-            let Some(value) = call.string(&found) else {
+            let Some(value) = call.string_of(&found) else {
                 return;
             };
             let Some(sketch) = call.sketch(value) else {
@@ -69,10 +69,10 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut registers = Registers::default();
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
-        let Some(found) = shard.read(call.db, &key, call.now) else {
+        let Some(found) = shard.read_key(call.db, &key, call.now) else {
             continue;
         };
-        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+        let Some(sketch) = call.string_of(&found).and_then(|value| call.sketch(value)) else {
             return;
         };
         registers.merge(&sketch);
@@ -83,10 +83,10 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Caches the cardinality in the value. This counts as a write, so that all copies of the value
 /// stay byte-identical.
 fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     let Some(sketch) = call.sketch(value) else {
@@ -112,17 +112,17 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut any_dense = false;
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
-        let Some(found) = shard.read(call.db, &key, call.now) else {
+        let Some(found) = shard.read_key(call.db, &key, call.now) else {
             continue;
         };
-        let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+        let Some(sketch) = call.string_of(&found).and_then(|value| call.sketch(value)) else {
             return;
         };
         registers.merge(&sketch);
         any_dense |= sketch.is_dense();
     }
     let mut value = shard
-        .peek(call.db, &call.key, call.now)
+        .peek_key(call.db, &call.key, call.now)
         .map_or_else(sketches::empty, |found| found.value.to_vec());
     if any_dense {
         sketches::make_dense(&mut value);
@@ -145,10 +145,10 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `PFDEBUG (GETREG | DECODE | ENCODING | TODENSE) key`: for testing the sparse and dense
 /// encodings.
 pub fn pfdebug(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else {
+    let Some(found) = shard.peek_key(call.db, &call.key, call.now) else {
         return call.reply.error("ERR The specified key does not exist");
     };
-    let Some(sketch) = call.string(&found).and_then(|value| call.sketch(value)) else {
+    let Some(sketch) = call.string_of(&found).and_then(|value| call.sketch(value)) else {
         return;
     };
     if !["GETREG", "DECODE", "ENCODING", "TODENSE"]

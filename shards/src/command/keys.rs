@@ -28,14 +28,14 @@ pub(super) fn del_with<'k>(
 /// `EXISTS key [key ...]`: a key named twice counts twice.
 pub fn exists(shard: &mut Shard, call: &mut Call<'_, '_>) {
     count_keys(shard, call, |shard, db, key, now| {
-        shard.look(db, key, now).is_some()
+        shard.read_metadata(db, key, now).is_some()
     });
 }
 
 /// `TOUCH key [key ...]`
 pub fn touch(shard: &mut Shard, call: &mut Call<'_, '_>) {
     count_keys(shard, call, |shard, db, key, now| {
-        shard.look(db, key, now).is_some() && shard.touch(db, key, now)
+        shard.read_metadata(db, key, now).is_some() && shard.touch(db, key, now)
     });
 }
 
@@ -54,16 +54,8 @@ fn count_keys(
 
 /// `TYPE key`
 pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let name = match shard
-        .look(call.db, &call.key, call.now)
-        .map(|found| found.kind)
-    {
-        // Extension types are reported as this kind too.
-        Some(Kind::Stream) => shard
-            .type_name(call.db, &call.key, call.now)
-            .unwrap_or("none"),
-        kind => kind.map_or("none", Kind::name),
-    };
+    let found = shard.read_metadata(call.db, &call.key, call.now);
+    let name = found.map_or("none", |found| found.value_type().name());
     call.reply.status(name);
 }
 
@@ -150,7 +142,7 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.db == target_db && source.bytes == target.bytes {
         return call.reply.error(errors::SAME_OBJECT);
     }
-    let absent = shard.look(call.db, &source, call.now).is_none();
+    let absent = shard.read_metadata(call.db, &source, call.now).is_none();
     if absent || (!replace && shard.peek_metadata(target_db, &target, call.now).is_some()) {
         return call.reply.integer(0);
     }

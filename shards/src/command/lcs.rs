@@ -17,12 +17,12 @@ pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
     // needed together.
     let keys = [1, 2].map(|index| call.key_at(shard, index));
     for key in &keys {
-        shard.read(call.db, key, call.now);
+        shard.read_key(call.db, key, call.now);
     }
     for (key, value) in keys.iter().zip(&mut values) {
-        match shard.peek(call.db, key, call.now) {
+        match shard.peek_key(call.db, key, call.now) {
             None => {}
-            Some(found) if found.kind == Kind::String => *value = found.value,
+            Some(found) if found.is(Kind::String) => *value = found.value,
             Some(_) => {
                 return call
                     .reply

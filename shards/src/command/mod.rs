@@ -61,7 +61,7 @@ pub use table::{
 
 use crate::key::{Db, Key};
 use crate::number;
-use crate::shard::{Found, HashedKey, Kind, Shard};
+use crate::shard::{HashedKey, KeyView, Kind, Shard};
 use wire::{Args, Reply};
 
 /// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits
@@ -237,8 +237,8 @@ impl<'a> Call<'a, '_> {
 
     /// The value of a string record. Replies with an error and returns `None` for any other type.
     #[inline]
-    pub fn string<'s>(&mut self, found: &Found<'s>) -> Option<&'s [u8]> {
-        if found.kind == Kind::String {
+    pub(crate) fn string_of<'s>(&mut self, found: &KeyView<'s>) -> Option<&'s [u8]> {
+        if found.is(Kind::String) {
             Some(found.value)
         } else {
             self.reply.error(errors::WRONG_TYPE);

@@ -3,6 +3,8 @@
 //! Cursors are opaque to clients. Those in this module are local to a shard. The engine scans the
 //! shards in order and encodes the shard number in the cursor it returns.
 
+pub use crate::compat::in_scan::*;
+
 use super::sets::IntMembers;
 use super::{Call, errors};
 use crate::collection::WrongKind;
@@ -10,6 +12,7 @@ use crate::collection::elements::Elements;
 use crate::glob;
 use crate::key::Db;
 use crate::shard::{Cursor, Kind, Shard};
+use crate::storage::record::Record;
 use crate::value::Type;
 use wire::slot::Slot;
 use wire::{Proto, Reply};
@@ -20,76 +23,65 @@ pub const STEP_KEYS_MAX: usize = 100_000;
 
 /// The options of a scan.
 #[derive(Clone, Copy, Debug)]
-pub struct Filter<'a> {
+pub(crate) struct ScanOptions<'a> {
     /// `MATCH`; `None` for every key.
-    pub pattern: Option<&'a [u8]>,
+    pub(crate) pattern: Option<&'a [u8]>,
     /// `TYPE`.
-    pub kind: KindFilter,
+    pub(crate) types: TypeFilter,
     /// `COUNT`: the number of keys that one call visits, whether or not they match.
-    pub count: usize,
+    pub(crate) count: usize,
     /// Whether hash fields are returned with their values. Cleared by `NOVALUES`.
-    pub with_values: bool,
+    pub(crate) with_values: bool,
+}
+
+/// The `TYPE` option.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TypeFilter {
+    Any,
+    /// The types with this one's name.
+    Only(Type),
+    /// An unknown name, which matches nothing.
+    Unknown,
 }
 
 /// The target of a scan, which determines the valid options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scanned {
+pub(crate) enum Scanned {
     Keys,
     Hash,
     Others,
 }
 
-/// The `TYPE` filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KindFilter {
-    /// All types.
-    Any,
-    /// One type.
-    Only(Kind),
-    /// An unknown type name, which matches nothing.
-    Unknown,
-}
-
-impl<'a> Filter<'a> {
+impl<'a> ScanOptions<'a> {
     /// The default options of `SCAN`.
-    pub const ALL: Filter<'static> = Filter {
+    pub(crate) const DEFAULT: ScanOptions<'static> = ScanOptions {
         pattern: None,
-        kind: KindFilter::Any,
+        types: TypeFilter::Any,
         count: 10,
         with_values: true,
     };
 
-    /// Parses the options of `SCAN`, starting at argument `index`. Replies with an error and
-    /// returns `None` if one is invalid.
-    pub fn parse(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
-        Filter::parse_of(call, index, Scanned::Keys).map(|(filter, _)| filter)
-    }
-
-    /// Like [`Filter::parse`], for the elements of a collection. Rejects `TYPE`.
-    pub(crate) fn parse_for_elements(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
-        Filter::parse_of(call, index, Scanned::Others).map(|(filter, _)| filter)
-    }
-
-    /// Also returns the argument of `TYPE`, because [`KindFilter`] cannot name an extension type.
-    fn parse_of(
+    /// Parses the options that start at argument `index`. Replies with an error and returns `None`
+    /// if one is invalid.
+    pub(crate) fn parse(
         call: &mut Call<'a, '_>,
         mut index: usize,
         scanned: Scanned,
-    ) -> Option<(Filter<'a>, Option<&'a [u8]>)> {
-        let (mut filter, mut type_name) = (Filter::ALL, None);
+    ) -> Option<ScanOptions<'a>> {
+        let mut options = ScanOptions::DEFAULT;
         while index < call.args.len() {
             let has_value = index + 1 < call.args.len();
             if has_value && call.arg_is(index, "MATCH") {
-                filter.pattern = pattern(call.args.get(index + 1));
+                options.pattern = pattern(call.args.get(index + 1));
             } else if has_value && scanned == Scanned::Keys && call.arg_is(index, "TYPE") {
-                filter.kind = KindFilter::named(type_name.insert(call.args.get(index + 1)));
+                options.types = TypeFilter::named(call.args.get(index + 1));
             } else if has_value && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
                 if count < 1 {
                     call.reply.error(errors::SYNTAX);
                     return None;
                 }
-                filter.count = usize::try_from(count)
+                options.count = usize::try_from(count)
                     .unwrap_or(usize::MAX)
                     .min(STEP_KEYS_MAX);
             } else if call.arg_is(index, "NOVALUES") {
@@ -98,7 +90,7 @@ impl<'a> Filter<'a> {
                         .error("ERR NOVALUES option can only be used in HSCAN");
                     return None;
                 }
-                filter.with_values = false;
+                options.with_values = false;
                 index -= 1; // This option takes no value.
             } else {
                 call.reply.error(errors::SYNTAX);
@@ -106,7 +98,7 @@ impl<'a> Filter<'a> {
             }
             index += 2;
         }
-        Some((filter, type_name))
+        Some(options)
     }
 
     /// Whether `element` matches the pattern.
@@ -121,14 +113,21 @@ fn pattern(text: &[u8]) -> Option<&[u8]> {
     (text != b"*").then_some(text)
 }
 
-impl KindFilter {
-    fn named(name: &[u8]) -> KindFilter {
-        match Kind::ALL
-            .into_iter()
-            .find(|kind| kind.name().as_bytes().eq_ignore_ascii_case(name))
-        {
-            Some(kind) => KindFilter::Only(kind),
-            None => KindFilter::Unknown,
+impl TypeFilter {
+    fn named(name: &[u8]) -> TypeFilter {
+        let mut types = Type::ALL.iter().copied();
+        match types.find(|value_type| value_type.name().as_bytes().eq_ignore_ascii_case(name)) {
+            Some(value_type) => TypeFilter::Only(value_type),
+            None => TypeFilter::Unknown,
+        }
+    }
+
+    fn matches(self, record: Record<'_>) -> bool {
+        match self {
+            TypeFilter::Any => true,
+            // Hashes with and without field TTLs are two types with one name.
+            TypeFilter::Only(wanted) => Type::of(record).name() == wanted.name(),
+            TypeFilter::Unknown => false,
         }
     }
 }
@@ -148,7 +147,7 @@ fn scan_step(
     shard: &Shard,
     db: Db,
     cursor: Cursor,
-    (filter, type_name): (&Filter<'_>, Option<&[u8]>),
+    options: &ScanOptions<'_>,
     now: u64,
     out: &mut Vec<u8>,
     expired: &mut dyn FnMut(&[u8]),
@@ -156,18 +155,12 @@ fn scan_step(
     // Bulk strings are the same in RESP2 and RESP3.
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
-    let next = shard.scan_with_expired(db, cursor, filter.count, &mut |record| {
-        let has_type = |name: &[u8]| {
-            Type::of(record)
-                .name()
-                .as_bytes()
-                .eq_ignore_ascii_case(name)
-        };
+    let next = shard.scan_with_expired(db, cursor, options.count, &mut |record| {
         if record.is_over(now) {
-            if filter.matches_pattern(record.key()) {
+            if options.matches_pattern(record.key()) {
                 expired(record.key());
             }
-        } else if type_name.is_none_or(has_type) && filter.matches_pattern(record.key()) {
+        } else if options.types.matches(record) && options.matches_pattern(record.key()) {
             bulks.bulk(record.key());
             keys += 1;
         }
@@ -190,7 +183,7 @@ pub fn slot_keys(
     let mut keys = 0;
     let mut cursor = Cursor::default();
     loop {
-        cursor = shard.scan(db, cursor, STEP_KEYS_MAX, now, &mut |found| {
+        cursor = shard.scan_keys(db, cursor, STEP_KEYS_MAX, now, &mut |found| {
             if Slot::of(found.key) == slot {
                 if keys < keys_max {
                     bulks.bulk(found.key);
@@ -260,16 +253,16 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
     } else {
         Scanned::Others
     };
-    let Some((filter, _)) = Filter::parse_of(call, 3, scanned) else {
+    let Some(options) = ScanOptions::parse(call, 3, scanned) else {
         return;
     };
-    let with_values = kind == Kind::Hash && filter.with_values;
+    let with_values = kind == Kind::Hash && options.with_values;
     let (mut bytes, mut count) = (Vec::new(), 0);
     // A small set of integers that is scanned in one call is returned in sorted order.
     let mut numbers = (kind == Kind::Set && cursor == Cursor::default()).then(IntMembers::default);
     let mut bulks = Reply::new(&mut bytes, Proto::Resp2);
-    let next = Elements::of(view, kind).scan(cursor.0, filter.count, &mut |member, value| {
-        let is_match = filter.matches_pattern(member);
+    let next = Elements::of(view, kind).scan(cursor.0, options.count, &mut |member, value| {
+        let is_match = options.matches_pattern(member);
         if let Some(numbers) = &mut numbers {
             if is_match {
                 numbers.push(member)
@@ -307,7 +300,7 @@ pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(cursor) = cursor_at(call, 1) else {
         return;
     };
-    let Some((filter, type_name)) = Filter::parse_of(call, 2, Scanned::Keys) else {
+    let Some(options) = ScanOptions::parse(call, 2, Scanned::Keys) else {
         return;
     };
     let (mut bulks, mut expired) = (Vec::new(), Vec::new());
@@ -315,7 +308,7 @@ pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
         shard,
         call.db,
         cursor,
-        (&filter, type_name),
+        &options,
         call.now,
         &mut bulks,
         &mut |key| expired.push(key.to_vec()),
@@ -342,10 +335,10 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         return;
     }
-    let filter = Filter {
+    let options = ScanOptions {
         pattern: self::pattern(pattern),
         count: usize::MAX,
-        ..Filter::ALL
+        ..ScanOptions::DEFAULT
     };
     let mut bulks = Vec::new();
     let (mut cursor, mut found) = (Cursor::default(), 0);
@@ -354,7 +347,7 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
             shard,
             call.db,
             cursor,
-            (&filter, None),
+            &options,
             call.now,
             &mut bulks,
             &mut |_| {},

@@ -47,8 +47,8 @@ pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<V
         return Vec::new();
     }
     let kind = shard
-        .peek(db, &source, now)
-        .map(|found| found.kind)
+        .peek_key(db, &source, now)
+        .and_then(|found| found.kind())
         .filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
     let Some(kind) = kind else { return Vec::new() };
     let mut elements = ElementBuffer::default();
@@ -209,8 +209,8 @@ impl<'a> Pattern<'a> {
             ),
             None => visit(
                 shard
-                    .read(db, &key, now)
-                    .filter(|found| found.kind == Kind::String)
+                    .read_key(db, &key, now)
+                    .filter(|found| found.is(Kind::String))
                     .map(|found| found.value),
             ),
         }
@@ -250,10 +250,13 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
         return;
     };
     let (db, now) = (call.db, call.now);
-    let kind = shard.read(db, &call.key, now).map(|found| found.kind);
-    if !matches!(kind, None | Some(Kind::List | Kind::Set | Kind::SortedSet)) {
-        return call.reply.error(errors::WRONG_TYPE);
-    }
+    let kind = match shard.read_key(db, &call.key, now) {
+        None => None,
+        Some(found) => match found.kind() {
+            kind @ Some(Kind::List | Kind::Set | Kind::SortedSet) => kind,
+            _ => return call.reply.error(errors::WRONG_TYPE),
+        },
+    };
     if options.unsorted && kind == Some(Kind::Set) {
         // Sets are unordered, but results that are stored or returned to a script must be the same
         // on every replica. Without `STORE`, Redis also ignores `DESC`.

@@ -104,17 +104,17 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     if let Condition::Holds(comparison) = options.condition
         && shard
-            .peek(call.db, &call.key, call.now)
-            .is_some_and(|found| found.kind == Kind::String)
+            .peek_key(call.db, &call.key, call.now)
+            .is_some_and(|found| found.is(Kind::String))
         && !comparison.is_valid(call)
     {
         return;
     }
     if options.get {
         // With `GET`, the reply is the old value, whether or not the new one is stored.
-        match shard.read(call.db, &call.key, call.now) {
+        match shard.read_key(call.db, &call.key, call.now) {
             None => call.reply.null(),
-            Some(found) => match call.string(&found) {
+            Some(found) => match call.string_of(&found) {
                 Some(value) => call.reply.bulk(value),
                 None => return,
             },
@@ -124,10 +124,10 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Condition::Always => true,
         Condition::Absent => shard.locate_live(call.db, &call.key, call.now).is_none(),
         Condition::Present => shard.locate_live(call.db, &call.key, call.now).is_some(),
-        Condition::Holds(comparison) => match shard.peek(call.db, &call.key, call.now) {
+        Condition::Holds(comparison) => match shard.peek_key(call.db, &call.key, call.now) {
             None => !comparison.wants_equal,
             Some(found) => {
-                let Some(value) = call.string(&found) else {
+                let Some(value) = call.string_of(&found) else {
                     return;
                 };
                 comparison.holds(value)
@@ -363,9 +363,9 @@ pub fn getdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Replies like `GET`. Returns `false` after an error reply, in which case the caller must not
 /// change anything.
 fn reply_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
-    match shard.read(call.db, &call.key, call.now) {
+    match shard.read_key(call.db, &call.key, call.now) {
         None => call.reply.null(),
-        Some(found) => match call.string(&found) {
+        Some(found) => match call.string_of(&found) {
             Some(value) => call.reply.bulk(value),
             None => return false,
         },
@@ -378,10 +378,10 @@ pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = SetOptions::parse(call, 2, Grammar::Getex) else {
         return call.reply.error(errors::SYNTAX);
     };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.null();
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     let Some(expiry) = options.lifetime.resolve(call, "getex") else {
@@ -405,10 +405,10 @@ pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `DELIFEQ key value`: Valkey's compare-and-delete, used to release a lock safely.
 pub fn delifeq(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else {
+    let Some(found) = shard.peek_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     let equal = value == call.args.get(2);
@@ -420,10 +420,10 @@ pub fn delifeq(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `DIGEST key`
 pub fn digest(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.null();
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     call.reply.bulk(&digest_of(value));
@@ -451,10 +451,10 @@ pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 .error("ERR wrong number of arguments for 'delex' command");
         }
     };
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else {
+    let Some(found) = shard.peek_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    if found.kind != Kind::String {
+    if !found.is(Kind::String) {
         return call
             .reply
             .error("ERR Key should be of string type if conditions are specified");
@@ -471,10 +471,10 @@ pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `STRLEN key`
 pub fn strlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     call.reply.integer(value.len() as i64);
@@ -488,10 +488,10 @@ pub fn getrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(end) = call.integer_at(3) else {
         return;
     };
-    let Some(found) = shard.read(call.db, &call.key, call.now) else {
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
         return call.reply.bulk(b"");
     };
-    let Some(value) = call.string(&found) else {
+    let Some(value) = call.string_of(&found) else {
         return;
     };
     // A reversed range of two negative indexes is empty, even if clamping would make them equal.
@@ -556,9 +556,9 @@ pub fn append(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// The length of the string at the call's key, or zero if it is missing. Replies with an error and
 /// returns `None` for another type.
 pub(super) fn string_len(shard: &Shard, call: &mut Call<'_, '_>) -> Option<usize> {
-    match shard.peek(call.db, &call.key, call.now) {
+    match shard.peek_key(call.db, &call.key, call.now) {
         None => Some(0),
-        Some(found) => call.string(&found).map(<[u8]>::len),
+        Some(found) => call.string_of(&found).map(<[u8]>::len),
     }
 }
 
@@ -596,8 +596,8 @@ pub(super) fn mget_with<'k>(
 
 #[inline(never)]
 fn reply_string_or_null(shard: &mut Shard, call: &mut Call<'_, '_>, key: Key<'_>) {
-    match shard.read(call.db, &key, call.now) {
-        Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),
+    match shard.read_key(call.db, &key, call.now) {
+        Some(found) if found.is(Kind::String) => call.reply.bulk(found.value),
         _ => call.reply.null(),
     }
 }

@@ -292,10 +292,8 @@ type Visit = fn(&[u8], &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()>;
 /// The value type and encoding of an RDB type byte. `None` unless it is a supported collection.
 pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
     Type::ALL.iter().find_map(|value_type| {
-        with_type!(
-            value_type,
-            T => T::rdb_form(number, family).map(|form| (T::TAG.kind(), form))
-        )
+        let form = with_type!(value_type, T => T::rdb_form(number, family))?;
+        Some((value_type.kind()?, form))
     })
 }
 

@@ -62,10 +62,10 @@ impl Shard {
             return Ok(None);
         };
         let record = self.record(handle);
-        if record.kind() != kind {
+        if !record.is(kind) {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_or_foreign(db, key, record, now)))
+        Ok(Some(self.view_or_foreign(db, key, record, kind, now)))
     }
 
     /// Like [`Shard::view`], without side effects.
@@ -79,10 +79,10 @@ impl Shard {
         let Some(record) = self.live_record(db, key, now) else {
             return Ok(None);
         };
-        if record.kind() != kind {
+        if !record.is(kind) {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_or_foreign(db, key, record, now)))
+        Ok(Some(self.view_or_foreign(db, key, record, kind, now)))
     }
 
     /// The collection that a record of this shard holds or refers to.
@@ -120,7 +120,7 @@ impl Shard {
             return Ok(Open::Packed(None));
         };
         let record = self.record(handle);
-        if record.kind() != kind {
+        if !record.is(kind) {
             return Err(WrongKind);
         }
         if !record.tag().is_large() {

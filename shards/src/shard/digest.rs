@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Found, Shard};
+use super::{KeyView, Shard};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::libraries::LIBRARIES;
 use crate::snapshot::digest::Digest;
@@ -25,6 +25,9 @@ const CHANGED_BYTES_MAX: usize = 64 << 20;
 
 /// A cold value counts as this many records, because it is read with a blocking call.
 const COLD_RECORD_COST: usize = 128;
+
+/// What the formula adds for every extension type. The value's own digest covers its type.
+const EXTENSION_TYPE_CODE: u64 = 5;
 
 /// A digest in progress.
 pub(super) struct DigestScan {
@@ -44,11 +47,14 @@ struct TableScan {
 }
 
 fn add_record(digest: &mut Digest, shard: &Shard, db: Db, handle: Handle, cutoff_ms: u64) {
-    let record = Found::of_raw(shard.raw_record(handle));
+    let record = KeyView::of_raw(shard.raw_record(handle));
     if !record.is_over(cutoff_ms)
         && let Some(value) = shard.digest_of_raw(db, shard.raw_record(handle), b"", cutoff_ms)
     {
-        let value = value.wrapping_add(record.kind as u64);
+        let type_code = record
+            .kind()
+            .map_or(EXTENSION_TYPE_CODE, |kind| kind as u64);
+        let value = value.wrapping_add(type_code);
         digest.add(db, record.key, &value.to_le_bytes());
         digest.keys += 1;
     }

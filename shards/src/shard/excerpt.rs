@@ -106,10 +106,11 @@ impl Shard {
         db: Db,
         key: &Key<'_>,
         record: Record<'s>,
+        kind: Kind,
         now: u64,
     ) -> View<'s> {
         if !self.foreign_shards.is_empty()
-            && let Some(view) = self.foreign_view(db, key, record.kind(), now)
+            && let Some(view) = self.foreign_view(db, key, kind, now)
         {
             return view;
         }

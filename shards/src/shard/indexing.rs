@@ -49,7 +49,7 @@ impl Shard {
     pub fn hash_view(&self, db: Db, key: &[u8], now: u64) -> Option<HashView<'_>> {
         let key = self.key(key);
         let record = Some(self.record(self.locate_readable(db, &key, now)?))
-            .filter(|record| record.kind() == Kind::Hash)?;
+            .filter(|record| record.is(Kind::Hash))?;
         let elements = Elements::of(self.view_of(record, now), Kind::Hash);
         Some(HashView {
             elements,

@@ -9,18 +9,17 @@ use crate::key::{Db, Key};
 use crate::keyspace::ENTRY_BYTES;
 use crate::modified_keys::Fate;
 use crate::storage::heap::{Handle, SharedBytes};
-use crate::storage::record::{self, Deadline, Kind, Record};
+use crate::storage::record::{self, Deadline, Kind, Record, Tag};
 use crate::storage::stub::{Stub, charged_bytes};
 use crate::storage::table::Place;
+use crate::value::Type;
 use std::ops::Range;
 
-/// A borrowed view of a live record.
-#[derive(Clone, Copy, Debug)]
-pub struct Found<'a> {
+/// A borrowed view of a live key.
+#[derive(Clone, Copy)]
+pub struct KeyView<'a> {
     /// The key's bytes.
     pub key: &'a [u8],
-    /// The value's type. A type that [`Kind`] has no variant for is reported as [`Kind::Stream`].
-    pub kind: Kind,
     /// The value's bytes: the packed elements of a small collection, and empty for a large one.
     pub value: &'a [u8],
     /// Whether it is a large collection, whose elements are outside the record.
@@ -32,45 +31,67 @@ pub struct Found<'a> {
     pub ends_at: Option<Deadline>,
     /// Whether it is a hash with field TTLs.
     pub is_timed: bool,
+    /// That of the value, even if `record` is a stub.
+    tag: Tag,
+    record: Record<'a>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> KeyView<'a> {
     #[inline]
-    pub(crate) fn new(record: Record<'a>) -> Found<'a> {
+    pub(super) fn new(record: Record<'a>) -> KeyView<'a> {
         let tag = record.tag();
         let value = if tag.is_large() { &[] } else { record.value() };
-        Found {
+        KeyView {
             key: record.key(),
-            kind: tag.kind(),
             value,
             is_large: tag.is_large(),
             deadline: record.deadline(),
             ends_at: record.ends_at(),
             is_timed: tag.is_timed(),
+            tag,
+            record,
         }
     }
 
-    /// Like [`Found::new`], for a raw record. The value of a stub is empty.
+    /// Like [`KeyView::new`], for a raw record. The value of a stub is empty.
     #[inline]
-    pub(crate) fn of_raw(record: Record<'a>) -> Found<'a> {
+    pub(super) fn of_raw(record: Record<'a>) -> KeyView<'a> {
         let Some(stub) = Stub::of(record) else {
-            return Found::new(record);
+            return KeyView::new(record);
         };
         let deadline = record.deadline();
-        Found {
+        KeyView {
             key: record.key(),
-            kind: stub.tag.kind(),
             value: &[],
             is_large: false,
             deadline,
             ends_at: deadline,
             is_timed: false,
+            tag: stub.tag,
+            record,
         }
+    }
+
+    /// The value's type.
+    pub fn value_type(&self) -> Type {
+        Type::of(self.record)
+    }
+
+    /// A cheaper [`KeyView::value_type`], which is `None` for all extension types.
+    #[inline]
+    pub fn kind(&self) -> Option<Kind> {
+        self.tag.kind()
+    }
+
+    /// Whether the value is of this kind.
+    #[inline]
+    pub fn is(&self, kind: Kind) -> bool {
+        self.tag.is(kind)
     }
 
     /// Whether the key, or all of its fields, has expired.
     #[inline]
-    pub(crate) fn is_over(&self, now: u64) -> bool {
+    pub(super) fn is_over(&self, now: u64) -> bool {
         self.ends_at.is_some_and(|end| end.0 <= now)
     }
 }
@@ -87,26 +108,27 @@ pub struct Inspected {
 impl Shard {
     /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key
     /// is removed and never returned.
+    #[doc(hidden)]
     #[inline]
-    pub fn read(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
+    pub fn read_key(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.read_record(db, key, now)
-            .map(|(_, record)| Found::new(record))
+            .map(|(_, record)| KeyView::new(record))
     }
 
-    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access
+    /// Like [`Shard::read_key`], for metadata commands: counts a hit or a miss, but leaves the access
     /// data unchanged. A cold value is not read, and appears empty.
-    pub(crate) fn look(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
+    pub(crate) fn read_metadata(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.count_lookup(db, key, now)
-            .map(|(_, handle, _)| Found::of_raw(self.raw_record(handle)))
+            .map(|(_, handle, _)| KeyView::of_raw(self.raw_record(handle)))
     }
 
-    /// Like [`Shard::read`], but returns the record's handle.
+    /// Like [`Shard::read_key`], but returns the record's handle.
     #[inline]
     pub(crate) fn read_handle(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Handle> {
         self.read_record(db, key, now).map(|(handle, _)| handle)
     }
 
-    /// Like [`Shard::read`], but returns the record undecoded.
+    /// Like [`Shard::read_key`], but returns the record undecoded.
     #[inline(always)]
     pub(crate) fn read_record(
         &mut self,
@@ -185,18 +207,19 @@ impl Shard {
     }
 
     /// Looks up a key without side effects, for conditions and `OBJECT`.
-    #[inline]
-    pub fn peek(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        self.locate_live(db, key, now)
-            .map(|(_, handle)| Found::new(self.record(handle)))
-    }
-
-    /// Like [`Shard::peek`], but a cold value is not read, and appears empty.
     #[doc(hidden)]
     #[inline]
-    pub fn peek_metadata(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
+    pub fn peek_key(&self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.locate_live(db, key, now)
-            .map(|(_, handle)| Found::of_raw(self.raw_record(handle)))
+            .map(|(_, handle)| KeyView::new(self.record(handle)))
+    }
+
+    /// Like [`Shard::peek_key`], but a cold value is not read, and appears empty.
+    #[doc(hidden)]
+    #[inline]
+    pub fn peek_metadata(&self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
+        self.locate_live(db, key, now)
+            .map(|(_, handle)| KeyView::of_raw(self.raw_record(handle)))
     }
 
     /// Updates a key's access data, for `TOUCH`. Returns whether the key exists.

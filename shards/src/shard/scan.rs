@@ -3,7 +3,7 @@
 //! Scans advance by partition and hash, never by memory address, so a table may grow, split or
 //! shrink between steps. A record that exists throughout is visited exactly once.
 
-use super::{Found, Shard};
+use super::{KeyView, Shard};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::storage::record::Record;
 use crate::storage::table::{DRAWS_MAX, TableStats};
@@ -25,22 +25,23 @@ impl Shard {
     /// Visits about `count` live records in hash order from `cursor`. A full scan visits each
     /// record that exists throughout exactly once. Returns the next cursor, or zero at the end. A
     /// value that is on disk appears empty.
-    pub fn scan(
+    #[doc(hidden)]
+    pub fn scan_keys(
         &self,
         db: Db,
         cursor: Cursor,
         count: usize,
         now: u64,
-        visit: &mut dyn FnMut(&Found<'_>),
+        visit: &mut dyn FnMut(&KeyView<'_>),
     ) -> Cursor {
         self.scan_with_expired(db, cursor, count, &mut |record| {
             if !record.is_over(now) {
-                visit(&Found::of_raw(record));
+                visit(&KeyView::of_raw(record));
             }
         })
     }
 
-    /// Like [`Shard::scan`], including expired records that have not been removed.
+    /// Like [`Shard::scan_keys`], including expired records that have not been removed.
     pub(crate) fn scan_with_expired(
         &self,
         db: Db,
@@ -65,7 +66,7 @@ impl Shard {
     /// partition.
     pub fn count_in_slot(&self, slot: Slot, now: u64) -> usize {
         let mut count = 0;
-        self.visit_slot(slot, now, &mut |_| {
+        self.scan_slot(slot, now, &mut |_| {
             count += 1;
             true
         });
@@ -74,7 +75,8 @@ impl Shard {
 
     /// Visits the keys of one slot in database 0 until `visit` returns false, for
     /// `CLUSTER GETKEYSINSLOT`.
-    pub fn visit_slot(&self, slot: Slot, now: u64, visit: &mut dyn FnMut(&Found<'_>) -> bool) {
+    #[doc(hidden)]
+    pub fn scan_slot(&self, slot: Slot, now: u64, visit: &mut dyn FnMut(&KeyView<'_>) -> bool) {
         let partition = PartitionId::of(slot).0;
         let mut continues = true;
         self.scan_ranges(
@@ -82,7 +84,7 @@ impl Shard {
             Cursor::at(partition, 0),
             partition + 1,
             &mut |record| {
-                if let Some(found) = record.map(Found::of_raw)
+                if let Some(found) = record.map(KeyView::of_raw)
                     && continues
                     && Slot::of(found.key) == slot
                     && !found.is_over(now)

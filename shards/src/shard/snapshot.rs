@@ -500,7 +500,7 @@ impl Shard {
             return 0;
         };
         let was_first = collection.offset == 0;
-        let (len, digest, is_over) = if collection.tag.kind() == Kind::Stream {
+        let (len, digest, is_over) = if collection.tag.is(Kind::Stream) {
             let Some(part) = self
                 .larges
                 .emit_stream_part(&mut self.heap, collection.id, budget)
@@ -533,7 +533,7 @@ impl Shard {
         if is_over {
             // Each part of a stream carries its own count of what remains.
             let is_complete =
-                collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
+                collection.tag.is(Kind::Stream) || collection.offset == collection.total;
             assert!(
                 is_complete,
                 "a snapshot emits exactly the original elements"

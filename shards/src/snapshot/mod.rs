@@ -486,7 +486,11 @@ impl Assembly {
         record: Record<'_>,
     ) -> Result<Extent, LogError> {
         let wrong = LogError::new(0, PART_OUT_OF_SEQUENCE);
-        if matches!(record.kind(), Kind::String | Kind::Stream) {
+        let has_elements = matches!(
+            record.kind(),
+            Some(Kind::List | Kind::Set | Kind::SortedSet | Kind::Hash)
+        );
+        if !has_elements {
             return Err(wrong);
         }
         let head = (record.tag(), record.deadline(), record.key().into());

@@ -18,7 +18,7 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rend::unaligned::u32_ule;
 use rkyv::{Portable, rancor};
 
-/// The type of a value, stored in four bits of its record.
+/// One of Redis' core value types, stored in four bits of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -37,7 +37,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All value types.
+    /// All kinds.
     pub const ALL: [Kind; 6] = [
         Kind::String,
         Kind::List,
@@ -95,20 +95,28 @@ impl Tag {
         })
     }
 
-    /// An extension type counts as a stream, so that the commands of all other types reject it.
-    /// Stream commands compare the whole tag.
+    /// `None` for an extension type; [`crate::value::Type`] names every type.
+    ///
+    /// # Panics
+    /// For a stub, so that code which forgot to resolve one does not report a wrong type.
     #[inline]
-    pub(crate) fn kind(self) -> Kind {
-        const KINDS: [Kind; 7] = [
-            Kind::String,
-            Kind::List,
-            Kind::Set,
-            Kind::SortedSet,
-            Kind::Hash,
-            Kind::Stream,
-            Kind::Stream,
+    pub(crate) fn kind(self) -> Option<Kind> {
+        const KINDS: [Option<Kind>; KIND_STUB as usize] = [
+            Some(Kind::String),
+            Some(Kind::List),
+            Some(Kind::Set),
+            Some(Kind::SortedSet),
+            Some(Kind::Hash),
+            Some(Kind::Stream),
+            None,
         ];
         KINDS[usize::from(self.0 & KIND_MASK & !KIND_LARGE)]
+    }
+
+    /// Whether the value is of this kind, in any form.
+    #[inline]
+    pub(crate) fn is(self, kind: Kind) -> bool {
+        self.kind() == Some(kind)
     }
 
     pub(crate) fn is_extension(self) -> bool {
@@ -431,14 +439,14 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    pub(crate) fn kind(self) -> Kind {
+    pub(crate) fn kind(self) -> Option<Kind> {
         self.tag().kind()
     }
 
     /// Whether its value is of this kind, in any form.
     #[inline]
     pub(crate) fn is(self, kind: Kind) -> bool {
-        self.kind() == kind
+        self.tag().is(kind)
     }
 
     #[inline]

@@ -36,9 +36,10 @@ use store::FeatureLevel;
 /// definition cannot spell.
 macro_rules! value_types {
     ($d:tt $($(#[$attribute:meta])* $name:ident => $type:ty,)+) => {
-        /// Identifies a [`ValueType`].
+        /// Identifies a value type. Unlike [`Kind`], it has the extension types too.
+        #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum Type {
+        pub enum Type {
             $($(#[$attribute])* $name,)+
         }
 
@@ -330,7 +331,13 @@ impl Type {
         with_type!(self, T => T::TAG)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    /// `None` for an extension type.
+    pub fn kind(self) -> Option<Kind> {
+        self.tag().kind()
+    }
+
+    /// The name that `TYPE` reports.
+    pub fn name(self) -> &'static str {
         with_type!(self, T => T::NAME)
     }
 

@@ -124,12 +124,11 @@ impl Host for Executor {
                     effects.record_keys(shard, &[(db, key.bytes)], now);
                 }
                 if notices.is_on() {
-                    let (class, name) =
-                        match shard.peek_metadata(db, &key, now).map(|found| found.kind) {
-                            Some(Kind::String) => (Classes::STRING, "set"),
-                            Some(_) => (Classes::GENERIC, "restore"),
-                            None => (Classes::GENERIC, "del"),
-                        };
+                    let (class, name) = match shard.peek_metadata(db, &key, now) {
+                        Some(found) if found.is(Kind::String) => (Classes::STRING, "set"),
+                        Some(_) => (Classes::GENERIC, "restore"),
+                        None => (Classes::GENERIC, "del"),
+                    };
                     notices.push(Event {
                         class,
                         name,

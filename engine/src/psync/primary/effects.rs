@@ -11,11 +11,11 @@
 
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
+use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect};
 use shards::command::properties::{Action, Attribute, Form, KeyspaceAction};
 use shards::command::{Command, Spread, find};
 use shards::number::Digits;
-use shards::propagation::key_of;
 use shards::shard::Kind;
 use shards::{Db, Key, Shard};
 use std::collections::HashSet;
@@ -342,7 +342,7 @@ impl Effects {
         let is_one_command = keys.len() == 1
             && shard
                 .peek_metadata(*first, &shard.key(key), now)
-                .is_none_or(|found| found.kind == Kind::String);
+                .is_none_or(|found| found.is(Kind::String));
         let is_group = !is_one_command && self.group.is_none();
         if is_group {
             self.begin_group();
@@ -366,7 +366,7 @@ impl Effects {
         if self.may_emit()
             && shard
                 .peek_metadata(db, &key, now)
-                .is_some_and(|found| found.kind == Kind::Stream)
+                .is_some_and(|found| found.is(Kind::Stream))
         {
             self.close_chunk();
             self.begin_group();

@@ -199,14 +199,16 @@ fn input_kind(
     index: usize,
 ) -> Result<Option<Kind>, ()> {
     let key = call.key_at(shard, index);
-    match shard.read(call.db, &key, call.now).map(|found| found.kind) {
-        Some(Kind::SortedSet | Kind::Set) | None => {}
-        Some(_) => {
+    let Some(found) = shard.read_key(call.db, &key, call.now) else {
+        return Ok(None);
+    };
+    match found.kind() {
+        kind @ Some(Kind::SortedSet | Kind::Set) => Ok(kind),
+        _ => {
             call.reply.error(errors::WRONG_TYPE);
-            return Err(());
+            Err(())
         }
     }
-    Ok(shard.peek(call.db, &key, call.now).map(|found| found.kind))
 }
 
 fn source<'s>(

@@ -113,7 +113,7 @@ pub fn zscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(set) = set else {
         return scan::answer_step(&mut call.reply, step, &bulks);
     };
-    let Some(filter) = scan::Filter::parse_for_elements(call, 3) else {
+    let Some(filter) = scan::ScanOptions::parse(call, 3, scan::Scanned::Others) else {
         return;
     };
     // Bulk strings are the same in RESP2 and RESP3.

@@ -83,7 +83,7 @@ impl Shard {
         now: u64,
     ) -> Result<HashEditor<'_, 'k>, WrongKind> {
         match found {
-            Some((_, handle)) if self.record(handle).kind() != Kind::Hash => Err(WrongKind),
+            Some((_, handle)) if !self.record(handle).is(Kind::Hash) => Err(WrongKind),
             Some((_, handle)) if self.record(handle).tag().is_timed() => Ok(HashEditor::Timed(
                 TimedEditor::open(self, db, key, found, now),
             )),
@@ -136,7 +136,7 @@ impl Shard {
     ) -> Result<Option<(Place, Handle)>, WrongKind> {
         let found = self.locate_live(db, key, now);
         match found {
-            Some((_, handle)) if self.record(handle).kind() != Kind::Hash => Err(WrongKind),
+            Some((_, handle)) if !self.record(handle).is(Kind::Hash) => Err(WrongKind),
             _ => Ok(found),
         }
     }

@@ -87,7 +87,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         found: Option<(Place, Handle)>,
         now: u64,
     ) -> Result<Editor<'s, 'k>, WrongKind> {
-        if found.is_some_and(|(_, handle)| shard.record(handle).kind() != kind) {
+        if found.is_some_and(|(_, handle)| !shard.record(handle).is(kind)) {
             return Err(WrongKind);
         }
         Ok(Editor::at(shard, db, key, kind, found, now))
