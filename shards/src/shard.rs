@@ -80,7 +80,7 @@ use crate::system::Records;
 use digest::DigestScan;
 use headroom::Headroom;
 use partitions::Partitions;
-use snapshot::{NOT_WALKING, Walk};
+use snapshot::{NO_SCAN, SnapshotScan};
 use wire::Span;
 
 /// What happens to a key's TTL when its value is replaced.
@@ -192,7 +192,7 @@ pub struct Shard {
     // Scans that must see the data as it was when they began.
     /// No snapshot or digest is scanning a lower partition. Every change compares its own with it.
     scanned_from: u16,
-    snapshot: Option<Box<Walk>>,
+    snapshot: Option<Box<SnapshotScan>>,
     digests: Vec<DigestScan>,
 
     // Observers of changes.
@@ -242,7 +242,7 @@ impl Shard {
             residency: Residency::default(),
             defrag: Defrag::default(),
             rng: Rng::new(config.chance_seed),
-            scanned_from: NOT_WALKING,
+            scanned_from: NO_SCAN,
             snapshot: None,
             digests: Vec::new(),
             is_observed: false,

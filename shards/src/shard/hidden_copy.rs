@@ -6,7 +6,7 @@
 
 use super::Shard;
 use super::partitions::Partitions;
-use super::snapshot::NOT_WALKING;
+use super::snapshot::NO_SCAN;
 use crate::cold::Hand;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
@@ -111,7 +111,7 @@ impl Shard {
             swap(&mut shard.store_host.stores, &mut copy.stores);
             shard.residency.swap_hand(&mut copy.hand);
         };
-        let scanned_from = replace(&mut self.scanned_from, NOT_WALKING);
+        let scanned_from = replace(&mut self.scanned_from, NO_SCAN);
         let snapshot = self.snapshot.take();
         let digests = take(&mut self.digests);
         let expiry_reports = take(self.expirer.reports_mut());

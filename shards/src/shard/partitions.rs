@@ -153,7 +153,7 @@ impl Shard {
     /// memory.
     pub(crate) fn remove_partition(&mut self, partition: PartitionId) {
         self.digest_before_replacing(|scanned, _| scanned == partition);
-        if self.walked() == Some(partition) {
+        if self.snapshot_partition() == Some(partition) {
             self.snapshot_abort();
         }
         for db in 0..self.dbs.len() {

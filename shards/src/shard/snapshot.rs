@@ -17,21 +17,21 @@ use crate::cold::Reader;
 use crate::collection::pack::Packer;
 use crate::collection::snapshot_cursor::Budget;
 use crate::collection::stream::Part;
-use crate::collection::{LargeId, field_ttl};
+use crate::collection::{LargeId, Larges, field_ttl};
 use crate::evict::AccessClock;
 use crate::key::{Db, Key, PartitionId};
 use crate::snapshot::incremental::put_location;
 use crate::snapshot::{
     RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, Step, digest_of_part, place_of, put_record,
 };
-use crate::storage::heap::Handle;
+use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::Entry;
 use crate::value::RecordDigest;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The value of `Shard::scanned_from` while no scan is running. It is above every partition number.
-pub(super) const NOT_WALKING: u16 = u16::MAX;
+pub(super) const NO_SCAN: u16 = u16::MAX;
 
 /// Entries per batch, so that their records are prefetched before the first is read.
 const ENTRIES_AHEAD: usize = 16;
@@ -39,7 +39,7 @@ const ENTRIES_AHEAD: usize = 16;
 const COLD_AHEAD: usize = 96;
 
 /// The state of a scan in progress.
-pub(super) struct Walk {
+pub(super) struct SnapshotScan {
     partition: PartitionId,
     /// Records that expire by this time are omitted.
     clock_ms: u64,
@@ -52,10 +52,10 @@ pub(super) struct Walk {
     /// Items emitted between steps.
     out: Vec<u8>,
     /// Long records that the scan has reached. The first may be partly emitted.
-    long: VecDeque<Long>,
+    long: VecDeque<LongRecord>,
     /// Large collections that the scan has reached, or that were modified ahead of it. They are
     /// emitted one at a time, after the long records.
-    collections: VecDeque<Collection>,
+    collections: VecDeque<QueuedCollection>,
     /// Keys that the scan has reached, and whose values are being read.
     cold: VecDeque<(Db, Box<[u8]>)>,
     /// The last step could not continue without one of those.
@@ -67,7 +67,7 @@ pub(super) struct Walk {
 }
 
 /// A long record that is being emitted in slices.
-struct Long {
+struct LongRecord {
     db: Db,
     key: Box<[u8]>,
     hash: u32,
@@ -77,7 +77,7 @@ struct Long {
 }
 
 /// A large collection that is being emitted in parts, unaffected by later changes to it or its key.
-struct Collection {
+struct QueuedCollection {
     db: Db,
     id: LargeId,
     /// The metadata of its record when its snapshot began.
@@ -91,7 +91,17 @@ struct Collection {
     offset: usize,
 }
 
-impl Collection {
+impl LongRecord {
+    fn record<'s>(&self, shard: &'s Shard, partition: PartitionId) -> Record<'s> {
+        let has_key = |handle| shard.raw_record(handle).key() == &*self.key;
+        let table = shard.dbs[usize::from(self.db.0)].table(partition);
+        let found = table.and_then(|table| table.find(self.hash, has_key));
+        let (_, handle) = found.expect("the record is unchanged since the scan reached it");
+        shard.raw_record(handle)
+    }
+}
+
+impl QueuedCollection {
     /// Appends some of its elements as a record. Returns their digest.
     fn emit(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
         let (len, packed) = (packer.len(), packer.finish());
@@ -112,7 +122,7 @@ impl Collection {
         digest_of_part(Record::trusted(&bytes), &[offset])
     }
 
-    /// Like [`Collection::emit`], for a part of a stream.
+    /// Like [`QueuedCollection::emit`], for a part of a stream.
     fn emit_stream(&mut self, part: &Part, out: &mut Vec<u8>) -> u64 {
         let bytes = self.record_of(&part.packed);
         SnapshotItem::StreamPart {
@@ -141,7 +151,7 @@ impl Collection {
     }
 }
 
-impl Walk {
+impl SnapshotScan {
     /// Whether it is emitting this key's record in slices, for which that must stay in memory.
     pub(super) fn is_slicing(&self, db: Db, key: &[u8]) -> bool {
         self.long
@@ -194,6 +204,221 @@ impl Walk {
             self.long.pop_front();
         }
     }
+
+    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting
+    /// one if the record can be emitted at once.
+    fn begin_collection(&mut self, shard: &mut Shard, db: Db, handle: Handle) -> bool {
+        let record = Record::trusted(shard.heap.bytes(handle));
+        if !record.tag().is_large() {
+            return false;
+        }
+        if record.is_over(self.clock_ms) {
+            return true; // Expired, so nothing is emitted.
+        }
+        let id = LargeId::of(record);
+        let Some(total) = shard.larges.begin_snapshot(id) else {
+            return false;
+        };
+        let (tag, access, deadline) = (
+            record.tag().with_large(false),
+            shard.access.latest_clock().coarse(record.access()),
+            record.deadline(),
+        );
+        self.collections.push_back(QueuedCollection {
+            db,
+            id,
+            tag,
+            access,
+            deadline,
+            key: record.key().into(),
+            total,
+            offset: 0,
+        });
+        true
+    }
+
+    /// Emits the next part of the first queued collection. Returns the number of elements emitted.
+    fn step_collection(&mut self, shard: &mut Shard, budget: Budget) -> usize {
+        let Some(collection) = self.collections.front_mut() else {
+            return 0;
+        };
+        let was_first = collection.offset == 0;
+        let (len, digest, is_over) = if collection.tag.is(Kind::Stream) {
+            let Some(part) = shard
+                .larges
+                .emit_stream_part(&mut shard.heap, collection.id, budget)
+            else {
+                return 0;
+            };
+            (
+                part.len,
+                collection.emit_stream(&part, &mut self.out),
+                part.rest.is_over(),
+            )
+        } else {
+            let mut packer = Packer::default();
+            let is_over =
+                shard
+                    .larges
+                    .emit_next(&mut shard.heap, collection.id, budget, &mut packer);
+            let len = packer.len();
+            (
+                len,
+                if len > 0 {
+                    collection.emit(packer, &mut self.out)
+                } else {
+                    0
+                },
+                is_over,
+            )
+        };
+        self.count += u64::from(was_first && collection.offset > 0);
+        self.digest ^= digest;
+        if is_over {
+            // Each part of a stream carries its own count of what remains.
+            let is_complete =
+                collection.tag.is(Kind::Stream) || collection.offset == collection.total;
+            assert!(
+                is_complete,
+                "a snapshot emits exactly the original elements"
+            );
+            shard.larges.end_snapshot(&mut shard.heap, collection.id);
+            self.collections.pop_front();
+        }
+        len
+    }
+
+    fn emit_whole(&mut self, shard: &Shard, db: Db, handle: Handle) {
+        let record = shard.raw_record(handle);
+        if record.is_over(self.clock_ms) || self.emit_location(shard, db, record) {
+            return;
+        }
+        let whole = if record.is_stub() {
+            shard.resolve_or_omit(db, record)
+        } else {
+            Some(shard.whole(record))
+        };
+        if let Some(whole) = whole {
+            self.emit(db, Record::trusted(&whole), shard.access.latest_clock());
+        }
+    }
+
+    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns
+    /// whether it did.
+    fn emit_location(&mut self, shard: &Shard, db: Db, record: Record<'_>) -> bool {
+        let Some((location, placeholder)) = self
+            .is_incremental
+            .then(|| shard.residency.placeholder(record))
+            .flatten()
+        else {
+            return false;
+        };
+        put_location(location, &mut self.out);
+        self.emit(
+            db,
+            Record::trusted(&placeholder.encode()),
+            shard.access.latest_clock(),
+        );
+        true
+    }
+
+    /// Emits the first queued cold value if it has been read. Returns whether it did.
+    fn step_cold(&mut self, shard: &Shard) -> bool {
+        let Some(&(db, ref key)) = self.cold.front() else {
+            return false;
+        };
+        let (_, handle) = shard
+            .locate(db, &shard.key(key))
+            .expect("the key is unchanged since the scan reached it");
+        let is_ready = shard
+            .residency
+            .prefetch(shard.raw_record(handle), Reader::Background);
+        if is_ready {
+            self.cold.pop_front();
+            self.emit_whole(shard, db, handle);
+        }
+        is_ready
+    }
+
+    /// Emits the rest of a long record that is about to change.
+    fn finish_long(&mut self, shard: &Shard, index: usize) {
+        if index == 0 {
+            self.step_long(shard, usize::MAX);
+        } else if let Some(long) = self.long.remove(index) {
+            let record = long.record(shard, self.partition);
+            self.emit(long.db, record, shard.access.latest_clock());
+        }
+    }
+
+    /// Emits the next slice of the first long record.
+    fn step_long(&mut self, shard: &Shard, bytes_max: usize) {
+        let Some(long) = self.long.front() else {
+            return;
+        };
+        let record = long.record(shard, self.partition);
+        self.emit_slice(record, bytes_max, shard.access.latest_clock());
+    }
+
+    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the
+    /// end.
+    fn step_entries(&mut self, shard: &mut Shard, limit: usize) -> (usize, bool) {
+        let mut entries: Vec<(Db, Entry)> = Vec::with_capacity(2 * ENTRIES_AHEAD);
+        while entries.len() < limit {
+            let Some(keyspace) = shard.dbs.get(usize::from(self.db)) else {
+                break;
+            };
+            let db = Db(self.db);
+            let next = keyspace.table(self.partition).and_then(|table| {
+                table.visit_range(self.hash, &mut |entry| {
+                    shard.heap.prefetch(entry.handle);
+                    entries.push((db, entry));
+                })
+            });
+            match next {
+                Some(next) => self.hash = next,
+                None => (self.db, self.hash) = (self.db + 1, 0),
+            }
+        }
+        for (db, Entry { hash, handle }) in &entries {
+            let record = shard.raw_record(*handle);
+            if self.has_changed(db.0, record.key()) {
+                continue;
+            }
+            if record.is_over(self.clock_ms) || self.begin_collection(shard, *db, *handle) {
+                continue;
+            }
+            let record = shard.raw_record(*handle);
+            if record.is_stub() {
+                if !self.emit_location(shard, *db, record) {
+                    shard.residency.prefetch(record, Reader::Background);
+                    self.cold.push_back((*db, record.key().into()));
+                }
+                continue;
+            }
+            let whole = shard.whole(record);
+            // Slices are read from the record, which does not hold a large value.
+            if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
+                self.emit(*db, Record::trusted(&whole), shard.access.latest_clock());
+            } else {
+                let digest = RecordDigest::new(record.key(), record.value().len());
+                self.long.push_back(LongRecord {
+                    db: *db,
+                    key: record.key().into(),
+                    hash: *hash,
+                    offset: 0,
+                    digest,
+                });
+            }
+        }
+        (entries.len(), usize::from(self.db) == shard.dbs.len())
+    }
+
+    /// Ends the snapshots of the queued collections.
+    fn end_collections(&mut self, larges: &mut Larges, heap: &mut Heap) {
+        for collection in std::mem::take(&mut self.collections) {
+            larges.end_snapshot(heap, collection.id);
+        }
+    }
 }
 
 impl Shard {
@@ -202,7 +427,7 @@ impl Shard {
     /// between steps. O(1).
     pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
         self.snapshot_abort();
-        self.snapshot = Some(Box::new(Walk {
+        self.snapshot = Some(Box::new(SnapshotScan {
             partition,
             clock_ms,
             db: 0,
@@ -226,59 +451,59 @@ impl Shard {
     /// to about `records` records or `bytes` bytes, and at least one if any remain. Returns
     /// [`Step::Restart`] if no scan is in progress.
     pub fn snapshot_step(&mut self, records: usize, bytes: usize, out: &mut Vec<u8>) -> Step {
-        let Some(mut walk) = self.snapshot.take() else {
+        let Some(mut scan) = self.snapshot.take() else {
             return Step::Restart;
         };
-        if walk.is_invalidated {
+        if scan.is_invalidated {
             self.update_scanned_from();
             return Step::Restart;
         }
-        out.append(&mut walk.out);
+        out.append(&mut scan.out);
         // A step writes to the caller's buffer. Items emitted between steps wait in the scan's own.
-        std::mem::swap(&mut walk.out, out);
-        let from = walk.out.len();
+        std::mem::swap(&mut scan.out, out);
+        let from = scan.out.len();
         let mut left = records.max(1);
-        walk.awaits_disk = false;
+        scan.awaits_disk = false;
         let is_done = loop {
-            if !walk.long.is_empty() {
-                self.step_long(&mut walk, SLICE_BYTES);
-            } else if !walk.collections.is_empty() {
+            if !scan.long.is_empty() {
+                scan.step_long(self, SLICE_BYTES);
+            } else if !scan.collections.is_empty() {
                 let budget = Budget {
                     len: left,
-                    bytes: bytes.saturating_sub(walk.out.len() - from),
+                    bytes: bytes.saturating_sub(scan.out.len() - from),
                 };
-                left = left.saturating_sub(self.step_collection(&mut walk, budget).max(1));
-            } else if self.step_cold(&mut walk) {
+                left = left.saturating_sub(scan.step_collection(self, budget).max(1));
+            } else if scan.step_cold(self) {
                 left -= 1;
-            } else if walk.cold.len() >= COLD_AHEAD
-                || (!walk.cold.is_empty() && usize::from(walk.db) == self.dbs.len())
+            } else if scan.cold.len() >= COLD_AHEAD
+                || (!scan.cold.is_empty() && usize::from(scan.db) == self.dbs.len())
             {
-                walk.awaits_disk = true;
+                scan.awaits_disk = true;
                 break false;
             } else {
-                let (seen, is_end) = self.step_entries(&mut walk, left.min(ENTRIES_AHEAD));
+                let (seen, is_end) = scan.step_entries(self, left.min(ENTRIES_AHEAD));
                 left = left.saturating_sub(seen.max(1));
                 if is_end
-                    && walk.long.is_empty()
-                    && walk.collections.is_empty()
-                    && walk.cold.is_empty()
+                    && scan.long.is_empty()
+                    && scan.collections.is_empty()
+                    && scan.cold.is_empty()
                 {
                     break true;
                 }
             }
-            if left == 0 || walk.out.len() - from >= bytes {
+            if left == 0 || scan.out.len() - from >= bytes {
                 break false;
             }
         };
-        std::mem::swap(&mut walk.out, out);
+        std::mem::swap(&mut scan.out, out);
         if is_done {
             self.update_scanned_from();
             return Step::Done {
-                count: walk.count,
-                digest: walk.digest,
+                count: scan.count,
+                digest: scan.digest,
             };
         }
-        self.snapshot = Some(walk);
+        self.snapshot = Some(scan);
         Step::More
     }
 
@@ -288,7 +513,7 @@ impl Shard {
     pub fn snapshot_set_incremental(&mut self) {
         self.snapshot
             .iter_mut()
-            .for_each(|walk| walk.is_incremental = true);
+            .for_each(|scan| scan.is_incremental = true);
     }
 
     /// Whether a scan may need this key's value before it changes.
@@ -304,26 +529,26 @@ impl Shard {
             && self
                 .snapshot
                 .as_ref()
-                .is_some_and(|walk| walk.is_incremental);
+                .is_some_and(|scan| scan.is_incremental);
         self.is_scanned(key.partition()) && !(is_incremental && is_linked())
     }
 
     /// Whether the next step of the scan needs a read from the spill log to complete.
     #[doc(hidden)]
     pub fn snapshot_awaits_disk(&self) -> bool {
-        self.snapshot.as_ref().is_some_and(|walk| walk.awaits_disk)
+        self.snapshot.as_ref().is_some_and(|scan| scan.awaits_disk)
     }
 
     /// Whether a snapshot or a digest is in progress.
     #[inline]
     pub(crate) fn has_scan(&self) -> bool {
-        self.scanned_from != NOT_WALKING
+        self.scanned_from != NO_SCAN
     }
 
     /// Ends the scan, finished or not.
     pub fn snapshot_abort(&mut self) {
-        if let Some(walk) = self.snapshot.take() {
-            self.end_collections(walk.collections);
+        if let Some(mut scan) = self.snapshot.take() {
+            scan.end_collections(&mut self.larges, &mut self.heap);
         }
         self.update_scanned_from();
     }
@@ -337,15 +562,15 @@ impl Shard {
 
     #[cold]
     fn has_scan_of(&self, partition: PartitionId) -> bool {
-        !self.digests.is_empty() || self.walked() == Some(partition)
+        !self.digests.is_empty() || self.snapshot_partition() == Some(partition)
     }
 
     /// The partition of the snapshot scan.
-    pub(super) fn walked(&self) -> Option<PartitionId> {
+    pub(super) fn snapshot_partition(&self) -> Option<PartitionId> {
         self.snapshot
             .as_ref()
-            .filter(|walk| !walk.is_invalidated)
-            .map(|walk| walk.partition)
+            .filter(|scan| !scan.is_invalidated)
+            .map(|scan| scan.partition)
     }
 
     pub(super) fn update_scanned_from(&mut self) {
@@ -353,22 +578,20 @@ impl Shard {
             .digests
             .iter()
             .filter_map(DigestScan::first_partition)
-            .chain(self.walked());
-        self.scanned_from = partitions
-            .min()
-            .map_or(NOT_WALKING, |partition| partition.0);
+            .chain(self.snapshot_partition());
+        self.scanned_from = partitions.min().map_or(NO_SCAN, |partition| partition.0);
     }
 
     /// Extra memory held by the current scan, roughly the data that has changed since it began and
     /// is not yet written out.
     pub fn snapshot_bytes(&self) -> usize {
-        let Some(walk) = &self.snapshot else { return 0 };
-        let snapshot_saved_bytes = walk
+        let Some(scan) = &self.snapshot else { return 0 };
+        let snapshot_saved_bytes = scan
             .collections
             .iter()
             .map(|collection| self.larges.snapshot_saved_bytes(collection.id))
             .sum::<usize>();
-        walk.changed_bytes + walk.out.capacity() + snapshot_saved_bytes
+        scan.changed_bytes + scan.out.capacity() + snapshot_saved_bytes
     }
 
     /// Call before a key in a scanned partition changes, so that its old value is emitted first.
@@ -376,40 +599,40 @@ impl Shard {
     #[cold]
     pub(super) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
         self.digest_before_change(db, key, old);
-        let Some(mut walk) = self
+        let Some(mut scan) = self
             .snapshot
-            .take_if(|walk| walk.partition == key.partition() && !walk.is_invalidated)
+            .take_if(|scan| scan.partition == key.partition() && !scan.is_invalidated)
         else {
             return;
         };
         let (hash, key) = (key.hash, key.bytes);
-        if (db.0, hash) < (walk.db, walk.hash) {
-            if let Some(index) = walk
+        if (db.0, hash) < (scan.db, scan.hash) {
+            if let Some(index) = scan
                 .long
                 .iter()
                 .position(|long| long.db == db && *long.key == *key)
             {
-                self.finish_long(&mut walk, index);
-            } else if let Some(index) = walk
+                scan.finish_long(self, index);
+            } else if let Some(index) = scan
                 .cold
                 .iter()
                 .position(|cold| cold.0 == db && *cold.1 == *key)
             {
-                walk.cold.remove(index);
+                scan.cold.remove(index);
                 if let Some(old) = old {
-                    self.emit_whole(&mut walk, db, old);
+                    scan.emit_whole(self, db, old);
                 }
             }
-        } else if !walk.has_changed(db.0, key) {
+        } else if !scan.has_changed(db.0, key) {
             if let Some(old) = old
-                && !self.begin_collection(&mut walk, db, old)
+                && !scan.begin_collection(self, db, old)
             {
-                self.emit_whole(&mut walk, db, old);
+                scan.emit_whole(self, db, old);
             }
-            walk.changed.entry(db.0).or_default().insert(key.into());
-            walk.changed_bytes += key.len() + size_of::<Box<[u8]>>();
+            scan.changed.entry(db.0).or_default().insert(key.into());
+            scan.changed_bytes += key.len() + size_of::<Box<[u8]>>();
         }
-        self.snapshot = Some(walk);
+        self.snapshot = Some(scan);
     }
 
     /// Like [`Shard::before_write`], for a record that is about to be removed.
@@ -427,258 +650,31 @@ impl Shard {
             headroom.invalidate();
         }
         self.digest_before_replacing(|_, db| dbs.contains(&db));
-        let Some(walk) = &mut self.snapshot else {
+        let Some(scan) = &mut self.snapshot else {
             return;
         };
         let is_finished = |db: &Db| {
-            db.0 < walk.db
-                && walk.long.iter().all(|long| long.db != *db)
-                && walk.cold.iter().all(|cold| cold.0 != *db)
+            db.0 < scan.db
+                && scan.long.iter().all(|long| long.db != *db)
+                && scan.cold.iter().all(|cold| cold.0 != *db)
         };
         // An empty table may have had records when the scan began, but all have been emitted by
         // now.
         let is_empty = |db: &Db| {
             self.dbs[usize::from(db.0)]
-                .table(walk.partition)
+                .table(scan.partition)
                 .is_none_or(|table| table.len() == 0)
         };
         if !dbs.iter().all(is_finished) && !dbs.iter().all(is_empty) {
-            walk.is_invalidated = true;
-            walk.changed = BTreeMap::new();
-            walk.changed_bytes = 0;
-            walk.out = Vec::new();
-            walk.long = VecDeque::new();
-            walk.cold = VecDeque::new();
-            let collections = std::mem::take(&mut walk.collections);
+            scan.is_invalidated = true;
+            scan.changed = BTreeMap::new();
+            scan.changed_bytes = 0;
+            scan.out = Vec::new();
+            scan.long = VecDeque::new();
+            scan.cold = VecDeque::new();
+            scan.end_collections(&mut self.larges, &mut self.heap);
             self.update_scanned_from();
-            self.end_collections(collections);
         }
-    }
-
-    /// Ends the snapshots of these collections.
-    fn end_collections(&mut self, collections: VecDeque<Collection>) {
-        collections
-            .into_iter()
-            .for_each(|collection| self.larges.end_snapshot(&mut self.heap, collection.id));
-    }
-
-    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting
-    /// one if the record can be emitted at once.
-    fn begin_collection(&mut self, walk: &mut Walk, db: Db, handle: Handle) -> bool {
-        let record = Record::trusted(self.heap.bytes(handle));
-        if !record.tag().is_large() {
-            return false;
-        }
-        if record.is_over(walk.clock_ms) {
-            return true; // Expired, so nothing is emitted.
-        }
-        let id = LargeId::of(record);
-        let Some(total) = self.larges.begin_snapshot(id) else {
-            return false;
-        };
-        let (tag, access, deadline) = (
-            record.tag().with_large(false),
-            self.access.latest_clock().coarse(record.access()),
-            record.deadline(),
-        );
-        walk.collections.push_back(Collection {
-            db,
-            id,
-            tag,
-            access,
-            deadline,
-            key: record.key().into(),
-            total,
-            offset: 0,
-        });
-        true
-    }
-
-    /// Emits the next part of the first queued collection. Returns the number of elements emitted.
-    fn step_collection(&mut self, walk: &mut Walk, budget: Budget) -> usize {
-        let Some(collection) = walk.collections.front_mut() else {
-            return 0;
-        };
-        let was_first = collection.offset == 0;
-        let (len, digest, is_over) = if collection.tag.is(Kind::Stream) {
-            let Some(part) = self
-                .larges
-                .emit_stream_part(&mut self.heap, collection.id, budget)
-            else {
-                return 0;
-            };
-            (
-                part.len,
-                collection.emit_stream(&part, &mut walk.out),
-                part.rest.is_over(),
-            )
-        } else {
-            let mut packer = Packer::default();
-            let is_over = self
-                .larges
-                .emit_next(&mut self.heap, collection.id, budget, &mut packer);
-            let len = packer.len();
-            (
-                len,
-                if len > 0 {
-                    collection.emit(packer, &mut walk.out)
-                } else {
-                    0
-                },
-                is_over,
-            )
-        };
-        walk.count += u64::from(was_first && collection.offset > 0);
-        walk.digest ^= digest;
-        if is_over {
-            // Each part of a stream carries its own count of what remains.
-            let is_complete =
-                collection.tag.is(Kind::Stream) || collection.offset == collection.total;
-            assert!(
-                is_complete,
-                "a snapshot emits exactly the original elements"
-            );
-            self.larges.end_snapshot(&mut self.heap, collection.id);
-            walk.collections.pop_front();
-        }
-        len
-    }
-
-    fn emit_whole(&self, walk: &mut Walk, db: Db, handle: Handle) {
-        let record = self.raw_record(handle);
-        if record.is_over(walk.clock_ms) || self.emit_location(walk, db, record) {
-            return;
-        }
-        let whole = if record.is_stub() {
-            self.resolve_or_omit(db, record)
-        } else {
-            Some(self.whole(record))
-        };
-        if let Some(whole) = whole {
-            walk.emit(db, Record::trusted(&whole), self.access.latest_clock());
-        }
-    }
-
-    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns
-    /// whether it did.
-    fn emit_location(&self, walk: &mut Walk, db: Db, record: Record<'_>) -> bool {
-        let Some((location, placeholder)) = walk
-            .is_incremental
-            .then(|| self.residency.placeholder(record))
-            .flatten()
-        else {
-            return false;
-        };
-        put_location(location, &mut walk.out);
-        walk.emit(
-            db,
-            Record::trusted(&placeholder.encode()),
-            self.access.latest_clock(),
-        );
-        true
-    }
-
-    /// Emits the first queued cold value if it has been read. Returns whether it did.
-    fn step_cold(&self, walk: &mut Walk) -> bool {
-        let Some(&(db, ref key)) = walk.cold.front() else {
-            return false;
-        };
-        let (_, handle) = self
-            .locate(db, &self.key(key))
-            .expect("the key is unchanged since the scan reached it");
-        let is_ready = self
-            .residency
-            .prefetch(self.raw_record(handle), Reader::Background);
-        if is_ready {
-            walk.cold.pop_front();
-            self.emit_whole(walk, db, handle);
-        }
-        is_ready
-    }
-
-    /// Emits the rest of a long record that is about to change.
-    fn finish_long(&self, walk: &mut Walk, index: usize) {
-        if index == 0 {
-            self.step_long(walk, usize::MAX);
-        } else if let Some(long) = walk.long.remove(index) {
-            let record = self
-                .record_of(walk.partition, &long)
-                .expect("the record is unchanged since the scan reached it");
-            walk.emit(long.db, record, self.access.latest_clock());
-        }
-    }
-
-    fn record_of(&self, partition: PartitionId, long: &Long) -> Option<Record<'_>> {
-        let table = self.dbs[usize::from(long.db.0)].table(partition)?;
-        let (_, handle) = table.find(long.hash, |handle| {
-            self.raw_record(handle).key() == &*long.key
-        })?;
-        Some(self.raw_record(handle))
-    }
-
-    /// Emits the next slice of the first long record.
-    fn step_long(&self, walk: &mut Walk, bytes_max: usize) {
-        let Some(long) = walk.long.front() else {
-            return;
-        };
-        let record = self
-            .record_of(walk.partition, long)
-            .expect("the record is unchanged since the scan reached it");
-        walk.emit_slice(record, bytes_max, self.access.latest_clock());
-    }
-
-    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the
-    /// end.
-    fn step_entries(&mut self, walk: &mut Walk, limit: usize) -> (usize, bool) {
-        let mut entries: Vec<(Db, Entry)> = Vec::with_capacity(2 * ENTRIES_AHEAD);
-        while entries.len() < limit {
-            let Some(keyspace) = self.dbs.get(usize::from(walk.db)) else {
-                break;
-            };
-            let db = Db(walk.db);
-            let next = keyspace.table(walk.partition).and_then(|table| {
-                table.visit_range(walk.hash, &mut |entry| {
-                    self.heap.prefetch(entry.handle);
-                    entries.push((db, entry));
-                })
-            });
-            match next {
-                Some(next) => walk.hash = next,
-                None => (walk.db, walk.hash) = (walk.db + 1, 0),
-            }
-        }
-        for (db, Entry { hash, handle }) in &entries {
-            let record = self.raw_record(*handle);
-            if walk.has_changed(db.0, record.key()) {
-                continue;
-            }
-            if record.is_over(walk.clock_ms) || self.begin_collection(walk, *db, *handle) {
-                continue;
-            }
-            let record = self.raw_record(*handle);
-            if record.is_stub() {
-                if !self.emit_location(walk, *db, record) {
-                    self.residency.prefetch(record, Reader::Background);
-                    walk.cold.push_back((*db, record.key().into()));
-                }
-                continue;
-            }
-            let whole = self.whole(record);
-            // Slices are read from the record, which does not hold a large value.
-            if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
-                walk.emit(*db, Record::trusted(&whole), self.access.latest_clock());
-            } else {
-                let digest = RecordDigest::new(record.key(), record.value().len());
-                walk.long.push_back(Long {
-                    db: *db,
-                    key: record.key().into(),
-                    hash: *hash,
-                    offset: 0,
-                    digest,
-                });
-            }
-        }
-        (entries.len(), usize::from(walk.db) == self.dbs.len())
     }
 }
 
