@@ -4,8 +4,8 @@
 #![allow(missing_docs)]
 
 mod found;
+mod methods;
 mod scan;
-mod shard;
 
 pub mod log {
     pub use crate::wal::{
@@ -70,6 +70,13 @@ pub(crate) mod in_command {
 /// Re-exported by [`crate::command::scan`].
 pub(crate) mod in_scan {
     pub use super::scan::{Filter, KindFilter};
+}
+
+/// Re-exported by [`crate::command::sorted_sets`].
+pub(crate) mod in_sorted_sets {
+    pub mod walk {
+        pub use crate::command::sorted_sets::members::{zrandmember, zscan};
+    }
 }
 
 /// Re-exported by [`crate::shard`].

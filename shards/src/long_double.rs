@@ -142,10 +142,10 @@ fn parse_hexadecimal(text: &[u8]) -> Option<LongDouble> {
     if digits.significant.is_empty() {
         return Some(LongDouble::ZERO);
     }
-    let (kept, dropped) = digits
+    let (retained, dropped) = digits
         .significant
         .split_at(digits.significant.len().min(DIGITS_MAX));
-    let value = kept.iter().fold(0u128, |value, digit| {
+    let value = retained.iter().fold(0u128, |value, digit| {
         value << 4 | u128::from(char::from(*digit).to_digit(16).unwrap_or(0))
     });
     let sticky = dropped.iter().any(|digit| *digit != b'0');
@@ -227,15 +227,15 @@ fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
         )
     } else {
         let dropped = bits - u64::BITS;
-        let kept = (value >> dropped) as u64;
+        let retained = (value >> dropped) as u64;
         let (low, half) = (value & ((1 << dropped) - 1), 1u128 << (dropped - 1));
         let up = match low.cmp(&half) {
             Ordering::Less => false,
-            Ordering::Equal => sticky || kept % 2 == 1,
+            Ordering::Equal => sticky || retained % 2 == 1,
             Ordering::Greater => true,
         };
         let exponent = exponent + dropped as i32;
-        match kept.checked_add(u64::from(up)) {
+        match retained.checked_add(u64::from(up)) {
             Some(mantissa) => (mantissa, exponent),
             None => (1 << 63, exponent + 1),
         }
@@ -273,7 +273,7 @@ impl fmt::Display for LongDouble {
         }
         let scaled = u128::from(self.mantissa) * SCALE;
         let dropped = self.exponent.unsigned_abs();
-        let (kept, low, half) = match dropped {
+        let (retained, low, half) = match dropped {
             0..128 => (
                 scaled >> dropped,
                 scaled & ((1 << dropped) - 1),
@@ -281,12 +281,12 @@ impl fmt::Display for LongDouble {
             ),
             _ => (0, 0, 1),
         };
-        let kept = kept + u128::from(low > half || (low == half && kept % 2 == 1));
-        if kept == 0 {
+        let retained = retained + u128::from(low > half || (low == half && retained % 2 == 1));
+        if retained == 0 {
             return out.write_str("0");
         }
-        write!(out, "{sign}{}", kept / SCALE)?;
-        let fraction = format!("{:017}", kept % SCALE);
+        write!(out, "{sign}{}", retained / SCALE)?;
+        let fraction = format!("{:017}", retained % SCALE);
         match fraction.trim_end_matches('0') {
             "" => Ok(()),
             digits => write!(out, ".{digits}"),

@@ -57,7 +57,7 @@ pub struct ModifiedKeys {
     marks: Vec<(Db, Option<Fate>, usize)>,
     keys: Vec<u8>,
     /// Number of events already processed for keyspace notifications.
-    named: usize,
+    notified: usize,
     /// The ranks of the first events; see [`crate::Shard::rank_touched`].
     ranks: Vec<Rank>,
 }
@@ -67,7 +67,7 @@ pub struct ModifiedKeys {
 pub type Rank = (u64, u32);
 
 /// The key buffer capacity retained between commands.
-const KEYS_BYTES_KEPT: usize = 64 * 1024;
+const RETAINED_KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// The hit and miss counters saved by [`crate::Shard::pause_lookup_counts`].
 #[must_use]
@@ -119,12 +119,12 @@ impl ModifiedKeys {
     }
 
     pub(crate) fn clear(&mut self) {
-        if self.bytes() > KEYS_BYTES_KEPT {
+        if self.bytes() > RETAINED_KEY_BYTES_MAX {
             *self = ModifiedKeys::default();
         }
         self.marks.clear();
         self.keys.clear();
-        self.named = 0;
+        self.notified = 0;
     }
 
     pub(crate) fn note(&mut self, db: Db, key: &[u8], fate: Option<Fate>) {
@@ -134,11 +134,11 @@ impl ModifiedKeys {
 
     /// Takes over the memory of a buffer that has been read, if this one is empty.
     pub(crate) fn recycle(&mut self, mut used: ModifiedKeys) {
-        if self.is_empty() && used.keys.capacity() <= KEYS_BYTES_KEPT {
+        if self.is_empty() && used.keys.capacity() <= RETAINED_KEY_BYTES_MAX {
             used.marks.clear();
             used.keys.clear();
             used.ranks.clear();
-            used.named = 0;
+            used.notified = 0;
             *self = used;
         }
     }
@@ -146,7 +146,7 @@ impl ModifiedKeys {
     /// The events since the last call. They remain in the buffer.
     #[inline]
     pub(crate) fn iter_new(&mut self) -> impl Iterator<Item = Touch<'_>> {
-        let from = std::mem::replace(&mut self.named, self.marks.len());
+        let from = std::mem::replace(&mut self.notified, self.marks.len());
         self.iter_from(from)
     }
 

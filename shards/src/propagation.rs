@@ -35,7 +35,7 @@ impl Default for Propagation {
 }
 
 /// The buffer capacity retained between commands.
-const BYTES_KEPT: usize = 64 * 1024;
+const RETAINED_BYTES_MAX: usize = 64 * 1024;
 
 impl Propagation {
     /// The commands, in order. [`crate::command::changes::key_of`] returns the key of each.
@@ -92,7 +92,7 @@ impl Propagation {
 
     fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(BYTES_KEPT);
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.spans.clear();
         self.ends.clear();
     }

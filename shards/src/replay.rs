@@ -23,7 +23,7 @@ use wire::slot::Slot;
 use wire::{Args, Proto, Reply};
 
 /// The capacity retained in the buffer for discarded replies.
-const REPLY_BYTES_KEPT: usize = 64 * 1024;
+const RETAINED_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 impl Shard {
     /// Applies an entry to the partitions that `partitions` selects: its own, or each selected one
@@ -76,11 +76,11 @@ impl Shard {
                     effects,
                 );
         }
-        let (Body::Command(words), true) = (entry.body, entry.db.0 < self.db_count()) else {
+        let (Body::Command(encoded_args), true) = (entry.body, entry.db.0 < self.db_count()) else {
             return true;
         };
         let mut spans = Vec::new();
-        let args = words.spans(&mut spans);
+        let args = encoded_args.spans(&mut spans);
         !command_of(args)
             .is_ok_and(|(command, _)| self.awaits_disk(command, args, entry.db, Reader::Background))
     }
@@ -114,13 +114,13 @@ impl Shard {
             return Ok(());
         }
         match entry.body {
-            Body::Command(words) => {
+            Body::Command(encoded_args) => {
                 let ReplayBuffers {
                     mut spans,
                     mut reply,
                 } = std::mem::take(self.replay_buffers_mut());
                 let result = self
-                    .logged_command(entry, words.spans(&mut spans), &mut reply)
+                    .logged_command(entry, encoded_args.spans(&mut spans), &mut reply)
                     .and_then(|mut logged| {
                         let is_lost = lost::loses_command(
                             self,
@@ -136,7 +136,7 @@ impl Shard {
                         }
                     });
                 reply.clear();
-                reply.shrink_to(REPLY_BYTES_KEPT);
+                reply.shrink_to(RETAINED_REPLY_BYTES_MAX);
                 *self.replay_buffers_mut() = ReplayBuffers { spans, reply };
                 result
             }
@@ -198,7 +198,7 @@ impl Shard {
         entry: &Entry<'_>,
         partitions: &dyn Fn(u16) -> bool,
     ) -> Result<(), LogError> {
-        let Body::Command(words) = entry.body else {
+        let Body::Command(encoded_args) = entry.body else {
             return if entry.body == Body::Tick {
                 Ok(())
             } else {
@@ -206,7 +206,7 @@ impl Shard {
             };
         };
         let mut spans = Vec::new();
-        let args = words.spans(&mut spans);
+        let args = encoded_args.spans(&mut spans);
         let (command, _) = command_of(args)?;
         match command.properties().action {
             Action::Keyspace(KeyspaceAction::Flush) => self.clear_partitions(entry.db, partitions),

@@ -470,7 +470,7 @@ impl Denial {
 fn lookup_of(args: Args<'_>) -> Option<&'static str> {
     let mut index = 2;
     while index < args.len() {
-        let is = |word: &[u8]| args.get(index).eq_ignore_ascii_case(word);
+        let is = |keyword: &[u8]| args.get(index).eq_ignore_ascii_case(keyword);
         let left = args.len() - 1 - index;
         if is(b"by") && left >= 1 {
             if args.get(index + 1).contains(&b'*') {

@@ -21,8 +21,8 @@ pub enum Reach {
 pub type Find<'a> = &'a dyn Fn(&[u8]) -> Option<Db>;
 
 /// Resolves a database by number only, for contexts without namespace names.
-pub fn by_number(word: &[u8]) -> Option<Db> {
-    number::parse_u64(word)
+pub fn by_number(argument: &[u8]) -> Option<Db> {
+    number::parse_u64(argument)
         .and_then(|db| u16::try_from(db).ok())
         .map(Db)
 }

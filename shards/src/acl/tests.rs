@@ -18,24 +18,24 @@ fn permissions(rules: &str) -> Permissions {
 /// Splits on spaces, keeping a parenthesized selector together.
 fn split_rules(rules: &str) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
-    for word in rules.split(' ') {
+    for token in rules.split(' ') {
         match all
             .last_mut()
             .filter(|last| last.starts_with('(') && !last.ends_with(')'))
         {
-            Some(open) => *open += &format!(" {word}"),
-            None => all.push(word.to_owned()),
+            Some(open) => *open += &format!(" {token}"),
+            None => all.push(token.to_owned()),
         }
     }
     all
 }
 
 /// Resolves a database, with database 2 named `shop`.
-fn find(word: &[u8]) -> Option<Db> {
-    if word == b"shop" {
+fn find(token: &[u8]) -> Option<Db> {
+    if token == b"shop" {
         Some(Db(2))
     } else {
-        by_number(word)
+        by_number(token)
     }
 }
 
@@ -326,7 +326,7 @@ fn channel_rules_limit_subscriptions() {
 
 #[test]
 fn sort_lookups_require_reading_all_keys() {
-    let line = |words: &str| with_args(words, lookup_of);
+    let line = |tokens: &str| with_args(tokens, lookup_of);
     assert_eq!(line("sort list by w_* get #"), Some("BY"));
     assert_eq!(line("sort list by nosort limit 0 1 get #"), Some("GET"));
     assert_eq!(line("sort list limit get 1 asc store by"), None);

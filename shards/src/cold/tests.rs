@@ -51,15 +51,19 @@ fn random_command(rng: &mut Rng) -> String {
     let commands: Vec<&str> = COMMANDS.split(", ").collect();
     let (name, arguments) = commands[rng.below(commands.len())].split_once(' ').unwrap();
     let number = (1 + rng.below(9)).to_string();
-    let word = |word: &str| match word {
+    let argument = |argument: &str| match argument {
         "K" | "J" => format!("{{tag}}{}", rng.below(12)),
         "V" => number.repeat(1 + rng.below(3) * 20),
-        _ if word.starts_with(['N', '[']) => word.replace('N', &number),
-        _ => word.to_owned(),
+        _ if argument.starts_with(['N', '[']) => argument.replace('N', &number),
+        _ => argument.to_owned(),
     };
     format!(
         "{name} {}",
-        arguments.split(' ').map(word).collect::<Vec<_>>().join(" ")
+        arguments
+            .split(' ')
+            .map(argument)
+            .collect::<Vec<_>>()
+            .join(" ")
     )
 }
 

@@ -167,9 +167,9 @@ impl List {
     }
 
     /// Iterates from `index`, inclusive, toward one end. Empty if `index` is out of range.
-    pub(crate) fn walk(&self, index: usize, toward: End) -> Walk<'_> {
+    pub(crate) fn iter_from(&self, index: usize, toward: End) -> ElementIter<'_> {
         if index >= self.len {
-            return Walk {
+            return ElementIter {
                 nodes: vec_deque::Iter::default(),
                 rest: &[],
                 toward,
@@ -187,7 +187,7 @@ impl List {
                 &node.content()[node.offset(within)..],
             ),
         };
-        Walk {
+        ElementIter {
             nodes,
             rest,
             toward,
@@ -201,7 +201,7 @@ impl List {
         self.log_undo(|list| {
             Undo::Set(
                 index,
-                list.walk(index, End::Tail)
+                list.iter_from(index, End::Tail)
                     .next()
                     .unwrap_or_default()
                     .into(),
@@ -439,15 +439,15 @@ fn buffer_bytes_of(nodes: &VecDeque<Node>) -> usize {
     nodes.iter().map(Node::buffer_bytes).sum()
 }
 
-/// See [`List::walk`].
-pub(crate) struct Walk<'a> {
+/// See [`List::iter_from`].
+pub(crate) struct ElementIter<'a> {
     nodes: vec_deque::Iter<'a, Node>,
     /// The unread bytes of the current node.
     rest: &'a [u8],
     toward: End,
 }
 
-impl<'a> Iterator for Walk<'a> {
+impl<'a> Iterator for ElementIter<'a> {
     type Item = &'a [u8];
 
     #[inline]
@@ -471,7 +471,7 @@ impl View<'_> {
         match self {
             View::Packed(pack) => pack.iter().skip(index).take(count).for_each(visit),
             View::Large(Large::List(list), _) => {
-                list.walk(index, End::Tail).take(count).for_each(visit)
+                list.iter_from(index, End::Tail).take(count).for_each(visit)
             }
             _ => unreachable!("only a list has positions"),
         }
@@ -501,11 +501,12 @@ impl View<'_> {
                 .rev()
                 .map(&mut visit_next)
                 .all(identity),
-            (View::Large(Large::List(list), _), End::Head) => {
-                list.walk(0, End::Tail).map(&mut visit_next).all(identity)
-            }
+            (View::Large(Large::List(list), _), End::Head) => list
+                .iter_from(0, End::Tail)
+                .map(&mut visit_next)
+                .all(identity),
             (View::Large(Large::List(list), _), End::Tail) => list
-                .walk(last, End::Head)
+                .iter_from(last, End::Head)
                 .map(&mut visit_next)
                 .all(identity),
             _ => unreachable!("only a list has ends"),

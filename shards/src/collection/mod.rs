@@ -121,7 +121,7 @@ pub(crate) struct Larges {
     /// Sorted sets whose removed ranges later ticks free. An ID may be out of date.
     trimmed: Vec<LargeId>,
     /// Deleted, but still needed by a snapshot or a savepoint.
-    held: Vec<LargeId>,
+    pinned: Vec<LargeId>,
 }
 
 /// Not a valid database number.
@@ -142,7 +142,7 @@ impl Larges {
     pub(crate) fn free_later(&mut self, id: LargeId) {
         self.dbs[id.0 as usize] = NO_DB;
         if self.is_in_snapshot(id) || self.get(id).is_undo_active() {
-            return self.held.push(id);
+            return self.pinned.push(id);
         }
         self.pending_free.extend(self.slots[id.0 as usize].take());
         self.free.push(id.0);
@@ -268,7 +268,7 @@ impl Larges {
     /// elements.
     #[inline]
     pub(crate) fn removed_bytes(&self) -> usize {
-        if self.has_pending_free() || !self.held.is_empty() {
+        if self.has_pending_free() || !self.pinned.is_empty() {
             self.sum_removed_bytes()
         } else {
             0
@@ -276,9 +276,9 @@ impl Larges {
     }
 
     fn sum_removed_bytes(&self) -> usize {
-        let ghost_bytes = |id: &LargeId| {
+        let tombstone_bytes = |id: &LargeId| {
             if let Some(Large::SortedSet(ranked)) = &self.slots[id.0 as usize] {
-                ranked.ghost_bytes()
+                ranked.tombstone_bytes()
             } else {
                 0
             }
@@ -286,14 +286,16 @@ impl Larges {
         let deleted = self
             .pending_free
             .iter()
-            .chain(self.held.iter().map(|id| self.get(*id)))
+            .chain(self.pinned.iter().map(|id| self.get(*id)))
             .map(Large::element_bytes);
-        deleted.chain(self.trimmed.iter().map(ghost_bytes)).sum()
+        deleted
+            .chain(self.trimmed.iter().map(tombstone_bytes))
+            .sum()
     }
 
     /// The number of deleted collections that are not yet freed.
     pub(crate) fn removed_len(&self) -> usize {
-        self.pending_free.len() + self.held.len()
+        self.pending_free.len() + self.pinned.len()
     }
 
     /// Whether any collection is waiting to be freed.
@@ -415,7 +417,7 @@ impl<'a> View<'a> {
             View::Large(Large::Set(members), heap) => {
                 members.visit(heap, &mut |member, _| visit(member))
             }
-            View::Large(Large::List(list), _) => list.walk(0, End::Tail).for_each(visit),
+            View::Large(Large::List(list), _) => list.iter_from(0, End::Tail).for_each(visit),
             View::Large(..) | View::Timed(_) => {
                 unreachable!("only lists and sets have plain elements")
             }

@@ -9,14 +9,14 @@ use std::ops::Range;
 const SPARE_BYTES: usize = 144;
 
 /// The position of an element in packed bytes.
-pub(crate) struct Spot {
+pub(crate) struct ElementSpan {
     pub(crate) start: usize,
     /// The length-prefixed value. In a set, the empty range after the member.
     pub(crate) value: Range<usize>,
 }
 
 #[inline]
-pub(crate) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<Spot> {
+pub(crate) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<ElementSpan> {
     let elements = pack.elements();
     let mut rest = elements;
     loop {
@@ -27,7 +27,7 @@ pub(crate) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<Sp
             take_element(&mut rest)?;
         }
         if element == member {
-            return Some(Spot {
+            return Some(ElementSpan {
                 start,
                 value: value_start..elements.len() - rest.len(),
             });

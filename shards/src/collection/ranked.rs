@@ -3,9 +3,9 @@
 //! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their
 //! handles. The score is stored in both, so most search steps read no record.
 //!
-//! Removing a long range only cuts it out of the order. Its members stay in the table as *ghosts*
-//! until [`Ranked::purge`] frees them, and meanwhile a lookup checks that the order has the member
-//! it found.
+//! Removing a long range only cuts it out of the order. Its members stay in the table as
+//! *tombstones* until [`Ranked::purge`] frees them, and meanwhile a lookup checks that the order
+//! has the member it found.
 
 use super::indexed::indexed_members_methods;
 use super::members::{Index, Lookup, Members};
@@ -27,8 +27,8 @@ const DEFERRED_LEN_MIN: usize = 1024;
 pub(crate) struct Ranked {
     members: Members,
     order: Order,
-    /// The number of ghosts in `members`.
-    ghosts: usize,
+    /// The number of tombstones in `members`.
+    tombstones: usize,
     /// The last snapshot mark; see [`super::snapshot_cursor`].
     mark: u32,
     snapshot: Option<Box<SnapshotCursor>>,
@@ -92,7 +92,7 @@ impl Ranked {
         Ranked {
             members: Members::new(seed),
             order: Order::default(),
-            ghosts: 0,
+            tombstones: 0,
             mark: 0,
             snapshot: None,
         }
@@ -105,7 +105,7 @@ impl Ranked {
 
     #[inline]
     fn member_count(&self) -> usize {
-        self.members.len() - self.ghosts
+        self.members.len() - self.tombstones
     }
 
     /// See [`Members::duplicate`].
@@ -116,18 +116,18 @@ impl Ranked {
         Some(Ranked {
             members: self.members.duplicate(heap)?,
             order: self.order.clone(),
-            ghosts: 0,
+            tombstones: 0,
             mark: self.mark,
             snapshot: None,
         })
     }
 
-    /// The score in a record of the table, unless it is a ghost.
+    /// The score in a record of the table, unless it is a tombstone.
     #[inline]
     fn live_score(&self, heap: &Heap, handle: Handle) -> Option<f64> {
         let record = self.members.store.record(heap, handle);
         Some(score_of(record.value()))
-            .filter(|score| self.ghosts == 0 || self.is_ranked(heap, record.key(), *score))
+            .filter(|score| self.tombstones == 0 || self.is_ranked(heap, record.key(), *score))
     }
 
     #[cold]
@@ -167,7 +167,7 @@ impl Ranked {
             let (last, last_score) = self.at(heap, len - 1);
             Point::At(score, member).is_past(last_score, || last)
         };
-        if !is_last || self.ghosts > 0 {
+        if !is_last || self.tombstones > 0 {
             self.set(heap, member, score);
         } else if let (true, handle) = self.members.put(heap, member, &score.to_le_bytes()) {
             self.order
@@ -208,7 +208,7 @@ impl Ranked {
             self.unindex(heap, member, before);
         } else if lookup.record().is_some() {
             lookup = self.members.unlink(heap, lookup);
-            self.ghosts -= 1;
+            self.tombstones -= 1;
         }
         let handle = self
             .members
@@ -270,7 +270,7 @@ impl Ranked {
             && self.members.store.is_detached()
             && !is_observed
         {
-            self.ghosts += places.len();
+            self.tombstones += places.len();
             self.order.change(heap, |order, _| order.cut(places));
         } else {
             places
@@ -286,8 +286,8 @@ impl Ranked {
     }
 
     /// About how much memory that will free.
-    pub(super) fn ghost_bytes(&self) -> usize {
-        self.members.element_bytes() / self.members.len().max(1) * self.ghosts
+    pub(super) fn tombstone_bytes(&self) -> usize {
+        self.members.element_bytes() / self.members.len().max(1) * self.tombstones
     }
 
     /// Frees about `budget` members of removed ranges. Returns their number.
@@ -295,7 +295,7 @@ impl Ranked {
         let mut freed = 0;
         while freed < budget.max(1) && self.order.has_cut() {
             let handles = self.order.change(heap, |order, _| order.take_cut());
-            self.ghosts -= self.members.purge(heap, &handles);
+            self.tombstones -= self.members.purge(heap, &handles);
             freed += handles.len();
         }
         freed
@@ -330,7 +330,7 @@ impl Ranked {
         visit: &mut dyn FnMut(&[u8], f64),
     ) -> Option<u32> {
         self.members.scan(heap, cursor, &mut |member, score| {
-            if self.ghosts == 0 || self.is_ranked(heap, member, score_of(score)) {
+            if self.tombstones == 0 || self.is_ranked(heap, member, score_of(score)) {
                 visit(member, score_of(score));
             }
         })

@@ -110,8 +110,8 @@ impl Larges {
     pub(crate) fn end_snapshot(&mut self, heap: &mut Heap, id: LargeId) {
         let garbage = with_large!(self.get_mut(id), large => LargeValue::end_snapshot(large));
         self.adopt_and_free_later(heap, garbage);
-        if let Some(index) = self.held.iter().position(|held| *held == id) {
-            self.held.swap_remove(index);
+        if let Some(index) = self.pinned.iter().position(|pinned| *pinned == id) {
+            self.pinned.swap_remove(index);
             self.free_later(id);
         }
     }

@@ -19,7 +19,7 @@ pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
 pub(crate) use node::Entry;
 pub(crate) use packed::ConsumerTimes;
-pub(crate) use row::{Keep, NodeLimits, Row, Toward, Trim};
+pub(crate) use row::{Keep, NodeLimits, ReadOrder, Row, Trim};
 pub(crate) use snapshot_cursor::Part;
 pub use snapshot_cursor::StreamRest;
 pub(crate) use value::StreamType;

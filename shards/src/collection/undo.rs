@@ -67,7 +67,7 @@ impl Larges {
     /// Discards the logs, and frees the collections that no key refers to any more.
     pub(crate) fn end_undo(&mut self, ids: impl Iterator<Item = LargeId>) {
         ids.for_each(|id| with_large!(self.get_mut(id), large => large.set_undo_active(false)));
-        for id in std::mem::take(&mut self.held) {
+        for id in std::mem::take(&mut self.pinned) {
             if self.db_of(id).is_none() {
                 self.free_later(id);
             }

@@ -140,12 +140,12 @@ mod tests {
     fn timeout_is_extracted_from_request() {
         let check = |limit, line: &str, expected| {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-            for word in line.split(' ') {
+            for argument in line.split(' ') {
                 spans.push(Span {
                     start: bytes.len() as u32,
-                    len: word.len() as u32,
+                    len: argument.len() as u32,
                 });
-                bytes.extend_from_slice(word.as_bytes());
+                bytes.extend_from_slice(argument.as_bytes());
             }
             let blocking = Patience {
                 kind: Kind::List,

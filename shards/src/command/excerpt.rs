@@ -114,7 +114,7 @@ fn list_ends(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> Option<Content> 
     let view = shard.peek_view(db, key, Kind::List, now).ok()??;
     let ends = match view {
         View::Large(Large::List(list), _) => {
-            [0, list.len() - 1].map(|index| list.walk(index, End::Tail).next())
+            [0, list.len() - 1].map(|index| list.iter_from(index, End::Tail).next())
         }
         View::Packed(pack) => [pack.iter().next(), pack.iter().last()],
         _ => unreachable!("the key holds a list"),

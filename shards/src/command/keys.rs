@@ -113,7 +113,7 @@ fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) ->
 
 /// Moves a live record to another key or database.
 fn relocate(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
-    if !shard.carry_large(source, target, now) {
+    if !shard.move_large(source, target, now) {
         copy_record(shard, source, target, now);
         shard.delete(source.0, source.1, now);
     }

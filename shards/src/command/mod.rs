@@ -141,10 +141,12 @@ impl<'a> Call<'a, '_> {
         }
     }
 
-    /// Whether the argument at `index` equals `word`, ignoring case.
+    /// Whether the argument at `index` equals `keyword`, ignoring case.
     #[inline]
-    pub fn arg_is(&self, index: usize, word: &str) -> bool {
-        self.args.get(index).eq_ignore_ascii_case(word.as_bytes())
+    pub fn arg_is(&self, index: usize, keyword: &str) -> bool {
+        self.args
+            .get(index)
+            .eq_ignore_ascii_case(keyword.as_bytes())
     }
 
     /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on

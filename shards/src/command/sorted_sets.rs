@@ -1,12 +1,15 @@
 //! Sorted set commands that work on individual members.
 //!
 //! Range commands are in `range`, pops in `pop`, multi-key operations in `algebra`, and sampling
-//! and scans in `walk`.
+//! and scans in `members`.
 
 pub mod algebra;
+#[doc(hidden)]
+pub mod members;
 pub mod pop;
 pub mod range;
-pub mod walk;
+
+pub use crate::compat::in_sorted_sets::*;
 
 use super::{Call, errors};
 use crate::collection::sorted_set::SortedSet;

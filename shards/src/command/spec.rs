@@ -316,7 +316,8 @@ impl Command {
     }
 
     /// Sets the argument syntax and the summary.
-    pub const fn says(self, syntax: &'static str, summary: &'static str) -> Command {
+    #[doc(hidden)]
+    pub const fn docs(self, syntax: &'static str, summary: &'static str) -> Command {
         Command {
             syntax,
             summary,

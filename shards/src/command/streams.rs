@@ -22,7 +22,7 @@ pub use read::{claims, cut_at_refused, first_rejected, floats, pinned, xread, xr
 use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
 use crate::collection::WrongKind;
-use crate::collection::stream::{Entry, EntryId, Keep, Row, Toward, Trim};
+use crate::collection::stream::{Entry, EntryId, Keep, ReadOrder, Row, Trim};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
@@ -266,7 +266,7 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.set_last(last, added, last_removed)
     });
-    shard.note_stream_kept(call.db, &call.key, found, call.now);
+    shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
     call.reply.ok();
 }
 
@@ -282,15 +282,21 @@ pub fn xlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `XRANGE key start end [COUNT count]`
 pub fn xrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    range(shard, call, 2, 3, Toward::Newer);
+    range(shard, call, 2, 3, ReadOrder::OldestFirst);
 }
 
 /// `XREVRANGE key end start [COUNT count]`
 pub fn xrevrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    range(shard, call, 3, 2, Toward::Older);
+    range(shard, call, 3, 2, ReadOrder::NewestFirst);
 }
 
-fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, direction: Toward) {
+fn range(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    start: usize,
+    end: usize,
+    direction: ReadOrder,
+) {
     let Some(from) = start_at(call, start) else {
         return;
     };
@@ -366,7 +372,7 @@ fn write_range(
     reply: &mut Reply<'_>,
     entries: &Row,
     range: (EntryId, EntryId),
-    direction: Toward,
+    direction: ReadOrder,
     count: usize,
     limit: ReplyLimit,
 ) -> bool {

@@ -5,22 +5,22 @@ use crate::key::Db;
 use crate::shard::Shard;
 use wire::{Args, Limits, Parsed, Proto, Reply, Span, parse, split_words};
 
-/// The words of `line` between single spaces, for `Args::new(line.as_bytes(), ..)`.
+/// The arguments of `line` between single spaces, for `Args::new(line.as_bytes(), ..)`.
 pub(crate) fn spans_of(line: &str) -> Vec<Span> {
-    let span = |word: &str| Span {
-        start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32,
-        len: word.len() as u32,
+    let span = |argument: &str| Span {
+        start: (argument.as_ptr().addr() - line.as_ptr().addr()) as u32,
+        len: argument.len() as u32,
     };
     line.split(' ').map(span).collect()
 }
 
-/// Passes `line`, whose words may be quoted, to `inspect` as a parsed RESP request.
+/// Passes `line`, whose arguments may be quoted, to `inspect` as a parsed RESP request.
 pub(crate) fn with_args<T>(line: &str, inspect: impl FnOnce(Args<'_>) -> T) -> T {
-    let words = split_words(line.as_bytes()).unwrap();
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in &words {
-        request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        request.extend_from_slice(word);
+    let arguments = split_words(line.as_bytes()).unwrap();
+    let mut request = format!("*{}\r\n", arguments.len()).into_bytes();
+    for argument in &arguments {
+        request.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());
+        request.extend_from_slice(argument);
         request.extend_from_slice(b"\r\n");
     }
     let mut spans = Vec::new();

@@ -133,7 +133,7 @@ fn balance(host: &mut impl Host, member: &mut Membership, now: u64) -> bool {
     if can_free && lag > lag_max {
         free_bytes(host, member, lag - lag_max, RANK_NONE, usize::MAX, now);
     }
-    member.has_room_for_data()
+    member.has_capacity_for_data()
         && (can_free || (others_can_free && lag <= lag_max * LAG_REJECT_FACTOR))
 }
 

@@ -223,7 +223,7 @@ impl Membership {
     }
 
     /// Whether the memory outside the shard leaves any for data.
-    pub(super) fn has_room_for_data(&self) -> bool {
+    pub(super) fn has_capacity_for_data(&self) -> bool {
         self.overhead_bytes < self.limit_bytes
     }
 

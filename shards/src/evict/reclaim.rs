@@ -41,17 +41,17 @@ fn reclaim_alone(host: &mut impl Host, now: u64) -> bool {
     let budget_bytes = evictor.budget_bytes;
     evictor.budget_bytes =
         budget_bytes.map(|budget| budget - (budget / SLACK_DIVISOR).min(SLACK_BYTES_MAX));
-    let has_room = evict(host, RANK_NONE, victims_max, now);
+    let can_write = evict(host, RANK_NONE, victims_max, now);
     host.evictor_mut().budget_bytes = budget_bytes;
     // Failing to free the slack is no reason to reject a write.
-    let has_room = has_room || meets_budget(host);
+    let can_write = can_write || meets_budget(host);
 
     let exceeded_budget = budget_bytes.filter(|budget| {
-        has_room && host.used_bytes() > *budget && host.retained_bytes() > *budget
+        can_write && host.used_bytes() > *budget && host.retained_bytes() > *budget
     });
     let Some(budget) = exceeded_budget else {
         host.evictor_mut().excess_bytes_min = None;
-        return has_room;
+        return can_write;
     };
 
     // The rest is left to later calls, unless the excess keeps growing.

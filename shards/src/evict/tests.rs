@@ -487,14 +487,14 @@ fn each_write_to_a_full_cache_with_ttls_evicts_about_one_key() {
 }
 
 #[test]
-fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
-    for (eviction, lasting_count) in [Eviction::VolatileLru, Eviction::VolatileTtl]
+fn volatile_policies_spare_persistent_keys_whether_those_are_few_or_most() {
+    for (eviction, persistent_count) in [Eviction::VolatileLru, Eviction::VolatileTtl]
         .into_iter()
         .flat_map(|e| [(e, 1000), (e, 15_000)])
     {
         let mut shard = shard(3, eviction, usize::MAX);
         let expiry = |index: usize| {
-            if index < lasting_count {
+            if index < persistent_count {
                 Expiry::Never
             } else {
                 Expiry::At(Deadline(START + 3_600_000))
@@ -512,7 +512,7 @@ fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
             shard.counts().evicted
         );
         assert!(
-            (0..lasting_count).all(|index| look_aside(
+            (0..persistent_count).all(|index| look_aside(
                 &mut shard,
                 index,
                 Expiry::Never,

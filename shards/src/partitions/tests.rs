@@ -27,7 +27,8 @@ fn shard(seed: u64) -> Shard {
 /// Runs a command in database 0, and logs it to `tail`.
 fn run(shard: &mut Shard, tail: &mut Tail, line: &str) {
     let spans = spans_of(line);
-    let (args, mut reply, mut words) = (Args::new(line.as_bytes(), &spans), Vec::new(), Vec::new());
+    let (args, mut reply, mut encoded_args) =
+        (Args::new(line.as_bytes(), &spans), Vec::new(), Vec::new());
     let Handler::Shard(handler) = command_of(args).handler else {
         panic!("{line}")
     };
@@ -51,10 +52,13 @@ fn run(shard: &mut Shard, tail: &mut Tail, line: &str) {
                 effects: &shard.stores().effects()[0].1,
             },
         ),
-        "SWA" | "FLU" => (PARTITION_ALL, Body::Command(Words::write(args, &mut words))),
+        "SWA" | "FLU" => (
+            PARTITION_ALL,
+            Body::Command(Words::write(args, &mut encoded_args)),
+        ),
         _ => (
             key.partition().0,
-            Body::Command(Words::write(args, &mut words)),
+            Body::Command(Words::write(args, &mut encoded_args)),
         ),
     };
     tail.push(

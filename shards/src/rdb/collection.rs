@@ -19,7 +19,7 @@ use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::ranked::sort_by_score;
-use crate::collection::stream::{EntryId, NodeLimits, Stream, Toward};
+use crate::collection::stream::{EntryId, NodeLimits, ReadOrder, Stream};
 use crate::number;
 use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind};
 use crate::value::{Type, ValueType, with_type};
@@ -156,7 +156,7 @@ impl<'a> Collection<'a> {
         stream.entries().visit(
             EntryId::MIN,
             EntryId::MAX,
-            Toward::Newer,
+            ReadOrder::OldestFirst,
             &mut |mut entry| {
                 visit(entry.id, &mut entry.fields);
                 ControlFlow::Continue(())

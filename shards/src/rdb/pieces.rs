@@ -257,7 +257,7 @@ impl Binding {
 mod tests {
     use super::*;
     use crate::collection::stream::{
-        ConsumerTimes, EntryId, Group, NodeLimits, Pending, Stream, Toward,
+        ConsumerTimes, EntryId, Group, NodeLimits, Pending, ReadOrder, Stream,
     };
     use crate::key::{KeySeed, PartitionId};
     use crate::rdb::{Entry, Item, Reader, Value};
@@ -319,9 +319,11 @@ mod tests {
                 group.consumer_mut(id).active_ms = Some(900);
                 id
             });
-            reading
-                .entries
-                .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+            reading.entries.visit(
+                EntryId::MIN,
+                EntryId::MAX,
+                ReadOrder::OldestFirst,
+                &mut |entry| {
                     let consumer = consumers[(entry.id.seq % 3) as usize];
                     group.give(
                         entry.id,
@@ -332,7 +334,8 @@ mod tests {
                         },
                     );
                     std::ops::ControlFlow::Continue(())
-                });
+                },
+            );
         });
         stream
     }

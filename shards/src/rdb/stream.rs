@@ -21,7 +21,7 @@ use super::{
     Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
 };
 use crate::collection::stream::{
-    ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, Stream, Toward,
+    ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, ReadOrder, Stream,
 };
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
@@ -102,12 +102,15 @@ fn encode_stream(
         written: Vec::new(),
         open: None,
     };
-    stream
-        .entries()
-        .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+    stream.entries().visit(
+        EntryId::MIN,
+        EntryId::MAX,
+        ReadOrder::OldestFirst,
+        &mut |entry| {
             nodes.add(&entry);
             ControlFlow::Continue(())
-        });
+        },
+    );
     nodes.close();
     encode_length(nodes.count, out);
     out.extend_from_slice(&nodes.written);
@@ -137,7 +140,7 @@ pub(crate) fn has_ambiguous_entry(stream: &Stream) -> bool {
     stream.entries().visit(
         EntryId::MIN,
         EntryId::MAX,
-        Toward::Newer,
+        ReadOrder::OldestFirst,
         &mut |mut entry| {
             found = entry
                 .fields
@@ -165,9 +168,11 @@ pub(crate) fn rebuild_with_commands(
     encode_tail(stream, false, encode_text, &mut payload);
     append_footer(VERSION_WRITTEN, 0, &mut payload);
     emit(&[b"RESTORE", key, expires_at, &payload, b"REPLACE", b"ABSTTL"]);
-    stream
-        .entries()
-        .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+    stream.entries().visit(
+        EntryId::MIN,
+        EntryId::MAX,
+        ReadOrder::OldestFirst,
+        &mut |entry| {
             let id = entry.id.text();
             let mut args: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
             for (name, value) in entry.fields {
@@ -175,7 +180,8 @@ pub(crate) fn rebuild_with_commands(
             }
             emit(&args);
             ControlFlow::Continue(())
-        });
+        },
+    );
     let (last, added, removed) = (
         stream.last().text(),
         Digits::of_u64(stream.added()),

@@ -306,7 +306,7 @@ impl Shard {
     }
 
     /// Schedules an unreachable part of a stream to be freed.
-    pub(crate) fn doom_stream_part(&mut self, part: Stream) {
+    pub(crate) fn free_stream_part_later(&mut self, part: Stream) {
         self.larges
             .adopt_and_free_later(&mut self.heap, Some(Large::Stream(Box::new(part))));
     }

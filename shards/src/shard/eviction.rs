@@ -84,10 +84,10 @@ impl Shard {
     pub(super) fn evict_in_background(&mut self, now: u64) {
         while self.is_over_budget() {
             let allowance_before = self.evictor.allowance();
-            let has_room = self.reclaim(now);
+            let can_write = self.reclaim(now);
             let allowance = self.evictor.allowance();
             let has_evicted = allowance < allowance_before;
-            if !has_room || !has_evicted || allowance == 0 {
+            if !can_write || !has_evicted || allowance == 0 {
                 break;
             }
         }

@@ -115,8 +115,8 @@ impl Shard {
             .map(|(_, record)| KeyView::new(record))
     }
 
-    /// Like [`Shard::read_key`], for metadata commands: counts a hit or a miss, but leaves the access
-    /// data unchanged. A cold value is not read, and appears empty.
+    /// Like [`Shard::read_key`], for metadata commands: counts a hit or a miss, but leaves the
+    /// access data unchanged. A cold value is not read, and appears empty.
     pub(crate) fn read_metadata(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
         self.count_lookup(db, key, now)
             .map(|(_, handle, _)| KeyView::of_raw(self.raw_record(handle)))

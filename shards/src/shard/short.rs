@@ -1,7 +1,8 @@
 //! The most common work of a cache, without the general machinery: reading and overwriting a
 //! [`ShortString`], and prefetching for it.
 //!
-//! Each shortcut either does exactly what the general operation would, or does nothing and says so.
+//! Each shortcut either does exactly what the general operation would, or does nothing and returns
+//! `false`.
 
 use super::{Deadline, Expiry, Shard};
 use crate::key::{Db, Key, PartitionId};

@@ -86,7 +86,7 @@ impl Shard {
 
     /// Moves a large collection of any size, with its TTL, to another key or database, replacing
     /// any existing value. Returns `false` without changes if the source is not a large collection.
-    pub(crate) fn carry_large(
+    pub(crate) fn move_large(
         &mut self,
         source: (Db, &Key<'_>),
         target: (Db, &Key<'_>),

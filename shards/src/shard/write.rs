@@ -76,8 +76,8 @@ impl Shard {
                 record.key(),
                 value_bytes,
             );
-            let kept = value_bytes.min(shape.value_bytes);
-            target[start..start + kept].copy_from_slice(&record.value()[..kept]);
+            let retained = value_bytes.min(shape.value_bytes);
+            target[start..start + retained].copy_from_slice(&record.value()[..retained]);
             self.replace(db, key.partition(), place, old, handle, now);
         } else if bytes > capacity || is_wasteful {
             let before = self.heap.bytes_of(handle);
@@ -136,7 +136,7 @@ impl Shard {
         let record = self.raw_record(old);
         let (old_deadline, old_first_expiry, armed) =
             (record.deadline(), record.first_expiry(), record.is_armed());
-        let wake = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
+        let new_first_expiry = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
         if old_deadline == deadline {
             return true;
         }
@@ -155,12 +155,14 @@ impl Shard {
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
         if let (Some(before), Some(later)) = (old_deadline, deadline)
             && before.is_wide() == later.is_wide()
-            && may_stay_armed(armed, old_first_expiry, wake)
+            && may_stay_armed(armed, old_first_expiry, new_first_expiry)
         {
             record::set_deadline(self.heap.bytes_mut(old), later);
             return true;
         }
-        let (new, is_armed) = self.expirer.allocate(&mut self.heap, bytes, wake, now);
+        let (new, is_armed) = self
+            .expirer
+            .allocate(&mut self.heap, bytes, new_first_expiry, now);
         let (source, target) = self.heap.bytes_pair(old, new);
         let record = Record::trusted(source);
         record::write(

@@ -4,7 +4,7 @@
 //! It is written last, after all files are durable and verified. A directory without a manifest is
 //! not a snapshot.
 
-use super::opening::{from_file, to_file};
+use super::generation_manifest::{from_file, to_file};
 use super::segment::SegmentKind;
 use super::{Generation, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, StreamId};
 use rkyv::rancor;
@@ -87,7 +87,7 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests {
-    use super::super::opening::tests::check_every_fault;
+    use super::super::generation_manifest::tests::check_every_fault;
     use super::*;
 
     fn manifest(sections: u16) -> Manifest {

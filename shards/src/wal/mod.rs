@@ -10,9 +10,9 @@
 mod blocks;
 mod entry;
 mod frame;
+mod generation_manifest;
 mod links;
 mod manifest;
-mod opening;
 mod plan;
 mod scan;
 mod segment;
@@ -27,10 +27,10 @@ pub use frame::{
     FRAME_VOUCHED_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, frame_at, frame_bytes,
     frame_header, read_block,
 };
+pub use generation_manifest::GenerationManifest;
 #[doc(hidden)]
 pub use links::{LinkedSegment, Links};
 pub use manifest::{Manifest, Section};
-pub use opening::GenerationManifest;
 pub use plan::{FoundPart, Plan, gap, gap_filled, gap_of};
 pub use scan::{Scan, Tail, retired_bytes};
 pub use segment::{

@@ -1,4 +1,5 @@
-//! Defragmentation frees pages and changes no data. `walks` runs it during snapshots and writes.
+//! Defragmentation frees pages and changes no data. `snapshots` runs it during snapshots and
+//! writes.
 
 use super::script::Session;
 use shards::Db;
@@ -9,11 +10,11 @@ const COUNT: usize = 12_000;
 /// unique string.
 fn run(session: &mut Session, commands: &str, number: usize) {
     for command in commands.split("; ") {
-        let expand = |word| match word {
+        let expand = |argument| match argument {
             "#" => number.to_string(),
             "%" => (number % 7).to_string(),
             "$" => number.to_string() + &"x".repeat(1000),
-            _ => word.to_owned(),
+            _ => argument.to_owned(),
         };
         let reply = session.send(&command.split(' ').map(expand).collect::<Vec<_>>());
         assert_ne!(reply[0], b'-', "{command}");

@@ -214,8 +214,8 @@ fn check_model(session: &mut Session, model: &Model) {
     let mut pairs = BTreeMap::new();
     let reply = session.send(&["HGETALL", "h"]);
     let text = String::from_utf8(reply).unwrap();
-    let words: Vec<&str> = text.split("\r\n").skip(2).step_by(2).collect();
-    words
+    let arguments: Vec<&str> = text.split("\r\n").skip(2).step_by(2).collect();
+    arguments
         .chunks_exact(2)
         .for_each(|pair| assert!(pairs.insert(pair[0], pair[1]).is_none()));
     assert_eq!(

@@ -84,7 +84,7 @@ fn inline_commands_convert_to_arrays() {
             .iter()
             .position(|byte| *byte == b'\n')
             .unwrap_or(input.len())];
-        let words = split_words(line.strip_suffix(b"\r").unwrap_or(line));
+        let arguments = split_words(line.strip_suffix(b"\r").unwrap_or(line));
         match parse(input, &Limits::OPEN, &mut spans) {
             Parsed::Inline { bytes, request } => {
                 assert_eq!(bytes, line.len() + 1);
@@ -97,14 +97,14 @@ fn inline_commands_convert_to_arrays() {
                     .iter_from(0)
                     .map(<[u8]>::to_vec)
                     .collect();
-                assert_eq!(Some(&args), words.as_ref());
+                assert_eq!(Some(&args), arguments.as_ref());
                 feature(&(
                     args.len().min(20),
                     args.iter().map(Vec::len).max().unwrap_or(0).min(9),
                 ))
             }
             Parsed::Malformed(Malformed::Quotes) => {
-                assert_eq!(words, None);
+                assert_eq!(arguments, None);
                 feature(&"quotes")
             }
             other => feature(&std::mem::discriminant(&other)),
@@ -401,7 +401,7 @@ fn commands_always_reply_exactly_once() {
             let command = *rng.pick(&COMMANDS_BY_NUMBER);
             request.clear();
             spans.clear();
-            let mut word = |bytes: &[u8]| {
+            let mut argument = |bytes: &[u8]| {
                 spans.push(Span {
                     start: request.len() as u32,
                     len: bytes.len() as u32,
@@ -411,15 +411,15 @@ fn commands_always_reply_exactly_once() {
             command
                 .full_name
                 .split('|')
-                .for_each(|part| word(part.as_bytes()));
+                .for_each(|part| argument(part.as_bytes()));
             let least = usize::from(command.arity.unsigned_abs());
             let given = command.full_name.split('|').count();
             let more = if command.arity < 0 { rng.below(8) } else { 0 };
             for _ in given..least + more {
                 if rng.one_in(12) {
-                    word(input)
+                    argument(input)
                 } else {
-                    word(rng.pick::<&[u8]>(WORDS))
+                    argument(rng.pick::<&[u8]>(WORDS))
                 }
             }
             let args = Args::new(&request, &spans);

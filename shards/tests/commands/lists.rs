@@ -484,7 +484,7 @@ fn large_list_is_freed_incrementally() {
         if removal[0] == "LTRIM" && removal[2] == "5000" {
             let remaining: Vec<Element> = elements[5000..5010]
                 .iter()
-                .map(|word| word.clone().into_bytes())
+                .map(|argument| argument.clone().into_bytes())
                 .collect();
             assert_eq!(
                 session.send(&["LRANGE", "l", "0", "-1"]),

@@ -3,7 +3,7 @@
 //! Most cases are data: `scripts/*.script` lists requests with their expected replies. Model-based
 //! tests cover properties that hold for all inputs.
 
-mod any_words; // every command with arbitrary arguments
+mod any_arguments; // every command with arbitrary arguments
 mod bits; // bit and range commands against naive models
 mod defrag; // defragmentation frees pages and changes no data
 mod fields; // hash field expiry against a map model
@@ -15,8 +15,8 @@ mod rdb; // RDB files
 mod replay; // replaying the WAL reproduces the data
 mod scan; // SCAN guarantees under concurrent changes
 mod script; // the script runner and the test session
-mod streams; // stream trimming, propagation and blocking reads
-mod walks; // snapshots of large collections under concurrent writes
+mod snapshots;
+mod streams; // stream trimming, propagation and blocking reads // snapshots of large collections under concurrent writes
 
 #[test]
 fn strings() {

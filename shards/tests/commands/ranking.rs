@@ -63,11 +63,11 @@ fn send(session: &mut Session, args: &[&str]) -> String {
     String::from_utf8(session.send(args)).unwrap()
 }
 
-fn bulks<'a>(words: impl Iterator<Item = &'a String>) -> String {
-    let words: Vec<String> = words
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
+fn bulks<'a>(arguments: impl Iterator<Item = &'a String>) -> String {
+    let arguments: Vec<String> = arguments
+        .map(|argument| format!("${}\r\n{argument}\r\n", argument.len()))
         .collect();
-    format!("*{}\r\n{}", words.len(), words.concat())
+    format!("*{}\r\n{}", arguments.len(), arguments.concat())
 }
 
 fn apply(session: &mut Session, model: &mut Model, step: &Step) {

@@ -1,6 +1,6 @@
 //! Replaying the WAL reproduces the same data on any number of shards.
 
-use super::any_words::{shard_commands, word};
+use super::any_arguments::{argument, shard_commands};
 use proptest::prelude::*;
 use shards::command::{
     COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve,
@@ -36,7 +36,7 @@ fn rewrites_are_recorded_only_when_enabled() {
     let send = |logged: &mut Logged| {
         logged.send(
             Db(0),
-            &["XADD", "s", "*", "f", "v"].map(|word| word.as_bytes().to_vec()),
+            &["XADD", "s", "*", "f", "v"].map(|argument| argument.as_bytes().to_vec()),
         )
     };
     send(&mut logged);
@@ -101,12 +101,12 @@ impl Logged {
 
     fn send(&mut self, db: Db, request: &[Vec<u8>]) {
         let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
-        for word in request {
+        for argument in request {
             spans.push(Span {
                 start: bytes.len() as u32,
-                len: word.len() as u32,
+                len: argument.len() as u32,
             });
-            bytes.extend_from_slice(word);
+            bytes.extend_from_slice(argument);
         }
         let args = Args::new(&bytes, &spans);
         let Resolved::Command(number) = resolve(args) else {
@@ -189,14 +189,14 @@ fn request() -> impl Strategy<Value = Vec<Vec<u8>>> {
         };
         let key = (0..4u8).prop_map(move |key| format!("{{{tag}}}{key}").into_bytes());
         let first = if command.keys == Keys::None {
-            word(command)
+            argument(command)
         } else {
-            prop_oneof![9 => key.clone(), 1 => word(command)].boxed()
+            prop_oneof![9 => key.clone(), 1 => argument(command)].boxed()
         };
         let other = prop_oneof![
             1 => key,
             2 => (0..3u8).prop_map(|db| db.to_string().into_bytes()),
-            3 => word(command)
+            3 => argument(command)
         ];
         (
             first,
@@ -440,14 +440,14 @@ fn replay_knows_every_keyless_write() {
 #[test]
 fn invalid_entries_fail_without_side_effects() {
     let mut shard = shard(1);
-    let mut check_rejected = |partition: u16, db: u16, words: &[&str], why: &str| {
+    let mut check_rejected = |partition: u16, db: u16, arguments: &[&str], why: &str| {
         let (mut payload, mut bytes, mut spans) = (Vec::new(), Vec::new(), Vec::new());
-        for word in words {
+        for argument in arguments {
             spans.push(Span {
                 start: bytes.len() as u32,
-                len: word.len() as u32,
+                len: argument.len() as u32,
             });
-            bytes.extend_from_slice(word.as_bytes());
+            bytes.extend_from_slice(argument.as_bytes());
         }
         encode_command(
             partition,

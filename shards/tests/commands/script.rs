@@ -38,7 +38,7 @@ pub(super) fn check(script: &str) {
         let (request, wanted) = line
             .split_once(" => ")
             .unwrap_or_else(|| panic!("line {}: no ` => `", index + 1));
-        let reply = format_reply(&session.send(&words(request)));
+        let reply = format_reply(&session.send(&arguments(request)));
         cases += 1;
         if reply != wanted {
             failures += &format!(
@@ -108,16 +108,16 @@ impl Session {
 
     /// Dispatches a request through the command table, as the engine does on one shard, and returns
     /// the reply bytes.
-    pub(super) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Vec<u8> {
+    pub(super) fn send<W: AsRef<[u8]>>(&mut self, arguments: &[W]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let spans: Vec<Span> = words
+        let spans: Vec<Span> = arguments
             .iter()
-            .map(|word| {
+            .map(|argument| {
                 let start = bytes.len() as u32;
-                bytes.extend_from_slice(word.as_ref());
+                bytes.extend_from_slice(argument.as_ref());
                 Span {
                     start,
-                    len: word.as_ref().len() as u32,
+                    len: argument.as_ref().len() as u32,
                 }
             })
             .collect();
@@ -163,20 +163,20 @@ impl Session {
 }
 
 /// Splits a line into arguments. `"..."` may contain spaces and escapes.
-fn words(line: &str) -> Vec<Vec<u8>> {
-    let mut words = Vec::new();
+fn arguments(line: &str) -> Vec<Vec<u8>> {
+    let mut arguments = Vec::new();
     let mut rest = line.bytes().peekable();
     loop {
         while rest.next_if_eq(&b' ').is_some() {}
-        let mut word = Vec::new();
+        let mut argument = Vec::new();
         match rest.peek() {
-            None => return words,
+            None => return arguments,
             Some(b'"') => {
                 rest.next();
                 loop {
                     match rest.next().expect("a closing quote") {
                         b'"' => break,
-                        b'\\' => word.push(match rest.next().expect("an escape") {
+                        b'\\' => argument.push(match rest.next().expect("an escape") {
                             b'n' => b'\n',
                             b'r' => b'\r',
                             b'x' => {
@@ -190,17 +190,17 @@ fn words(line: &str) -> Vec<Vec<u8>> {
                             }
                             other => other,
                         }),
-                        other => word.push(other),
+                        other => argument.push(other),
                     }
                 }
             }
             Some(_) => {
                 while let Some(byte) = rest.next_if(|byte| *byte != b' ') {
-                    word.push(byte);
+                    argument.push(byte);
                 }
             }
         }
-        words.push(word);
+        arguments.push(argument);
     }
 }
 

@@ -6,18 +6,18 @@ use shards::command::streams::pinned;
 use shards::{Db, NodeLimits, PackLimits};
 use wire::{Args, Span};
 
-/// Passes `words` to `inspect` as a request.
-fn with_args<T>(words: &[&str], inspect: impl FnOnce(Args<'_>) -> T) -> T {
-    let bytes = words.concat();
+/// Passes `arguments` to `inspect` as a request.
+fn with_args<T>(arguments: &[&str], inspect: impl FnOnce(Args<'_>) -> T) -> T {
+    let bytes = arguments.concat();
     let mut start = 0;
-    let spans: Vec<Span> = words
+    let spans: Vec<Span> = arguments
         .iter()
-        .map(|word| {
+        .map(|argument| {
             let span = Span {
                 start,
-                len: word.len() as u32,
+                len: argument.len() as u32,
             };
-            start += word.len() as u32;
+            start += argument.len() as u32;
             span
         })
         .collect();
@@ -28,13 +28,13 @@ fn with_args<T>(words: &[&str], inspect: impl FnOnce(Args<'_>) -> T) -> T {
 fn propagated(session: &Session) -> Vec<String> {
     let join = |args: Args<'_>| {
         args.iter_from(0)
-            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .map(|argument| String::from_utf8_lossy(argument).into_owned())
             .collect::<Vec<_>>()
             .join(" ")
     };
     session.with_shard(|shard, _| {
         shard
-            .retold()
+            .propagation()
             .map_or(vec![], |retold| retold.commands().map(join).collect())
     })
 }
@@ -194,14 +194,14 @@ fn time_dependent_commands_propagate_their_effects() {
 fn blocking_read_pins_the_last_id() {
     let mut session = Session::new();
     session.send(&["XADD", "s", "5-1", "a", "1"]);
-    let words = [
+    let arguments = [
         "XREAD", "BLOCK", "0", "STREAMS", "s", "none", "s", "s", "$", "$", "+", "7",
     ];
-    with_args(&words, |args| {
+    with_args(&arguments, |args| {
         let pinned = session.with_shard(|shard, now| pinned(shard, Db(0), args, now));
         let actual: Vec<_> = pinned
             .iter()
-            .map(|word| String::from_utf8_lossy(word))
+            .map(|argument| String::from_utf8_lossy(argument))
             .collect();
         assert_eq!(
             actual,

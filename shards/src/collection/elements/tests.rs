@@ -507,10 +507,10 @@ fn oversized_collection_cannot_be_moved_or_dumped() {
         "dump k",
     ] {
         let (bytes, mut spans) = (line.as_bytes(), Vec::new());
-        for word in line.split(' ') {
+        for argument in line.split(' ') {
             spans.push(Span {
-                start: (word.as_ptr() as usize - bytes.as_ptr() as usize) as u32,
-                len: word.len() as u32,
+                start: (argument.as_ptr() as usize - bytes.as_ptr() as usize) as u32,
+                len: argument.len() as u32,
             });
         }
         let args = Args::new(bytes, &spans);

@@ -111,18 +111,18 @@ impl PackedList {
         } else {
             matches - to_remove
         };
-        let (mut kept, mut seen) = (Vec::with_capacity(self.bytes.len()), 0);
-        varint::put((self.len - to_remove) as u64, &mut kept);
-        self.head_bytes = kept.len();
+        let (mut retained, mut seen) = (Vec::with_capacity(self.bytes.len()), 0);
+        varint::put((self.len - to_remove) as u64, &mut retained);
+        self.head_bytes = retained.len();
         for other in self.pack().iter() {
             let is_equal = other == element;
             seen += usize::from(is_equal);
             if !is_equal || seen <= skip || seen > skip + to_remove {
-                varint::put(other.len() as u64, &mut kept);
-                kept.extend_from_slice(other);
+                varint::put(other.len() as u64, &mut retained);
+                retained.extend_from_slice(other);
             }
         }
-        self.bytes = kept;
+        self.bytes = retained;
         self.len -= to_remove;
         to_remove
     }

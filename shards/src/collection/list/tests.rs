@@ -135,7 +135,7 @@ proptest! {
             for probe in &probes {
                 let index = probe % (model.len() + 2);
                 prop_assert!(
-                    list.walk(index, End::Tail)
+                    list.iter_from(index, End::Tail)
                         .take(20)
                         .eq(model.iter().skip(index).take(20)),
                     "forwards from {}",
@@ -147,13 +147,13 @@ proptest! {
                     .rev()
                     .take(if index < model.len() { 20 } else { 0 });
                 prop_assert!(
-                    list.walk(index, End::Head).take(20).eq(backwards),
+                    list.iter_from(index, End::Head).take(20).eq(backwards),
                     "backwards from {}",
                     index
                 );
             }
         }
-        prop_assert!(list.walk(0, End::Tail).eq(model.iter()));
+        prop_assert!(list.iter_from(0, End::Tail).eq(model.iter()));
         while list.free_some(&mut heap, 7) > 0 {}
         prop_assert_eq!((list.len(), heap.bytes_directories()), (0, 0));
     }

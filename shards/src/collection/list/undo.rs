@@ -53,7 +53,7 @@ impl List {
         } else {
             self.len.saturating_sub(count)
         };
-        self.walk(innermost, end)
+        self.iter_from(innermost, end)
             .take(count)
             .for_each(|element| elements.push(element));
         Undo::Push(end, elements)
@@ -69,7 +69,7 @@ impl List {
             }
         };
         let equal = self
-            .walk(index(0), from.other())
+            .iter_from(index(0), from.other())
             .enumerate()
             .filter(|(_, other)| *other == element);
         let mut indexes: Vec<usize> = equal.take(limit).map(|(steps, _)| index(steps)).collect();

@@ -33,7 +33,7 @@ impl ValueType for ListType {
 
     fn pack(list: &List, _: &Heap) -> Vec<u8> {
         Packer::build(|packer| {
-            list.walk(0, End::Tail)
+            list.iter_from(0, End::Tail)
                 .for_each(|element| packer.push(element))
         })
     }

@@ -15,7 +15,7 @@
 use super::group::{ConsumerId, Group, Pending};
 use super::id::EntryId;
 use super::node::{Fields, put_element};
-use super::row::{NodeLimits, Toward};
+use super::row::{NodeLimits, ReadOrder};
 use super::{Entry, Stream};
 use crate::collection::pack::take_element;
 use crate::wal::varint;
@@ -41,7 +41,7 @@ impl Stream {
         self.entries.visit(
             EntryId::MIN,
             EntryId::MAX,
-            Toward::Newer,
+            ReadOrder::OldestFirst,
             &mut |Entry { id, fields }| {
                 put_delta(before, id, &mut out);
                 if fields.names() == names {

@@ -60,11 +60,11 @@ pub(crate) struct Trim {
     pub(crate) most: usize,
 }
 
-/// The direction of a traversal.
+/// The order in which entries are visited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Toward {
-    Newer,
-    Older,
+pub(crate) enum ReadOrder {
+    OldestFirst,
+    NewestFirst,
 }
 
 /// The entries of a stream.
@@ -192,12 +192,12 @@ impl Row {
         &'s self,
         from: EntryId,
         to: EntryId,
-        toward: Toward,
+        order: ReadOrder,
         visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>,
     ) {
-        let _ = match toward {
-            Toward::Newer => self.visit_newer(from, to, visit),
-            Toward::Older => self.visit_older(from, to, visit),
+        let _ = match order {
+            ReadOrder::OldestFirst => self.visit_newer(from, to, visit),
+            ReadOrder::NewestFirst => self.visit_older(from, to, visit),
         };
     }
 

@@ -61,12 +61,12 @@ fn visited(
     stream: &Stream,
     from: EntryId,
     to: EntryId,
-    toward: Toward,
+    order: ReadOrder,
 ) -> Vec<(EntryId, FieldPairs)> {
     let mut all = Vec::new();
     stream
         .entries()
-        .visit(from, to, toward, &mut |Entry { id, fields }| {
+        .visit(from, to, order, &mut |Entry { id, fields }| {
             all.push((
                 id,
                 fields
@@ -140,7 +140,7 @@ fn apply(stream: &mut Stream, model: &mut Model, limits: NodeLimits, step: Step)
                 reading.entries.visit(
                     group.last.next().unwrap(),
                     EntryId::MAX,
-                    Toward::Newer,
+                    ReadOrder::OldestFirst,
                     &mut |entry| {
                         given.push(entry.id);
                         if given.len() < count {
@@ -215,7 +215,7 @@ proptest! {
         }
         let all: Vec<(EntryId, FieldPairs)> = model.clone().into_iter().collect();
         prop_assert_eq!(
-            &visited(&stream, EntryId::MIN, EntryId::MAX, Toward::Newer),
+            &visited(&stream, EntryId::MIN, EntryId::MAX, ReadOrder::OldestFirst),
             &all
         );
         for (from, to) in [
@@ -236,9 +236,9 @@ proptest! {
                 .into_iter()
                 .map(|(id, field_pairs)| (*id, field_pairs.clone()))
                 .collect();
-            prop_assert_eq!(&visited(&stream, from, to, Toward::Newer), &part);
+            prop_assert_eq!(&visited(&stream, from, to, ReadOrder::OldestFirst), &part);
             prop_assert_eq!(
-                visited(&stream, from, to, Toward::Older),
+                visited(&stream, from, to, ReadOrder::NewestFirst),
                 part.into_iter().rev().collect::<Vec<_>>()
             );
         }
@@ -426,7 +426,7 @@ fn tiny_stream_is_small_and_removals_free_memory() {
             })
             .1
     });
-    shard.doom_stream_part(cut.expect("a large trim is freed later"));
+    shard.free_stream_part_later(cut.expect("a large trim is freed later"));
     shard.check();
     shard.delete(db, &key, 1);
     while shard.larges().has_pending_free() {

@@ -69,7 +69,7 @@ impl Query {
         let mut index = query.parse_positional(call, form, set)?;
         while index < call.args.len() {
             let left = call.args.len() - index - 1;
-            let is = |word: &str| call.arg_is(index, word);
+            let is = |keyword: &str| call.arg_is(index, keyword);
             if is("WITHDIST") {
                 query.with_distance = true;
             } else if is("WITHHASH") {

@@ -44,7 +44,7 @@ impl Claim {
         };
         while index < call.args.len() {
             let has_value = index + 1 < call.args.len();
-            let is = |word| call.arg_is(index, word);
+            let is = |keyword| call.arg_is(index, keyword);
             if is("FORCE") {
                 claim.force = true;
             } else if is("JUSTID") {
@@ -356,6 +356,6 @@ fn propagate(
     commands.extend(claimed.is_new_consumer.then_some(&new[..]));
     commands.extend(last_id_changed.then_some(&setid[..]));
     commands.extend((!claimed.ids.is_empty()).then_some(&xclaim[..]));
-    shard.note_stream_kept(call.db, &call.key, found, call.now);
+    shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
     shard.propagate_as(&commands);
 }

@@ -183,7 +183,7 @@ pub(super) fn trim(
     if let Some(cut) = shard.edit_stream(call.db, &call.key, found, |stream| {
         deletion.trim(stream, trim, policy)
     }) {
-        shard.doom_stream_part(cut);
+        shard.free_stream_part_later(cut);
     }
     deletion
 }
@@ -238,7 +238,7 @@ fn delete_ids(
     } else if deletion.acknowledged.is_empty() {
         return Ok(());
     } else {
-        shard.note_stream_kept(call.db, &call.key, found, call.now);
+        shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
     }
     deletion.propagate(shard, call.key.bytes, None);
     Ok(())

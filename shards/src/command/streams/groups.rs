@@ -37,7 +37,7 @@ pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
     shard.edit_stream(call.db, &key, found, |stream| {
         stream.add_group(name, Group::new(last, read))
     });
-    shard.note_stream_kept(call.db, &key, found, call.now);
+    shard.note_stream_metadata_change(call.db, &key, found, call.now);
     call.reply.ok();
 }
 
@@ -123,7 +123,7 @@ pub fn xgroup_setid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     shard.edit_stream(call.db, &key, found, |stream| {
         stream.edit_group(name, |group, _| (group.last, group.read) = (last, read))
     });
-    shard.note_stream_kept(call.db, &key, found, call.now);
+    shard.note_stream_metadata_change(call.db, &key, found, call.now);
     call.reply.ok();
 }
 
@@ -136,8 +136,8 @@ pub fn xgroup_destroy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let removed = shard.edit_stream(call.db, &key, found, |stream| stream.remove_group(name));
     call.reply.integer(i64::from(removed.is_some()));
     if let Some(removed) = removed {
-        shard.doom_stream_part(removed);
-        shard.note_stream_kept(call.db, &key, found, call.now);
+        shard.free_stream_part_later(removed);
+        shard.note_stream_metadata_change(call.db, &key, found, call.now);
     }
 }
 
@@ -161,7 +161,7 @@ pub fn xgroup_createconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
         })
     });
     if is_new {
-        shard.note_stream_kept(call.db, &key, found, call.now);
+        shard.note_stream_metadata_change(call.db, &key, found, call.now);
     }
     call.reply.integer(i64::from(is_new));
 }
@@ -178,7 +178,7 @@ pub fn xgroup_delconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
         })
     });
     if removed.is_some() {
-        shard.note_stream_kept(call.db, &key, found, call.now);
+        shard.note_stream_metadata_change(call.db, &key, found, call.now);
     }
     call.reply.integer(removed.unwrap_or(0) as i64);
 }
@@ -200,7 +200,7 @@ pub fn xack(shard: &mut Shard, call: &mut Call<'_, '_>) {
         })
     });
     if acknowledged > 0 {
-        shard.note_stream_kept(call.db, &call.key, found, call.now);
+        shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
     }
     call.reply.integer(acknowledged as i64);
 }

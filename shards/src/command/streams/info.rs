@@ -2,7 +2,7 @@
 
 use super::{reply_no_group, reply_subcommand_error, write_entry, write_range};
 use crate::collection::WrongKind;
-use crate::collection::stream::{EntryId, Group, Stream, Toward};
+use crate::collection::stream::{EntryId, Group, ReadOrder, Stream};
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::shard::Shard;
@@ -70,7 +70,7 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
             reply,
             entries,
             (EntryId::MIN, EntryId::MAX),
-            Toward::Newer,
+            ReadOrder::OldestFirst,
             count,
             limit,
         ) {

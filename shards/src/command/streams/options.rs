@@ -96,13 +96,13 @@ impl AddOptions {
                     );
                     return None;
                 }
-                let word = if more > 1 {
+                let keyword = if more > 1 {
                     call.args.get(index + 1)
                 } else {
                     b""
                 };
-                let is_rough = word == b"~";
-                index += 1 + usize::from(is_rough || word == b"=");
+                let is_rough = keyword == b"~";
+                index += 1 + usize::from(is_rough || keyword == b"=");
                 options.trim = Some(Trim {
                     keep: Keep::parse(call, index, is_len)?,
                     is_rough,

@@ -6,7 +6,7 @@
 
 use super::{INVALID_ID, reply_no_group, write_entry, write_id_and_fields, write_range};
 use crate::collection::WrongKind;
-use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, Reading, Toward};
+use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, ReadOrder, Reading};
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::key::Db;
@@ -341,7 +341,7 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 &mut call.reply,
                 stream.entries(),
                 (from, EntryId::MAX),
-                Toward::Newer,
+                ReadOrder::OldestFirst,
                 options.count,
                 limit,
             ) {
@@ -433,7 +433,7 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
             if outcome.is_new || outcome.changed > 0 || !outcome.claimed.is_empty() {
                 rewrite.record(&options, key.bytes, after, &outcome);
-                shard.note_stream_kept(db, &key, stream, now);
+                shard.note_stream_metadata_change(db, &key, stream, now);
             }
         }
         served
@@ -604,7 +604,7 @@ impl ConsumerRead {
         let from = group.last.next().unwrap_or(EntryId::MAX);
         reading
             .entries
-            .visit(from, EntryId::MAX, Toward::Newer, &mut |entry| {
+            .visit(from, EntryId::MAX, ReadOrder::OldestFirst, &mut |entry| {
                 reading.advance(group, entry.id);
                 self.limit
                     .write(reply, |reply| match options.claims_after_ms {

@@ -7,21 +7,21 @@ use wire::Args;
 /// The options that set an expiry time.
 pub(super) const EXPIRY_OPTIONS: &[&str] = &["ex", "px", "exat", "pxat"];
 
-/// Whether `arg` is one of `words`, ignoring case.
-pub(super) fn is_any(arg: &[u8], words: &[&str]) -> bool {
-    words
+/// Whether `arg` is one of `keywords`, ignoring case.
+pub(super) fn is_any(arg: &[u8], keywords: &[&str]) -> bool {
+    keywords
         .iter()
-        .any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+        .any(|keyword| arg.eq_ignore_ascii_case(keyword.as_bytes()))
 }
 
-/// Whether there is an argument at `index` and it is `word`, ignoring case.
-pub(super) fn is_word(args: Args<'_>, index: usize, word: &str) -> bool {
-    index < args.len() && is_any(args.get(index), &[word])
+/// Whether there is an argument at `index` and it is `keyword`, ignoring case.
+pub(super) fn is_keyword(args: Args<'_>, index: usize, keyword: &str) -> bool {
+    index < args.len() && is_any(args.get(index), &[keyword])
 }
 
-/// Whether an argument at or after `from` is one of `words`, ignoring case.
-pub(super) fn has_option(args: Args<'_>, from: usize, words: &[&str]) -> bool {
-    (from..args.len()).any(|index| is_any(args.get(index), words))
+/// Whether an argument at or after `from` is one of `keywords`, ignoring case.
+pub(super) fn has_option(args: Args<'_>, from: usize, keywords: &[&str]) -> bool {
+    (from..args.len()).any(|index| is_any(args.get(index), keywords))
 }
 
 /// Parses a signed integer that must not be negative.

@@ -1,6 +1,6 @@
 //! Command table: bitmaps.
 
-use super::arguments::{is_any, is_word, offset_of, unsigned};
+use super::arguments::{is_any, is_keyword, offset_of, unsigned};
 use super::presets::{FAST_READ, OVERWRITE, READ, READ_UPDATE};
 use super::row::{Group, Row};
 use crate::command::bits;
@@ -23,7 +23,7 @@ const COMMANDS: &[Row] = &[
         .about("2.6.0", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key [start end [BYTE | BIT]]",
             "Counts the set bits in a string or a range of it.",
         ),
@@ -43,7 +43,7 @@ const COMMANDS: &[Row] = &[
         .key_access(bitfield_access)
         .overwritten_ranges(bitfield_ranges)
         .padded_bytes(bitfield_end)
-        .says(
+        .docs(
             "key [GET encoding offset | [OVERFLOW (WRAP | SAT | FAIL)] (SET encoding offset \
              value:integer | INCRBY encoding offset increment)]...",
             "Reads and writes integers of a given bit width inside a string.",
@@ -52,7 +52,7 @@ const COMMANDS: &[Row] = &[
         .about("6.0.0", "O(1) for each operation")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key [GET encoding offset]...",
             "Reads integers of a given bit width from a string.",
         ),
@@ -64,7 +64,7 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .inputs(Inputs::AfterFirst)
-        .says(
+        .docs(
             "(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destkey:key key...",
             "Combines strings with a bitwise operator and stores the result.",
         ),
@@ -72,7 +72,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.7", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key bit [start [end [BYTE | BIT]]]",
             "Returns the position of the first 1 or 0 bit in a string.",
         ),
@@ -80,7 +80,7 @@ const COMMANDS: &[Row] = &[
         .about("2.2.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key offset", "Reads one bit of a string."),
+        .docs("key offset", "Reads one bit of a string."),
     Row::new("setbit", 4, Shard(bits::setbit))
         .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
@@ -88,7 +88,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .overwritten_ranges(|args| Some(vec![field_at(offset_of(args.get(2))?)]))
         .padded_bytes(|args| unsigned(args.get(2)) / 8 + 1)
-        .says(
+        .docs(
             "key offset value:integer",
             "Writes one bit of a string and returns its previous value.",
         ),
@@ -106,8 +106,8 @@ fn bitfield_access(args: Args<'_>) -> KeyAccesses {
     let mut index = 2;
     while index < args.len() {
         index += match args.len() - index {
-            3.. if is_word(args, index, "get") => 3,
-            2.. if is_word(args, index, "overflow") => 2,
+            3.. if is_keyword(args, index, "get") => 3,
+            2.. if is_keyword(args, index, "overflow") => 2,
             _ => return KeyAccesses::of(READ_UPDATE),
         };
     }

@@ -16,34 +16,34 @@ pub(super) const GROUP: Group = Group {
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
     Row::container("region", "7.4.0", REGION)
-        .says("", "Manages the selected namespace's active-active links."),
-    Row::container("sink", "7.4.0", SINK).says(
+        .docs("", "Manages the selected namespace's active-active links."),
+    Row::container("sink", "7.4.0", SINK).docs(
         "",
         "Follows the changes of a key prefix, for `corewheel connect sink`.",
     ),
 ];
 
 const REGION: &[Row] = &[
-    definition("region|counter", 3).says(
+    definition("region|counter", 3).docs(
         "prefix",
         "Declares the keys with a prefix to be counters, whose increments add up across regions.",
     ),
     Row::help("region|help", "7.4.0"),
-    definition("region|link", -4).says(
+    definition("region|link", -4).docs(
         "region addresses [EXPEL seconds]",
         "Adds or changes a link, without contacting the other region.",
     ),
-    definition("region|nocounters", 2).says(
+    definition("region|nocounters", 2).docs(
         "",
         "Turns the counters of a namespace without links into ordinary keys.",
     ),
     operator("region|probe", 3)
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "address",
             "Returns the name and the peer addresses of the region at a peer address, as JSON.",
         ),
-    definition("region|resume", 3).says(
+    definition("region|resume", 3).docs(
         "NOTHING-LOST",
         "Resumes the suspended links and sinks of data that has replaced its original and lacks \
          none of its writes.",
@@ -56,19 +56,19 @@ const REGION: &[Row] = &[
                 Reach::Current(db)
             }]
         })
-        .says(
+        .docs(
             "[ALL]",
             "Describes the links, counters and sinks of this namespace or of all, as JSON.",
         ),
-    definition("region|unlink", 3).says("region", "Removes a link. The keys stay."),
+    definition("region|unlink", 3).docs("region", "Removes a link. The keys stay."),
 ];
 
 const SINK: &[Row] = &[
-    definition("sink|create", 4).says(
+    definition("sink|create", 4).docs(
         "name prefix",
         "Starts to retain the changes of a key prefix, unless this sink exists.",
     ),
-    definition("sink|drop", 3).says(
+    definition("sink|drop", 3).docs(
         "name",
         "Removes a sink and the changes that it has not read.",
     ),
@@ -77,7 +77,7 @@ const SINK: &[Row] = &[
         .about("7.4.0", "O(n) in the size of the reply")
         .attributes(&[Attribute::NeedsLeader])
         .action(Action::ReadSink)
-        .says(
+        .docs(
             "name cursor",
             "Acknowledges a cursor, and returns the keys of this group that have changed since.",
         ),

@@ -20,34 +20,34 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .action(Action::Asking)
-        .says(
+        .docs(
             "",
             "Allows the next command on a slot that is being imported.",
         ),
     Row::container("cluster", "3.0.0", CLUSTER)
         .attributes(&[Attribute::ClusterOnly, Attribute::Discovery])
-        .says("", "Inspects the cluster topology and slot assignment."),
+        .docs("", "Inspects the cluster topology and slot assignment."),
     Row::new("readonly", 1, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Connection])
-        .says("", "Lets this connection read from a replica."),
+        .docs("", "Lets this connection read from a replica."),
     Row::new("readwrite", 1, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Connection])
-        .says("", "Turns off READONLY mode for this connection."),
+        .docs("", "Turns off READONLY mode for this connection."),
 ];
 
 const CLUSTER: &[Row] = &[
     Row::new("cluster|addslots", -3, Engine)
         .about("3.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("slot...", "Not supported: slot assignment is fixed."),
+        .docs("slot...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|addslotsrange", -4, Engine)
         .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says(
+        .docs(
             "(start-slot end-slot)...",
             "Not supported: slot assignment is fixed.",
         ),
@@ -55,25 +55,25 @@ const CLUSTER: &[Row] = &[
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .tips(NONDETERMINISTIC)
-        .says("", "Not supported: the topology is fixed."),
+        .docs("", "Not supported: the topology is fixed."),
     Row::new("cluster|count-failure-reports", 3, Engine)
         .about("3.0.0", "O(n) in the reports")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("node-id", "Counts the failure reports for a node."),
+        .docs("node-id", "Counts the failure reports for a node."),
     Row::new("cluster|countkeysinslot", 3, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
         .databases(ALL_DATABASES)
-        .says("slot", "Counts the keys of a slot."),
+        .docs("slot", "Counts the keys of a slot."),
     Row::new("cluster|delslots", -3, Engine)
         .about("3.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("slot...", "Not supported: slot assignment is fixed."),
+        .docs("slot...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|delslotsrange", -4, Engine)
         .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says(
+        .docs(
             "(start-slot end-slot)...",
             "Not supported: slot assignment is fixed.",
         ),
@@ -81,24 +81,24 @@ const CLUSTER: &[Row] = &[
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "[FORCE | TAKEOVER]",
             "Makes this node the leader of its replica set. The options are not supported.",
         ),
     Row::new("cluster|flushslots", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("", "Not supported: slot assignment is fixed."),
+        .docs("", "Not supported: slot assignment is fixed."),
     Row::new("cluster|forget", 3, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("node-id", "Not supported: the topology is fixed."),
+        .docs("node-id", "Not supported: the topology is fixed."),
     Row::new("cluster|getkeysinslot", 4, Engine)
         .about("3.0.0", "O(n) in the keys returned")
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "slot count",
             "Lists up to a given number of keys in a slot.",
         ),
@@ -107,63 +107,63 @@ const CLUSTER: &[Row] = &[
         .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Reports cluster status."),
+        .docs("", "Reports cluster status."),
     Row::new("cluster|keyslot", 3, Engine)
         .about("3.0.0", "O(n) in the bytes of the key")
         .flags(&[Flags::STALE])
         .action(Action::KeySlot)
-        .says("key:string", "Computes the hash slot of a key."),
+        .docs("key:string", "Computes the hash slot of a key."),
     Row::new("cluster|links", 2, Engine)
         .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Describes the connections between nodes."),
+        .docs("", "Describes the connections between nodes."),
     Row::new("cluster|meet", -4, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says(
+        .docs(
             "ip port [cluster-bus-port]",
             "Not supported: the topology is fixed.",
         ),
     Row::new("cluster|myid", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
-        .says("", "Returns this node's ID."),
+        .docs("", "Returns this node's ID."),
     Row::new("cluster|myshardid", 2, Engine)
         .about("7.2.0", "O(1)")
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Returns the ID of this node's shard."),
+        .docs("", "Returns the ID of this node's shard."),
     Row::new("cluster|nodes", 2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Describes all nodes, one per line."),
+        .docs("", "Describes all nodes, one per line."),
     Row::new("cluster|replicas", 3, Engine)
         .about("5.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("node-id", "Lists the replicas of a node."),
+        .docs("node-id", "Lists the replicas of a node."),
     Row::new("cluster|replicate", 3, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("node-id", "Not supported: the topology is fixed."),
+        .docs("node-id", "Not supported: the topology is fixed."),
     Row::new("cluster|reset", -2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
-        .says("[HARD | SOFT]", "Not supported: the topology is fixed."),
+        .docs("[HARD | SOFT]", "Not supported: the topology is fixed."),
     Row::new("cluster|saveconfig", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("", "Not supported: the topology is fixed."),
+        .docs("", "Not supported: the topology is fixed."),
     Row::new("cluster|set-config-epoch", 3, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("config-epoch", "Not supported: the topology is fixed."),
+        .docs("config-epoch", "Not supported: the topology is fixed."),
     Row::new("cluster|setslot", -4, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says(
+        .docs(
             "slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)",
             "Not supported: slot assignment is fixed.",
         ),
@@ -171,15 +171,15 @@ const CLUSTER: &[Row] = &[
         .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Lists each shard with its slots and nodes."),
+        .docs("", "Lists each shard with its slots and nodes."),
     Row::new("cluster|slaves", 3, Engine)
         .about("3.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("node-id", "Legacy alias of CLUSTER REPLICAS."),
+        .docs("node-id", "Legacy alias of CLUSTER REPLICAS."),
     Row::new("cluster|slots", 2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(NONDETERMINISTIC)
-        .says("", "Lists each slot range with the node that serves it."),
+        .docs("", "Lists each slot range with the node that serves it."),
 ];

@@ -1,6 +1,6 @@
 //! Command table: connection management.
 
-use super::arguments::{has_option, is_secret_setting, is_word};
+use super::arguments::{has_option, is_keyword, is_secret_setting};
 use super::presets::{
     ADMIN_ANY_STATE, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS,
 };
@@ -29,18 +29,18 @@ const COMMANDS: &[Row] = &[
             Flags::ALLOW_BUSY,
         ])
         .is_secret(|_, index| index > 0)
-        .says("[username] password", "Logs in with a password or token."),
+        .docs("[username] password", "Logs in with a password or token."),
     Row::container("client", "2.4.0", CLIENT)
         .attributes(&[Attribute::PauseExempt, Attribute::KeepsCachingChoice])
-        .says("", "Inspects and manages client connections."),
+        .docs("", "Inspects and manages client connections."),
     Row::new("echo", 2, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .attributes(&[Attribute::Pipelined, Attribute::Immediate])
-        .says("message", "Returns its argument."),
+        .docs("message", "Returns its argument."),
     Row::container("gateway", "7.4.0", GATEWAY)
         .attributes(&[Attribute::Pipelined, Attribute::Gateway])
-        .says(
+        .docs(
             "",
             "Internal commands, reserved for this server's HTTP and gRPC gateway.",
         ),
@@ -56,9 +56,9 @@ const COMMANDS: &[Row] = &[
         ])
         // The two arguments after `AUTH`.
         .is_secret(|args, index| {
-            (1..=2).any(|back| index >= 2 + back && is_word(args, index - back, "auth"))
+            (1..=2).any(|back| index >= 2 + back && is_keyword(args, index - back, "auth"))
         })
-        .says(
+        .docs(
             "[protover [AUTH username password] [SETNAME clientname]]",
             "Selects the protocol version, optionally authenticates, and returns server details.",
         ),
@@ -72,7 +72,7 @@ const COMMANDS: &[Row] = &[
             Attribute::Immediate,
         ])
         .action(Action::Ping)
-        .says("[message]", "Checks that the server responds."),
+        .docs("[message]", "Checks that the server responds."),
     Row::new("quit", -1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[
@@ -84,7 +84,7 @@ const COMMANDS: &[Row] = &[
             Flags::ALLOW_BUSY,
         ])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
-        .says("", "Closes the connection after the reply."),
+        .docs("", "Closes the connection after the reply."),
     Row::new("reset", 1, Engine)
         .about("6.2.0", "O(1)")
         .flags(&[
@@ -96,14 +96,14 @@ const COMMANDS: &[Row] = &[
             Flags::ALLOW_BUSY,
         ])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
-        .says("", "Restores the connection to its initial state."),
+        .docs("", "Restores the connection to its initial state."),
     Row::new("select", 2, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .attributes(&[Attribute::Pipelined])
         .action(Action::Select)
         .databases(|_, _| vec![Reach::Named(1)])
-        .says("index", "Switches to another database or namespace."),
+        .docs("index", "Switches to another database or namespace."),
 ];
 
 /// Gateway subcommands are allowed before authentication, because the gateway sends them. Some
@@ -125,14 +125,14 @@ const GATEWAY: &[Row] = &[
         .flags(FOR_GATEWAY)
         .action(Action::GatewayIdentity)
         .is_secret(|_, index| index > 4)
-        .says(
+        .docs(
             "db origin [username [password]]",
             "Sets the client identity for the gateway's next requests.",
         ),
     Row::new("gateway|backup", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "what",
             "Checks whether the gateway's client may perform a backup operation.",
         ),
@@ -142,14 +142,14 @@ const GATEWAY: &[Row] = &[
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::GatewayConfig)
         .is_secret(|args, index| is_secret_setting(args, 3, index))
-        .says(
+        .docs(
             "(GET pattern [pattern...] | SET name value [name value...] | RENEW name path)",
             "Reads and changes settings on behalf of the user who started the server.",
         ),
     Row::new("gateway|full", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "namespace",
             "Reports whether writes to a namespace are refused for lack of memory.",
         ),
@@ -157,7 +157,7 @@ const GATEWAY: &[Row] = &[
     Row::new("gateway|metrics", -2, Engine)
         .about("7.4.0", "O(n) in the commands that were called")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "[OPENMETRICS]",
             "Returns all metrics in the Prometheus text format.",
         ),
@@ -166,36 +166,36 @@ const GATEWAY: &[Row] = &[
         .flags(FOR_GATEWAY)
         .action(Action::GatewayLogin)
         .is_secret(|_, index| index > 1)
-        .says(
+        .docs(
             "secret",
             "Authenticates the connection as this server's gateway.",
         ),
     Row::new("gateway|replicaset", 2, Engine)
         .about("7.4.0", "O(n) in the members")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "",
             "Returns the status of the replica set, if there is one.",
         ),
     Row::new("gateway|reserve", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "",
             "Charges the connection to the share of the gateway's client.",
         ),
     Row::new("gateway|sql", -3, Engine)
         .about("7.4.0", "O(n) in the users")
         .flags(FOR_GATEWAY)
-        .is_secret(|args, index| index > 3 && is_word(args, 2, "revoked"))
-        .says(
+        .is_secret(|args, index| index > 3 && is_keyword(args, 2, "revoked"))
+        .docs(
             "action [argument...]",
             "Serves logins, auditing and metrics to the SQL process.",
         ),
     Row::new("gateway|state", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "",
             "Reports whether the server is ready, and the reason if it is not.",
         ),
@@ -210,35 +210,35 @@ const GATEWAY: &[Row] = &[
         ])
         .attributes(&[Attribute::ChangesDefinitions])
         .level(store::FeatureLevel::V4)
-        .says(
+        .docs(
             "count",
             "Records the number of state machine stores that a namespace has claimed.",
         ),
     Row::new("gateway|tls", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "reading",
             "Returns the TLS settings if certificates were reloaded since the given version.",
         ),
     Row::new("gateway|tokenkey", 2, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "",
             "Returns this process's key for etcd authentication tokens.",
         ),
     Row::new("gateway|trace", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .says(
+        .docs(
             "traceparent",
             "Enables tracing for the requests that follow.",
         ),
     Row::new("gateway|traces", 2, Engine)
         .about("7.4.0", "O(n) in the traces")
         .flags(FOR_GATEWAY)
-        .says("", "Returns and clears the collected traces."),
+        .docs("", "Returns and clears the collected traces."),
 ];
 
 const CLIENT: &[Row] = &[
@@ -246,18 +246,18 @@ const CLIENT: &[Row] = &[
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
-        .says(
+        .docs(
             "(YES | NO)",
             "Opts the next command in to or out of key tracking.",
         ),
     Row::new("client|getname", 2, Engine)
         .about("2.6.9", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("", "Returns the name of this connection."),
+        .docs("", "Returns the name of this connection."),
     Row::new("client|getredir", 2, Engine)
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says(
+        .docs(
             "",
             "Returns the ID of the client that receives this connection's invalidations.",
         ),
@@ -265,17 +265,17 @@ const CLIENT: &[Row] = &[
     Row::new("client|id", 2, Engine)
         .about("5.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("", "Returns the ID of this connection."),
+        .docs("", "Returns the ID of this connection."),
     Row::new("client|info", 2, Engine)
         .about("6.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .tips(NONDETERMINISTIC)
-        .says("", "Describes this connection."),
+        .docs("", "Describes this connection."),
     Row::new("client|kill", -3, Engine)
         .about("2.4.0", "O(n) in the connections")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | \
              [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME (YES | NO)] | [MAXAGE \
              maxage])...)",
@@ -285,28 +285,28 @@ const CLIENT: &[Row] = &[
         .about("2.4.0", "O(n) in the connections")
         .flags(ADMIN_ANY_STATE)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]",
             "Describes all connections, one per line.",
         ),
     Row::new("client|maint_notifications", -3, Engine)
         .about("8.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says(
+        .docs(
             "(ON | OFF) [parameter value]...",
             "Accepted for compatibility; no maintenance notifications are sent.",
         ),
     Row::new("client|no-evict", 3, Engine)
         .about("7.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says(
+        .docs(
             "(ON | OFF)",
             "Controls whether this connection is exempt from client eviction.",
         ),
     Row::new("client|no-touch", 3, Engine)
         .about("7.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says(
+        .docs(
             "(ON | OFF)",
             "Controls whether this connection's commands update LRU and LFU data.",
         ),
@@ -315,7 +315,7 @@ const CLIENT: &[Row] = &[
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .action(Action::Pause)
-        .says(
+        .docs(
             "timeout [WRITE | ALL]",
             "Delays all commands, or only writes, for a number of milliseconds.",
         ),
@@ -323,14 +323,14 @@ const CLIENT: &[Row] = &[
         .about("3.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
-        .says(
+        .docs(
             "(ON | OFF | SKIP)",
             "Turns replies on or off for this connection.",
         ),
     Row::new("client|restore-expiry", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says(
+        .docs(
             "(ON | OFF)",
             "Controls whether closing this connection restores the expiry times that an import has \
              suspended.",
@@ -339,7 +339,7 @@ const CLIENT: &[Row] = &[
         .about("7.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .tips(ON_ALL_NODES)
-        .says(
+        .docs(
             "(LIB-NAME libname | LIB-VER libver)",
             "Records the client library's name or version.",
         ),
@@ -347,24 +347,24 @@ const CLIENT: &[Row] = &[
         .about("2.6.9", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
         .tips(ON_ALL_NODES)
-        .says("connection-name", "Names this connection."),
+        .docs("connection-name", "Names this connection."),
     Row::new("client|tracking", -3, Engine)
         .about("6.0.0", "O(1), and O(n) in the prefixes")
         .flags(NOSCRIPT_ANY_STATE)
         // `BCAST` exposes the names of modified keys in every database.
         .databases(|args, _| Vec::from_iter(has_option(args, 3, &["bcast"]).then_some(Reach::All)))
-        .says(
+        .docs(
             "(ON | OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             "Turns invalidation messages for client-side caching on or off.",
         ),
     Row::new("client|trackinginfo", 2, Engine)
         .about("6.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("", "Returns this connection's tracking settings."),
+        .docs("", "Returns this connection's tracking settings."),
     Row::new("client|unblock", -3, Engine)
         .about("5.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says(
+        .docs(
             "client-id [TIMEOUT | ERROR]",
             "Wakes a client that is waiting in a blocking command.",
         ),
@@ -372,5 +372,5 @@ const CLIENT: &[Row] = &[
         .about("6.2.0", "O(n) in the waiting connections")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says("", "Ends a CLIENT PAUSE early."),
+        .docs("", "Ends a CLIENT PAUSE early."),
 ];

@@ -21,7 +21,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zadd"))
-        .says(
+        .docs(
             "key [NX | XX] [CH] (longitude:double latitude:double member)...",
             "Stores members with their coordinates in a geospatial index.",
         ),
@@ -29,7 +29,7 @@ const COMMANDS: &[Row] = &[
         .about("3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key member1 member2 [M | KM | FT | MI]",
             "Computes the distance between two members.",
         ),
@@ -37,12 +37,12 @@ const COMMANDS: &[Row] = &[
         .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key [member...]", "Returns the geohashes of members."),
+        .docs("key [member...]", "Returns the geohashes of members."),
     Row::new("geopos", -2, Shard(geo::geopos))
         .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key [member...]", "Returns the coordinates of members."),
+        .docs("key [member...]", "Returns the coordinates of members."),
     Row::new("georadius", -6, Shard(geo::search::georadius))
         .about(
             "3.2.0",
@@ -62,7 +62,7 @@ const COMMANDS: &[Row] = &[
             Events::Write(Classes::SORTED_SET, "georadiusstore"),
         )
         .inputs(Inputs::First)
-        .says(
+        .docs(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] \
              [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey:key | \
              STOREDIST storedistkey:key]",
@@ -75,7 +75,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] \
              [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
@@ -103,7 +103,7 @@ const COMMANDS: &[Row] = &[
         Events::Write(Classes::SORTED_SET, "georadiusstore"),
     )
     .inputs(Inputs::First)
-    .says(
+    .docs(
         "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
          count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
         "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
@@ -119,7 +119,7 @@ const COMMANDS: &[Row] = &[
     )
     .flags(&[Flags::READONLY])
     .key(1, READ)
-    .says(
+    .docs(
         "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
          count [ANY]] [ASC | DESC]",
         "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
@@ -131,7 +131,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
              radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | \
              MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
@@ -151,7 +151,7 @@ const COMMANDS: &[Row] = &[
             Events::Write(Classes::SORTED_SET, "geosearchstore"),
         )
         .inputs(Inputs::AfterFirst)
-        .says(
+        .docs(
             "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double \
              latitude:double) (BYRADIUS radius:double (M | KM | FT | MI) | BYBOX width:double \
              height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",

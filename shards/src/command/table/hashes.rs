@@ -1,6 +1,6 @@
 //! Command table: hashes.
 
-use super::arguments::{EXPIRY_OPTIONS, is_any, is_word};
+use super::arguments::{EXPIRY_OPTIONS, is_any, is_keyword};
 use super::presets::{
     DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_DELETE,
     READ_METADATA, READ_UPDATE, UNORDERED, UPDATE,
@@ -28,7 +28,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
         .ignores_old_value(|_| true)
-        .says(
+        .docs(
             "key field...",
             "Deletes hash fields, and the key if none remain.",
         ),
@@ -37,16 +37,16 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .element(2)
-        .says("key field", "Checks whether a hash has a field."),
+        .docs("key field", "Checks whether a hash has a field."),
     expire_fields("hexpire", -6, Shard(hash_expire::hexpire))
         .about("7.4.0", "O(n) in the fields")
-        .says(
+        .docs(
             "key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
             "Sets the TTL of hash fields, in seconds.",
         ),
     expire_fields("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("7.4.0", "O(n) in the fields")
-        .says(
+        .docs(
             "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
             "Sets the expiry time of hash fields, in Unix seconds.",
         ),
@@ -54,7 +54,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Returns the expiry time of hash fields, in Unix seconds.",
         ),
@@ -63,20 +63,20 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says("key field", "Reads one hash field."),
+        .docs("key field", "Reads one hash field."),
     Row::new("hgetall", 2, Shard(hashes::hgetall))
         .about("2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(UNORDERED)
-        .says("key", "Lists all fields of a hash and their values."),
+        .docs("key", "Lists all fields of a hash and their values."),
     Row::new("hgetdel", -5, Shard(hash_expire::hgetdel))
         .about("8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Reads fields of a hash and removes them.",
         ),
@@ -85,7 +85,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Custom(hgetex_events))
-        .says(
+        .docs(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...",
             "Reads hash fields and optionally changes their TTL.",
@@ -96,7 +96,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::HASH, "hincrby"))
-        .says(
+        .docs(
             "key field increment",
             "Adds an integer to a hash field; a missing field counts as 0.",
         ),
@@ -106,7 +106,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::HASH, "hincrbyfloat"))
-        .says(
+        .docs(
             "key field increment:double",
             "Adds a floating-point number to a hash field; a missing field counts as 0.",
         ),
@@ -115,18 +115,18 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(UNORDERED)
-        .says("key", "Lists all fields of a hash."),
+        .docs("key", "Lists all fields of a hash."),
     Row::new("hlen", 2, Shard(hashes::hlen))
         .about("2.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Counts the fields of a hash."),
+        .docs("key", "Counts the fields of a hash."),
     Row::new("hmget", -3, Shard(hashes::hmget))
         .about("2.0.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says(
+        .docs(
             "key field...",
             "Reads several hash fields; missing fields are nil.",
         ),
@@ -137,7 +137,7 @@ const COMMANDS: &[Row] = &[
         .element(2)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
-        .says(
+        .docs(
             "key (field value)...",
             "Legacy form of HSET that replies OK.",
         ),
@@ -147,20 +147,20 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .attributes(&[Attribute::SetsFieldExpiry])
         .writes(Form::Fields, Events::Write(Classes::HASH, "hpersist"))
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Clears the TTL of hash fields.",
         ),
     expire_fields("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("7.4.0", "O(n) in the fields")
-        .says(
+        .docs(
             "key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
             "Sets the TTL of hash fields, in milliseconds.",
         ),
     expire_fields("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("7.4.0", "O(n) in the fields")
         .attributes(&[Attribute::SetsFieldExpiry])
-        .says(
+        .docs(
             "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...",
             "Sets the expiry time of hash fields, in Unix milliseconds.",
         ),
@@ -168,7 +168,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Returns the expiry time of hash fields, in Unix milliseconds.",
         ),
@@ -176,7 +176,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Returns the remaining TTL of hash fields, in milliseconds.",
         ),
@@ -185,7 +185,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key [count [WITHVALUES]]",
             "Returns random fields of a hash.",
         ),
@@ -194,7 +194,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
             "Scans the fields of a hash with a cursor.",
         ),
@@ -205,7 +205,7 @@ const COMMANDS: &[Row] = &[
         .element(2)
         .attributes(&[Attribute::OverwritesFields])
         .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
-        .says(
+        .docs(
             "key (field value)...",
             "Sets hash fields, creating the hash if needed.",
         ),
@@ -214,7 +214,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, UPDATE)
         .writes(Form::Change, Events::Custom(hsetex_events))
-        .says(
+        .docs(
             "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...",
             "Sets hash fields together with their TTL.",
@@ -225,13 +225,13 @@ const COMMANDS: &[Row] = &[
         .key(1, INSERT)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
-        .says("key field value", "Sets a hash field unless it exists."),
+        .docs("key field value", "Sets a hash field unless it exists."),
     Row::new("hstrlen", 3, Shard(hashes::hstrlen))
         .about("3.2.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .element(2)
-        .says(
+        .docs(
             "key field",
             "Returns the length of a hash field's value, in bytes.",
         ),
@@ -239,7 +239,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the fields")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key FIELDS numfields:integer field...",
             "Returns the remaining TTL of hash fields, in seconds.",
         ),
@@ -248,7 +248,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(UNORDERED)
-        .says("key", "Lists the values of all fields of a hash."),
+        .docs("key", "Lists the values of all fields of a hash."),
 ];
 
 /// Sets the expiry time of hash fields.
@@ -262,7 +262,7 @@ const fn expire_fields(name: &'static str, arity: i16, handler: Handler) -> Row 
 fn hgetex_events(change: &mut KeyChange<'_>) {
     change.emit_if_written(
         Classes::HASH,
-        if is_word(change.args, 2, "persist") {
+        if is_keyword(change.args, 2, "persist") {
             "hpersist"
         } else {
             "hexpire"

@@ -21,7 +21,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
-        .says(
+        .docs(
             "key [element...]",
             "Adds elements to a HyperLogLog and reports whether it changed.",
         ),
@@ -34,7 +34,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
-        .says(
+        .docs(
             "key...",
             "Estimates the number of distinct elements in the union of HyperLogLogs.",
         ),
@@ -43,7 +43,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ADMIN])
         .key(2, &[KeyAccess::RW, KeyAccess::Access])
         .writes(Form::Change, Events::None)
-        .says(
+        .docs(
             "(GETREG | DECODE | ENCODING | TODENSE) key",
             "Shows the internal representation of a HyperLogLog, for testing.",
         ),
@@ -54,12 +54,12 @@ const COMMANDS: &[Row] = &[
         .keys(2, -1, 1, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
-        .says(
+        .docs(
             "destkey:key [sourcekey:key...]",
             "Stores the union of HyperLogLogs in a destination key.",
         ),
     Row::new("pfselftest", 1, Engine)
         .about("2.8.9", "Tens of milliseconds")
         .flags(&[Flags::ADMIN])
-        .says("", "Checks the accuracy of the HyperLogLog implementation."),
+        .docs("", "Checks the accuracy of the HyperLogLog implementation."),
 ];

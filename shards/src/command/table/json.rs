@@ -42,11 +42,11 @@ const COMMANDS: &[Row] = &[
         INSERT,
     )
     .copied_bytes(Some(copies::of_insert))
-    .says(
+    .docs(
         "key path value...",
         "Appends values to the JSON arrays at a path.",
     ),
-    reads("json.arrindex", -4, handler!(read::arrindex)).says(
+    reads("json.arrindex", -4, handler!(read::arrindex)).docs(
         "key path value [start [stop]]",
         "Finds the first index of a value in the JSON arrays at a path.",
     ),
@@ -58,13 +58,13 @@ const COMMANDS: &[Row] = &[
         INSERT,
     )
     .copied_bytes(Some(copies::of_insert))
-    .says(
+    .docs(
         "key path index value...",
         "Inserts values into the JSON arrays at a path.",
     ),
     reads("json.arrlen", -2, handler!(read::len, Kind::Array))
         .about("8.0.0", PER_MATCH)
-        .says(
+        .docs(
             "key [path]",
             "Returns the lengths of the JSON arrays at a path.",
         ),
@@ -75,7 +75,7 @@ const COMMANDS: &[Row] = &[
         SHRINKS,
         READ_DELETE,
     )
-    .says(
+    .docs(
         "key [path [index]]",
         "Removes and returns an element of each JSON array at a path.",
     ),
@@ -86,27 +86,27 @@ const COMMANDS: &[Row] = &[
         SHRINKS,
         DELETE,
     )
-    .says(
+    .docs(
         "key path start stop",
         "Keeps only a range of each JSON array at a path.",
     ),
-    writes("json.clear", -2, handler!(update::clear), SHRINKS, DELETE).says(
+    writes("json.clear", -2, handler!(update::clear), SHRINKS, DELETE).docs(
         "key [path]",
         "Empties the JSON arrays and objects at a path, and sets numbers to zero.",
     ),
-    Row::container("json.debug", "8.0.0", DEBUG).says("", "Inspects JSON documents."),
-    delete("json.del").says(
+    Row::container("json.debug", "8.0.0", DEBUG).docs("", "Inspects JSON documents."),
+    delete("json.del").docs(
         "key [path]",
         "Deletes the JSON values at a path, or the whole document.",
     ),
-    delete("json.forget").says("key [path]", "Another name for JSON.DEL."),
-    reads("json.get", -2, handler!(read::get)).says(
+    delete("json.forget").docs("key [path]", "Another name for JSON.DEL."),
+    reads("json.get", -2, handler!(read::get)).docs(
         "key [INDENT indent] [NEWLINE newline] [SPACE space] [path...]",
         "Returns the values at one or more paths as JSON text.",
     ),
     writes("json.merge", 4, handler!(set::merge), GROWS, UPDATE)
         .copied_bytes(Some(copies::of_set))
-        .says(
+        .docs(
             "key path value",
             "Applies a JSON Merge Patch to the values at a path.",
         ),
@@ -115,7 +115,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .keys(1, -2, 1, READ)
         .spread(Spread::Gather)
-        .says(
+        .docs(
             "key... path",
             "Returns the values at a path in several JSON documents.",
         ),
@@ -127,7 +127,7 @@ const COMMANDS: &[Row] = &[
         .copied_bytes(Some(copies::of_mset))
         .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::MODULE, "json.mset"))
-        .says(
+        .docs(
             "(key path value)...",
             "Sets values in several JSON documents, all or none.",
         ),
@@ -138,7 +138,7 @@ const COMMANDS: &[Row] = &[
         GROWS,
         READ_UPDATE,
     )
-    .says(
+    .docs(
         "key path value:double",
         "Adds to the JSON numbers at a path.",
     ),
@@ -149,28 +149,28 @@ const COMMANDS: &[Row] = &[
         GROWS,
         READ_UPDATE,
     )
-    .says(
+    .docs(
         "key path value:double",
         "Multiplies the JSON numbers at a path.",
     ),
-    reads("json.objkeys", -2, handler!(read::objkeys)).says(
+    reads("json.objkeys", -2, handler!(read::objkeys)).docs(
         "key [path]",
         "Returns the member names of the JSON objects at a path.",
     ),
     reads("json.objlen", -2, handler!(read::len, Kind::Object))
         .about("8.0.0", PER_MATCH)
-        .says(
+        .docs(
             "key [path]",
             "Counts the members of the JSON objects at a path.",
         ),
-    reads("json.resp", -2, handler!(read::resp)).says(
+    reads("json.resp", -2, handler!(read::resp)).docs(
         "key [path]",
         "Returns the JSON values at a path as nested RESP arrays.",
     ),
     writes("json.set", -4, handler!(set::set), GROWS, UPDATE)
         .copied_bytes(Some(copies::of_set))
         .replaces_value(|args| matches!(args.get(2), b"$" | b"."))
-        .says(
+        .docs(
             "key path value [NX | XX] [FPHA type]",
             "Stores a JSON document, or sets the values at a path.",
         ),
@@ -182,10 +182,10 @@ const COMMANDS: &[Row] = &[
         INSERT,
     )
     .copied_bytes(Some(copies::of_strappend))
-    .says("key [path] value", "Appends to the JSON strings at a path."),
+    .docs("key [path] value", "Appends to the JSON strings at a path."),
     reads("json.strlen", -2, handler!(read::len, Kind::String))
         .about("8.0.0", PER_MATCH)
-        .says(
+        .docs(
             "key [path]",
             "Returns the lengths in bytes of the JSON strings at a path.",
         ),
@@ -197,10 +197,10 @@ const COMMANDS: &[Row] = &[
         READ_UPDATE,
     )
     .about("8.0.0", PER_MATCH)
-    .says("key [path]", "Inverts the JSON booleans at a path."),
+    .docs("key [path]", "Inverts the JSON booleans at a path."),
     reads("json.type", -2, handler!(read::type_of))
         .about("8.0.0", PER_MATCH)
-        .says(
+        .docs(
             "key [path]",
             "Returns the types of the JSON values at a path.",
         ),
@@ -212,7 +212,7 @@ const DEBUG: &[Row] = &[
         .about("8.0.0", PER_VALUE)
         .flags(&[Flags::READONLY])
         .key(2, READ)
-        .says(
+        .docs(
             "key [path]",
             "Returns the memory of a JSON document, or the sizes of the values at a path.",
         ),

@@ -1,6 +1,6 @@
 //! Command table: generic key commands.
 
-use super::arguments::{is_word, offset_of};
+use super::arguments::{is_keyword, offset_of};
 use super::presets::{
     FAST_READ, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE,
 };
@@ -32,20 +32,20 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "copy_to"))
         .databases(copy_databases)
         .inputs(Inputs::First)
-        .says(
+        .docs(
             "source:key destination:key [DB destination-db] [REPLACE]",
             "Copies a value and its TTL to another key.",
         ),
     delete_keys("del", -2, Shard(keys::del))
         .about("1.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
-        .says("key...", "Removes keys."),
+        .docs("key...", "Removes keys."),
     Row::new("dump", 2, Shard(dump::dump))
         .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key",
             "Serializes a value in the Redis format that RESTORE accepts.",
         ),
@@ -56,20 +56,20 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ_METADATA)
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .says(
+        .docs(
             "key...",
             "Counts how many of the given keys exist, including repeats.",
         ),
     expire_key("expire", -3, Shard(expire::expire))
         .about("1.0.0", "O(1)")
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
-        .says(
+        .docs(
             "key seconds [NX | XX | GT | LT]",
             "Sets a key's TTL, in seconds.",
         ),
     expire_key("expireat", -3, Shard(expire::expireat))
         .about("1.2.0", "O(1)")
-        .says(
+        .docs(
             "key unix-time-seconds [NX | XX | GT | LT]",
             "Sets a key's expiry time, in Unix seconds.",
         ),
@@ -78,7 +78,7 @@ const COMMANDS: &[Row] = &[
         .about("7.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key", "Returns a key's expiry time, in Unix seconds."),
+        .docs("key", "Returns a key's expiry time, in Unix seconds."),
     Row::new("keys", 2, Shard(scan::keys))
         .about("1.0.0", "O(n) in all keys of the database")
         .flags(&[Flags::READONLY])
@@ -86,7 +86,7 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .action(Action::Keyspace(KeyspaceAction::List))
-        .says(
+        .docs(
             "pattern",
             "Lists every key that matches a pattern, in a single reply.",
         ),
@@ -112,7 +112,7 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .attributes(&[Attribute::Audited])
         .is_secret(is_migrate_secret)
-        .says(
+        .docs(
             "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [AUTH password \
              | AUTH2 username password] [KEYS key...]",
             "Moves keys to another server, or copies them.",
@@ -130,9 +130,9 @@ const COMMANDS: &[Row] = &[
             },
         )
         .databases(|_, db| vec![Reach::Current(db), Reach::Named(2)])
-        .says("key db", "Moves a key to another database."),
+        .docs("key db", "Moves a key to another database."),
     Row::container("object", "2.2.3", OBJECT)
-        .says("", "Inspects a key's encoding and access statistics."),
+        .docs("", "Inspects a key's encoding and access statistics."),
     Row::new("persist", 2, Shard(expire::persist))
         .uses_value(|_| false)
         .about("2.2.0", "O(1)")
@@ -141,17 +141,17 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Persists])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "persist"))
         .overwritten_ranges(|_| Some(Vec::new()))
-        .says("key", "Clears a key's TTL."),
+        .docs("key", "Clears a key's TTL."),
     expire_key("pexpire", -3, Shard(expire::pexpire))
         .about("2.6.0", "O(1)")
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
-        .says(
+        .docs(
             "key milliseconds [NX | XX | GT | LT]",
             "Sets a key's TTL, in milliseconds.",
         ),
     expire_key("pexpireat", -3, Shard(expire::pexpireat))
         .about("2.6.0", "O(1)")
-        .says(
+        .docs(
             "key unix-time-milliseconds [NX | XX | GT | LT]",
             "Sets a key's expiry time, in Unix milliseconds.",
         ),
@@ -160,14 +160,14 @@ const COMMANDS: &[Row] = &[
         .about("7.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key", "Returns a key's expiry time, in Unix milliseconds."),
+        .docs("key", "Returns a key's expiry time, in Unix milliseconds."),
     Row::new("pttl", 2, Shard(expire::pttl))
         .uses_value(|_| false)
         .about("2.6.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns a key's remaining TTL, in milliseconds."),
+        .docs("key", "Returns a key's remaining TTL, in milliseconds."),
     Row::new("randomkey", 1, Shard(keys::randomkey))
         .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
@@ -178,7 +178,7 @@ const COMMANDS: &[Row] = &[
             "nondeterministic_output",
         ])
         .action(Action::Keyspace(KeyspaceAction::Sample))
-        .says("", "Returns a random key."),
+        .docs("", "Returns a random key."),
     Row::new("rename", 3, Shard(keys::rename))
         .about(
             "1.0.0",
@@ -197,7 +197,7 @@ const COMMANDS: &[Row] = &[
             },
         )
         .inputs(Inputs::First)
-        .says(
+        .docs(
             "key newkey:key",
             "Renames a key, replacing any key with the new name.",
         ),
@@ -219,7 +219,7 @@ const COMMANDS: &[Row] = &[
             },
         )
         .inputs(Inputs::First)
-        .says(
+        .docs(
             "key newkey:key",
             "Renames a key unless the new name exists.",
         ),
@@ -231,7 +231,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
         .ignores_old_value(|_| true)
-        .says(
+        .docs(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
             "Creates a key from a DUMP payload.",
         ),
@@ -245,7 +245,7 @@ const COMMANDS: &[Row] = &[
             "response_policy:special",
         ])
         .action(Action::Keyspace(KeyspaceAction::Scan))
-        .says(
+        .docs(
             "cursor [MATCH pattern] [COUNT count] [TYPE type]",
             "Scans the keys of the database with a cursor.",
         ),
@@ -272,7 +272,7 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::LIST, "sortstore"))
         .inputs(Inputs::FirstAndPatterns)
-        .says(
+        .docs(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | \
              DESC] [ALPHA] [STORE destination:key]",
             "Sorts a list, set or sorted set and returns or stores the result.",
@@ -295,7 +295,7 @@ const COMMANDS: &[Row] = &[
         ])
         .key(1, READ)
         .inputs(Inputs::FirstAndPatterns)
-        .says(
+        .docs(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | \
              DESC] [ALPHA]",
             "Sorts a list, set or sorted set and returns the result.",
@@ -307,7 +307,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ_METADATA)
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .says(
+        .docs(
             "key...",
             "Updates the access time of keys and counts those that exist.",
         ),
@@ -317,17 +317,17 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns a key's remaining TTL, in seconds."),
+        .docs("key", "Returns a key's remaining TTL, in seconds."),
     Row::new("type", 2, Shard(keys::r#type))
         .uses_value(|_| false)
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Returns the data type of a key."),
+        .docs("key", "Returns the data type of a key."),
     delete_keys("unlink", -2, Shard(keys::del))
         .about("4.0.0", "O(n) in the keys, memory is freed later")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .says(
+        .docs(
             "key...",
             "Removes keys at once and frees their memory in the background.",
         ),
@@ -338,7 +338,7 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
         .action(Action::Wait)
-        .says(
+        .docs(
             "numreplicas timeout",
             "Waits until a given number of replicas have acknowledged this client's writes.",
         ),
@@ -349,7 +349,7 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
         .action(Action::Wait)
-        .says(
+        .docs(
             "numlocal numreplicas timeout",
             "Waits until this client's writes are synced to disk.",
         ),
@@ -364,7 +364,7 @@ const OBJECT: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key",
             "Returns the encoding that Redis would use for the value.",
         ),
@@ -374,7 +374,7 @@ const OBJECT: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key",
             "Returns a key's LFU counter, which grows logarithmically.",
         ),
@@ -385,14 +385,14 @@ const OBJECT: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says("key", "Returns the seconds since a key was last accessed."),
+        .docs("key", "Returns the seconds since a key was last accessed."),
     Row::new("object|refcount", 3, Shard(object::refcount))
         .uses_value(|_| false)
         .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key",
             "Returns a value's reference count, which is always 1.",
         ),
@@ -422,7 +422,7 @@ const fn delete_keys(name: &'static str, arity: i16, handler: Handler) -> Row {
 
 fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
     let named = (4..args.len())
-        .filter(|index| is_word(args, index - 1, "db"))
+        .filter(|index| is_keyword(args, index - 1, "db"))
         .map(Reach::Named);
     std::iter::once(Reach::Current(db)).chain(named).collect()
 }
@@ -430,10 +430,10 @@ fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
 /// One argument after `AUTH` and two after `AUTH2`. After `KEYS`, these words are key names.
 fn is_migrate_secret(args: Args<'_>, index: usize) -> bool {
     let mut option = 6;
-    while option < index && !is_word(args, option, "keys") {
+    while option < index && !is_keyword(args, option, "keys") {
         option += 1
-            + usize::from(is_word(args, option, "auth"))
-            + 2 * usize::from(is_word(args, option, "auth2"));
+            + usize::from(is_keyword(args, option, "auth"))
+            + 2 * usize::from(is_keyword(args, option, "auth2"));
     }
     index >= 6 && option > index
 }

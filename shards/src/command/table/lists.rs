@@ -1,6 +1,6 @@
 //! Command table: lists.
 
-use super::arguments::is_word;
+use super::arguments::is_keyword;
 use super::presets::{
     DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, READ, READ_DELETE, READ_METADATA, UPDATE,
 };
@@ -26,7 +26,7 @@ const COMMANDS: &[Row] = &[
         .about("6.2.0", "O(1)")
         .waits(Kind::List, Limit::Seconds(5))
         .writes(Form::Change, Events::Custom(lmove_events))
-        .says(
+        .docs(
             "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT) timeout:double",
             "Like LMOVE, but blocks while the source is empty.",
         ),
@@ -37,7 +37,7 @@ const COMMANDS: &[Row] = &[
         .counted(2, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
-        .says(
+        .docs(
             "timeout:double numkeys:integer key... (LEFT | RIGHT) [COUNT count]",
             "Like LMPOP, but blocks while all lists are empty.",
         ),
@@ -48,7 +48,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
-        .says(
+        .docs(
             "key... timeout:double",
             "Pops from the head of the first non-empty list; blocks while all are empty.",
         ),
@@ -59,7 +59,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
-        .says(
+        .docs(
             "key... timeout:double",
             "Pops from the tail of the first non-empty list; blocks while all are empty.",
         ),
@@ -67,7 +67,7 @@ const COMMANDS: &[Row] = &[
         .about("2.2.0", "O(1)")
         .waits(Kind::List, Limit::Seconds(3))
         .writes(Form::Change, Events::Custom(rpoplpush_events))
-        .says(
+        .docs(
             "source:key destination:key timeout:double",
             "Like RPOPLPUSH, but blocks while the source is empty. Superseded by BLMOVE.",
         ),
@@ -78,7 +78,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key index",
             "Reads a list element by index; negative indexes count from the tail.",
         ),
@@ -87,7 +87,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "linsert"))
-        .says(
+        .docs(
             "key (BEFORE | AFTER) pivot element",
             "Inserts an element next to the first occurrence of a pivot.",
         ),
@@ -95,11 +95,11 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Counts the elements of a list."),
+        .docs("key", "Counts the elements of a list."),
     move_element("lmove", 5, Shard(lists::lmove))
         .about("6.2.0", "O(1)")
         .writes(Form::Change, Events::Custom(lmove_events))
-        .says(
+        .docs(
             "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT)",
             "Pops an element from one list and pushes it onto another, or the same list.",
         ),
@@ -109,7 +109,7 @@ const COMMANDS: &[Row] = &[
         .counted(1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
-        .says(
+        .docs(
             "numkeys:integer key... (LEFT | RIGHT) [COUNT count]",
             "Pops elements from the first non-empty list and returns them with its key.",
         ),
@@ -118,12 +118,12 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
-        .says("key [count]", "Pops elements from the head of a list."),
+        .docs("key [count]", "Pops elements from the head of a list."),
     Row::new("lpos", -3, Shard(lists::lpos))
         .about("6.0.6", "O(n) in the elements examined")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
             "Finds the indexes of an element in a list.",
         ),
@@ -132,7 +132,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
-        .says(
+        .docs(
             "key element...",
             "Pushes elements onto the head of a list, creating it if needed.",
         ),
@@ -141,7 +141,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
-        .says(
+        .docs(
             "key element...",
             "Pushes elements onto the head of an existing list.",
         ),
@@ -153,7 +153,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key start stop:integer",
             "Reads the list elements in an inclusive index range.",
         ),
@@ -162,7 +162,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE])
         .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lrem"))
-        .says(
+        .docs(
             "key count element",
             "Removes up to count occurrences of an element: from the tail if count is negative, \
              all if it is 0.",
@@ -172,7 +172,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::LIST, "lset"))
-        .says(
+        .docs(
             "key index element",
             "Replaces the list element at an index.",
         ),
@@ -184,7 +184,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE])
         .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "ltrim"))
-        .says(
+        .docs(
             "key start stop:integer",
             "Trims a list to an inclusive index range.",
         ),
@@ -193,11 +193,11 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
-        .says("key [count]", "Pops elements from the tail of a list."),
+        .docs("key [count]", "Pops elements from the tail of a list."),
     move_element("rpoplpush", 3, Shard(lists::rpoplpush))
         .about("1.2.0", "O(1)")
         .writes(Form::Change, Events::Custom(rpoplpush_events))
-        .says(
+        .docs(
             "source:key destination:key",
             "Moves the tail of one list to the head of another. Superseded by LMOVE.",
         ),
@@ -206,7 +206,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
-        .says(
+        .docs(
             "key element...",
             "Pushes elements onto the tail of a list, creating it if needed.",
         ),
@@ -215,7 +215,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
-        .says(
+        .docs(
             "key element...",
             "Pushes elements onto the tail of an existing list.",
         ),
@@ -231,7 +231,7 @@ const fn move_element(name: &'static str, arity: i16, handler: Handler) -> Row {
 }
 
 fn lmove_events(change: &mut KeyChange<'_>) {
-    let push = if is_word(change.args, 4, "left") {
+    let push = if is_keyword(change.args, 4, "left") {
         "lpush"
     } else {
         "rpush"
@@ -259,7 +259,7 @@ fn lmpop_events(change: &mut KeyChange<'_>) {
 
 /// The event for a pop from the end that the argument at `index` selects.
 fn pop_event(args: Args<'_>, index: usize) -> &'static str {
-    if is_word(args, index, "left") {
+    if is_keyword(args, index, "left") {
         "lpop"
     } else {
         "rpop"

@@ -1,6 +1,6 @@
 //! Command table: namespace administration.
 
-use super::arguments::is_word;
+use super::arguments::is_keyword;
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, NamespaceAction};
@@ -15,7 +15,7 @@ pub(super) const GROUP: Group = Group {
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[Row::container("namespace", "7.4.0", NAMESPACE)
-    .says("", "Manages named databases with quotas and TTL rules.")];
+    .docs("", "Manages named databases with quotas and TTL rules.")];
 
 const FOR_OPERATORS: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI];
 
@@ -26,7 +26,7 @@ const NAMESPACE: &[Row] = &[
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Configure))
         .databases(|_, _| vec![Reach::Named(2)])
-        .says(
+        .docs(
             "namespace setting value [setting value...]",
             "Changes a namespace's settings atomically.",
         ),
@@ -37,13 +37,13 @@ const NAMESPACE: &[Row] = &[
         .action(Action::Namespace(NamespaceAction::Create))
         // Without `DB` it uses the first free database, which could be any.
         .databases(|args, _| {
-            vec![if args.len() > 4 && is_word(args, 3, "db") {
+            vec![if args.len() > 4 && is_keyword(args, 3, "db") {
                 Reach::Named(4)
             } else {
                 Reach::All
             }]
         })
-        .says(
+        .docs(
             "name [DB index] [setting value...]",
             "Creates a namespace, by default in the first free database, and returns its index.",
         ),
@@ -53,7 +53,7 @@ const NAMESPACE: &[Row] = &[
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Drop))
         .databases(|_, _| vec![Reach::Named(2)])
-        .says(
+        .docs(
             "namespace",
             "Deletes a namespace with its settings and keys.",
         ),
@@ -66,7 +66,7 @@ const NAMESPACE: &[Row] = &[
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Erase))
         .databases(|_, _| vec![Reach::Named(2)])
-        .says(
+        .docs(
             "namespace prefix",
             "Erases the keys, jobs and state machines with a prefix, and returns a report.",
         ),
@@ -75,12 +75,12 @@ const NAMESPACE: &[Row] = &[
         .about("7.4.0", "O(n) in connections and large collections")
         .flags(FOR_OPERATORS)
         .databases(|_, _| vec![Reach::Named(2)])
-        .says("namespace", "Returns a namespace's settings and usage."),
+        .docs("namespace", "Returns a namespace's settings and usage."),
     Row::new("namespace|list", 2, Engine)
         .about("7.4.0", "O(n) in connections and large collections")
         .flags(FOR_OPERATORS)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "",
             "Describes every namespace that has a name, limits or keys.",
         ),

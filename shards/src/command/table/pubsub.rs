@@ -28,23 +28,23 @@ const COMMANDS: &[Row] = &[
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: true })
-        .says("pattern...", "Subscribes to channels by pattern."),
+        .docs("pattern...", "Subscribes to channels by pattern."),
     Row::new("publish", 3, Engine)
         .about("2.0.0", "O(n) in the subscribers and in all patterns")
         .flags(PUBLISH_FLAGS)
         .action(Action::Publish { is_sharded: false })
-        .says(
+        .docs(
             "channel message",
             "Sends a message to the subscribers of a channel.",
         ),
     Row::container("pubsub", "2.8.0", PUBSUB)
         .attributes(&[Attribute::Report])
-        .says("", "Inspects channels and subscriptions."),
+        .docs("", "Inspects channels and subscriptions."),
     Row::new("punsubscribe", -1, Engine)
         .about("2.0.0", "O(n) in the patterns")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
-        .says(
+        .docs(
             "[pattern...]",
             "Unsubscribes from the given patterns, or from all.",
         ),
@@ -53,7 +53,7 @@ const COMMANDS: &[Row] = &[
         .flags(PUBLISH_FLAGS)
         .key(1, &[KeyAccess::NotKey])
         .action(Action::Publish { is_sharded: true })
-        .says(
+        .docs(
             "shardchannel message",
             "Sends a message to the subscribers of a shard channel.",
         ),
@@ -63,7 +63,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: false })
-        .says(
+        .docs(
             "shardchannel...",
             "Subscribes to shard channels, which hash to slots like keys.",
         ),
@@ -72,13 +72,13 @@ const COMMANDS: &[Row] = &[
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: false })
-        .says("channel...", "Subscribes to channels."),
+        .docs("channel...", "Subscribes to channels."),
     Row::new("sunsubscribe", -1, Engine)
         .about("7.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
-        .says(
+        .docs(
             "[shardchannel...]",
             "Unsubscribes from the given shard channels, or from all.",
         ),
@@ -86,7 +86,7 @@ const COMMANDS: &[Row] = &[
         .about("2.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
-        .says(
+        .docs(
             "[channel...]",
             "Unsubscribes from the given channels, or from all.",
         ),
@@ -96,30 +96,30 @@ const PUBSUB: &[Row] = &[
     Row::new("pubsub|channels", -2, Engine)
         .about("2.8.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
-        .says("[pattern]", "Lists the channels that have subscribers."),
+        .docs("[pattern]", "Lists the channels that have subscribers."),
     Row::help("pubsub|help", "6.2.0"),
     Row::new("pubsub|numpat", 2, Engine)
         .about("2.8.0", "O(n) in the patterns")
         .flags(INSPECT_FLAGS)
-        .says("", "Counts the patterns that have subscribers."),
+        .docs("", "Counts the patterns that have subscribers."),
     Row::new("pubsub|numsub", -2, Engine)
         .about("2.8.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
-        .says(
+        .docs(
             "[channel...]",
             "Counts the subscribers of each given channel.",
         ),
     Row::new("pubsub|shardchannels", -2, Engine)
         .about("7.0.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
-        .says(
+        .docs(
             "[pattern]",
             "Lists the shard channels that have subscribers.",
         ),
     Row::new("pubsub|shardnumsub", -2, Engine)
         .about("7.0.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
-        .says(
+        .docs(
             "[shardchannel...]",
             "Counts the subscribers of each given shard channel.",
         ),

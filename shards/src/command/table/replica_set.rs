@@ -14,7 +14,7 @@ pub(super) const GROUP: Group = Group {
 
 const COMMANDS: &[Row] = &[Row::container("replicaset", "7.4.0", SUBCOMMANDS)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
-    .says(
+    .docs(
         "",
         "Inspects and changes the replica set. Any node accepts these commands.",
     )];
@@ -180,5 +180,5 @@ const fn subcommand(
     Row::new(name, arity, Engine)
         .about("7.4.0", "O(n) in the members")
         .flags(flags)
-        .says(syntax, summary)
+        .docs(syntax, summary)
 }

@@ -94,7 +94,7 @@ impl Row {
             .about(since, "O(1)")
             .flags(&[Flags::LOADING, Flags::STALE])
             .attributes(&[Attribute::Report])
-            .says("", "Lists the subcommands.")
+            .docs("", "Lists the subcommands.")
     }
 
     forward! {
@@ -121,7 +121,7 @@ impl Row {
         minds_removal();
         spread(spread: Spread);
         tips(tips: &'static [&'static str]);
-        says(syntax: &'static str, summary: &'static str);
+        docs(syntax: &'static str, summary: &'static str);
     }
 
     setters! {

@@ -36,7 +36,7 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Text))
-        .says(
+        .docs(
             "script numkeys:integer [key...] [arg...]",
             "Runs a Lua script atomically.",
         ),
@@ -45,7 +45,7 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Text))
-        .says(
+        .docs(
             "script numkeys:integer [key...] [arg...]",
             "Runs a read-only Lua script.",
         ),
@@ -54,7 +54,7 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Digest))
-        .says(
+        .docs(
             "sha1 numkeys:integer [key...] [arg...]",
             "Runs a cached Lua script, identified by its SHA-1.",
         ),
@@ -63,7 +63,7 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Digest))
-        .says(
+        .docs(
             "sha1 numkeys:integer [key...] [arg...]",
             "Runs a cached read-only Lua script, identified by its SHA-1.",
         ),
@@ -72,7 +72,7 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_FLAGS)
         .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Function))
-        .says(
+        .docs(
             "function numkeys:integer [key...] [arg...]",
             "Calls a library function atomically.",
         ),
@@ -81,12 +81,12 @@ const COMMANDS: &[Row] = &[
         .flags(RUN_RO_FLAGS)
         .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Function))
-        .says(
+        .docs(
             "function numkeys:integer [key...] [arg...]",
             "Calls a read-only library function.",
         ),
-    Row::container("function", "7.0.0", FUNCTION).says("", "Manages function libraries."),
-    Row::container("script", "2.6.0", SCRIPT).says("", "Manages cached and running scripts."),
+    Row::container("function", "7.0.0", FUNCTION).docs("", "Manages function libraries."),
+    Row::container("script", "2.6.0", SCRIPT).docs("", "Manages cached and running scripts."),
 ];
 
 const FUNCTION: &[Row] = &[
@@ -96,26 +96,26 @@ const FUNCTION: &[Row] = &[
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Delete))
-        .says("library-name", "Removes a library and its functions."),
+        .docs("library-name", "Removes a library and its functions."),
     Row::new("function|dump", 2, Engine)
         .about("7.0.0", "O(n) in the bytes of all libraries")
         .flags(MANAGE_FLAGS)
         .attributes(&[Attribute::ReadsReplicatedState])
-        .says("", "Serializes all libraries for FUNCTION RESTORE."),
+        .docs("", "Serializes all libraries for FUNCTION RESTORE."),
     Row::new("function|flush", -2, Engine)
         .about("7.0.0", "O(n) in the functions")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Flush))
-        .says("[ASYNC | SYNC]", "Removes all libraries."),
+        .docs("[ASYNC | SYNC]", "Removes all libraries."),
     Row::help("function|help", "7.0.0"),
     Row::new("function|kill", 2, Engine)
         .about("7.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "",
             "Aborts a long-running function that has not written anything.",
         ),
@@ -124,7 +124,7 @@ const FUNCTION: &[Row] = &[
         .flags(MANAGE_FLAGS)
         .tips(UNORDERED)
         .attributes(&[Attribute::ReadsReplicatedState])
-        .says(
+        .docs(
             "[LIBRARYNAME library-name-pattern] [WITHCODE]",
             "Shows libraries and their functions.",
         ),
@@ -134,7 +134,7 @@ const FUNCTION: &[Row] = &[
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Load))
-        .says(
+        .docs(
             "[REPLACE] function-code",
             "Compiles a library and registers its functions.",
         ),
@@ -144,7 +144,7 @@ const FUNCTION: &[Row] = &[
         .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Restore))
-        .says(
+        .docs(
             "serialized-value [FLUSH | APPEND | REPLACE]",
             "Loads libraries from a FUNCTION DUMP payload.",
         ),
@@ -158,14 +158,14 @@ const FUNCTION: &[Row] = &[
         ])
         // Exposes the arguments of the running function.
         .databases(ALL_DATABASES)
-        .says("", "Counts libraries and functions."),
+        .docs("", "Counts libraries and functions."),
 ];
 
 const SCRIPT: &[Row] = &[
     Row::new("script|debug", 3, Engine)
         .about("3.2.0", "O(1)")
         .flags(MANAGE_FLAGS)
-        .says(
+        .docs(
             "(YES | SYNC | NO)",
             "Accepts only NO: the script debugger is not supported.",
         ),
@@ -176,7 +176,7 @@ const SCRIPT: &[Row] = &[
             "request_policy:all_shards",
             "response_policy:agg_logical_and",
         ])
-        .says(
+        .docs(
             "sha1...",
             "Checks which of the given SHA-1 digests are in the script cache.",
         ),
@@ -185,14 +185,14 @@ const SCRIPT: &[Row] = &[
         .flags(MANAGE_FLAGS)
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
-        .says("[ASYNC | SYNC]", "Empties the script cache."),
+        .docs("[ASYNC | SYNC]", "Empties the script cache."),
     Row::help("script|help", "5.0.0"),
     Row::new("script|kill", 2, Engine)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "",
             "Aborts a long-running script that has not written anything.",
         ),
@@ -201,7 +201,7 @@ const SCRIPT: &[Row] = &[
         .flags(&[Flags::NOSCRIPT, Flags::STALE])
         .tips(ON_ALL_NODES)
         .action(Action::LoadScript)
-        .says(
+        .docs(
             "script",
             "Compiles and caches a script, and returns its SHA-1.",
         ),

@@ -27,13 +27,13 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the indexes")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("", "Lists the search indexes of the selected namespace."),
+        .docs("", "Lists the search indexes of the selected namespace."),
     Row::new("ft.aggregate", -3, Engine)
         .about("7.4.0", "O(n) in the candidate documents, in slices")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name query [ADDSCORES] [LOAD count field...] [APPLY expression AS alias] [FILTER \
              expression] [GROUPBY count field...] [REDUCE function count [field] [AS alias]] \
              [SORTBY count field...] [LIMIT offset count] [WITHCURSOR [COUNT count]] [PARAMS count \
@@ -45,19 +45,19 @@ const COMMANDS: &[Row] = &[
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("alias name", "Gives a search index another name."),
+        .docs("alias name", "Gives a search index another name."),
     Row::new("ft.aliasdel", 2, Engine)
         .about("7.4.0", "O(n) in the indexes and aliases")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("alias", "Removes an alias of a search index."),
+        .docs("alias", "Removes an alias of a search index."),
     Row::new("ft.aliasupdate", 3, Engine)
         .about("7.4.0", "O(n) in the indexes and aliases")
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "alias name",
             "Points a new or existing alias at a search index.",
         ),
@@ -66,35 +66,35 @@ const COMMANDS: &[Row] = &[
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name SCHEMA ADD field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
             "Adds fields to a search index.",
         ),
-    Row::container("ft.config", "7.4.0", CONFIG).says("", "Reports the fixed settings of search."),
+    Row::container("ft.config", "7.4.0", CONFIG).docs("", "Reports the fixed settings of search."),
     Row::new("ft.create", -5, Engine)
         .about("7.4.0", "O(1); existing keys are indexed in the background")
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [STOPWORDS count \
              word...] SCHEMA field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
             "Creates a search index over hashes or JSON documents.",
         ),
     Row::container("ft.cursor", "7.4.0", CURSOR)
-        .says("", "Reads and deletes the cursors of aggregations."),
+        .docs("", "Reads and deletes the cursors of aggregations."),
     Row::new("ft.dictadd", -3, Engine)
         .about("7.4.0", "O(n) in the words of all dictionaries")
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says("dictionary word...", "Adds words to a spelling dictionary."),
+        .docs("dictionary word...", "Adds words to a spelling dictionary."),
     Row::new("ft.dictdel", -3, Engine)
         .about("7.4.0", "O(n) in the words of all dictionaries")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "dictionary word...",
             "Removes words from a spelling dictionary.",
         ),
@@ -102,7 +102,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the words")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("dictionary", "Lists the words of a spelling dictionary."),
+        .docs("dictionary", "Lists the words of a spelling dictionary."),
     Row::new("ft.dropindex", -2, Engine)
         .about("7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
@@ -113,7 +113,7 @@ const COMMANDS: &[Row] = &[
             Attribute::DropsIndex,
         ])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name [DD]",
             "Deletes a search index, and with DD also its documents.",
         ),
@@ -121,12 +121,12 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the clauses")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("name query [argument...]", "Shows how a query is parsed."),
+        .docs("name query [argument...]", "Shows how a query is parsed."),
     Row::new("ft.explaincli", -3, Engine)
         .about("7.4.0", "O(n) in the clauses")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name query [argument...]",
             "Shows how a query is parsed, as an array of lines.",
         ),
@@ -135,7 +135,7 @@ const COMMANDS: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name SEARCH query VSIM field vector [argument...]",
             "Fuses the best results of a text query and a vector query.",
         ),
@@ -143,7 +143,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(n) in the fields")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name [_PARTIAL partitions]",
             "Returns the definition, size and progress of a search index. The option is internal.",
         ),
@@ -152,7 +152,7 @@ const COMMANDS: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name (SEARCH | AGGREGATE | HYBRID) [LIMITED] QUERY query [argument...]",
             "Runs a query, and reports the time that each core spent on it.",
         ),
@@ -161,7 +161,7 @@ const COMMANDS: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field...] [HIGHLIGHT] \
              [SUMMARIZE] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count \
              parameter...] [TIMEOUT milliseconds] [DIALECT dialect]",
@@ -172,7 +172,7 @@ const COMMANDS: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name query [DISTANCE distance] [TERMS (INCLUDE | EXCLUDE) dictionary] [DIALECT \
              dialect]",
             "Suggests corrections for the words of a query that no document has.",
@@ -183,7 +183,7 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::SORTED_SET, "zadd"))
-        .says(
+        .docs(
             "key text score:double [INCR] [PAYLOAD payload]",
             "Adds or updates an auto-completion suggestion.",
         ),
@@ -193,12 +193,12 @@ const COMMANDS: &[Row] = &[
         .key(1, DELETE)
         .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Shrink(Classes::SORTED_SET, "zrem"))
-        .says("key text", "Removes an auto-completion suggestion."),
+        .docs("key text", "Removes an auto-completion suggestion."),
     Row::new("ft.sugget", -3, Shard(suggestions::get))
         .about("7.4.0", "O(n) in the suggestions with the prefix")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]",
             "Returns the best suggestions for a prefix.",
         ),
@@ -206,12 +206,12 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key", "Returns the number of auto-completion suggestions."),
+        .docs("key", "Returns the number of auto-completion suggestions."),
     Row::new("ft.syndump", 2, Engine)
         .about("7.4.0", "O(n) in the synonyms")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name",
             "Lists the synonyms of a search index, with their groups.",
         ),
@@ -220,7 +220,7 @@ const COMMANDS: &[Row] = &[
         .flags(DEFINES)
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name group [SKIPINITIALSCAN] word...",
             "Adds words to a group of synonyms.",
         ),
@@ -229,7 +229,7 @@ const COMMANDS: &[Row] = &[
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name field [_PARTIAL partitions]",
             "Lists the distinct tags of a field. The option is internal.",
         ),
@@ -239,12 +239,12 @@ const CONFIG: &[Row] = &[
     Row::new("ft.config|get", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(READS)
-        .says("name", "Returns a setting of search, or with * all."),
+        .docs("name", "Returns a setting of search, or with * all."),
     Row::help("ft.config|help", "7.4.0"),
     Row::new("ft.config|set", 4, Engine)
         .about("7.4.0", "O(1)")
         .flags(READS)
-        .says(
+        .docs(
             "name value",
             "Succeeds if a setting of search has this value. None can be changed.",
         ),
@@ -255,14 +255,14 @@ const CURSOR: &[Row] = &[
         .about("7.4.0", "O(n) in the unread rows")
         .flags(READS)
         .databases(SELECTED_DATABASE)
-        .says("name cursor", "Deletes a cursor."),
+        .docs("name cursor", "Deletes a cursor."),
     Row::help("ft.cursor|help", "7.4.0"),
     Row::new("ft.cursor|read", -4, Engine)
         .about("7.4.0", "O(n) in the returned rows")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
-        .says(
+        .docs(
             "name cursor [COUNT count]",
             "Returns the next rows of a cursor.",
         ),

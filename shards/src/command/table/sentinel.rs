@@ -19,7 +19,7 @@ pub(super) const GROUP: Group = Group {
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[Row::container("sentinel", "2.8.4", SENTINEL)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
-    .says(
+    .docs(
         "",
         "Emulates Sentinel for clients that use it to discover the primary.",
     )];
@@ -115,5 +115,5 @@ const fn subcommand(
     Row::new(name, arity, Engine)
         .about("2.8.4", "O(n) in the replicas")
         .flags(flags)
-        .says(syntax, summary)
+        .docs(syntax, summary)
 }

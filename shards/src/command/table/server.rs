@@ -1,6 +1,6 @@
 //! Command table: server administration.
 
-use super::arguments::{is_secret_setting, is_word};
+use super::arguments::{is_keyword, is_secret_setting};
 use super::presets::{
     ADMIN_ANY_STATE, FAST_READ, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS,
     OVERWRITE, READ_METADATA, UNORDERED,
@@ -23,23 +23,23 @@ pub(super) const GROUP: Group = Group {
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
-    Row::container("acl", "6.0.0", ACL).says("", "Manages users, roles and permissions."),
+    Row::container("acl", "6.0.0", ACL).docs("", "Manages users, roles and permissions."),
     Row::new("bgrewriteaof", 1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("", "Compacts the WAL by taking a background snapshot."),
+        .docs("", "Compacts the WAL by taking a background snapshot."),
     Row::new("bgsave", -1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("[SCHEDULE]", "Starts a snapshot in the background."),
+        .docs("[SCHEDULE]", "Starts a snapshot in the background."),
     Row::new("bigkeys", -1, Engine)
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "[COUNT count]",
             "Lists the largest keys without a full scan.",
         ),
@@ -50,8 +50,8 @@ const COMMANDS: &[Row] = &[
         .tips(UNORDERED)
         .subcommands(COMMAND)
         .attributes(&[Attribute::Discovery, Attribute::Report])
-        .says("", "Describes every command."),
-    Row::container("config", "2.0.0", CONFIG).says("", "Reads and changes settings."),
+        .docs("", "Describes every command."),
+    Row::container("config", "2.0.0", CONFIG).docs("", "Reads and changes settings."),
     Row::new("dbsize", 1, Shard(keys::dbsize))
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
@@ -59,14 +59,14 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .action(Action::Keyspace(KeyspaceAction::Count))
-        .says("", "Counts the keys of the database."),
+        .docs("", "Counts the keys of the database."),
     Row::new("debug", -2, Engine)
         .about("1.0.0", "Depends on the subcommand")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Debug)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "subcommand [arg...]",
             "Provides inspection and control operations for testing.",
         ),
@@ -74,7 +74,7 @@ const COMMANDS: &[Row] = &[
         .about("6.2.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
         .attributes(&[Attribute::Leadership, Attribute::Audited])
-        .says(
+        .docs(
             "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
             "Transfers the leadership of a replica set.",
         ),
@@ -82,17 +82,17 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1), memory is freed later")
         .action(Action::Keyspace(KeyspaceAction::FlushAll))
         .databases(ALL_DATABASES)
-        .says("[ASYNC | SYNC]", "Empties every database."),
+        .docs("[ASYNC | SYNC]", "Empties every database."),
     flush("flushdb", -1, Shard(keys::flushdb))
         .about("1.0.0", "O(1), memory is freed later")
         .action(Action::Keyspace(KeyspaceAction::Flush))
-        .says("[ASYNC | SYNC]", "Empties the database."),
+        .docs("[ASYNC | SYNC]", "Empties the database."),
     Row::new("hotkeys", -1, Engine)
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "[COUNT count]",
             "Lists the most frequently accessed keys, based on sampled requests.",
         ),
@@ -110,33 +110,33 @@ const COMMANDS: &[Row] = &[
             Attribute::Discovery,
             Attribute::Report,
         ])
-        .says("[section...]", "Reports server status and statistics."),
+        .docs("[section...]", "Reports server status and statistics."),
     Row::new("lastsave", 1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
         .tips(NONDETERMINISTIC)
         .attributes(&[Attribute::Report])
-        .says(
+        .docs(
             "",
             "Returns the time of the last snapshot, in Unix seconds.",
         ),
     Row::container("latency", "2.8.13", LATENCY)
-        .says("", "Inspects latency spikes and histograms."),
+        .docs("", "Inspects latency spikes and histograms."),
     Row::new("lolwut", -1, Engine)
         .about("5.0.0", "O(1)")
         .flags(FAST_READ)
         .attributes(&[Attribute::Report])
-        .says("[VERSION version]", "Draws the server's cores as text art."),
-    Row::container("memory", "4.0.0", MEMORY).says("", "Reports memory usage."),
+        .docs("[VERSION version]", "Draws the server's cores as text art."),
+    Row::container("memory", "4.0.0", MEMORY).docs("", "Reports memory usage."),
     Row::container("module", "4.0.0", MODULE)
-        .says("", "Accepted for compatibility; modules are not supported."),
+        .docs("", "Accepted for compatibility; modules are not supported."),
     Row::new("monitor", 1, Engine)
         .about("1.0.0", "O(1) for each command seen")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .databases(ALL_DATABASES)
-        .says("", "Shows every command as it arrives."),
+        .docs("", "Shows every command as it arrives."),
     Row::new("psync", -3, Engine)
         .about("2.8.0", "O(n) in all keys, or in the backlog sent")
         .flags(&[
@@ -148,7 +148,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "replicationid offset:integer",
             "Starts replication to the caller with a partial or full resynchronization.",
         ),
@@ -162,7 +162,7 @@ const COMMANDS: &[Row] = &[
             Flags::ALLOW_BUSY,
         ])
         .action(Action::ReplicaConfig)
-        .says(
+        .docs(
             "[option value]...",
             "Reports a replica's capabilities and offset to its primary.",
         ),
@@ -177,7 +177,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "(host port | NO ONE)",
             "Replicates from another server, or stops replicating with NO ONE.",
         ),
@@ -192,7 +192,7 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
-        .says(
+        .docs(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
             "RESTORE for a slot that is being imported.",
         ),
@@ -200,7 +200,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.12", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
-        .says(
+        .docs(
             "",
             "Reports whether this server is a primary or a replica, with its replication state.",
         ),
@@ -213,7 +213,7 @@ const COMMANDS: &[Row] = &[
             Flags::NO_MULTI,
         ])
         .attributes(&[Attribute::Audited])
-        .says("", "Takes a snapshot and replies when it is complete."),
+        .docs("", "Takes a snapshot and replies when it is complete."),
     Row::new("shutdown", -1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[
@@ -226,7 +226,7 @@ const COMMANDS: &[Row] = &[
         ])
         .attributes(&[Attribute::Audited])
         .action(Action::Shutdown)
-        .says(
+        .docs(
             "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
             "Stops the server gracefully.",
         ),
@@ -241,8 +241,8 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
-        .says("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
-    Row::container("slowlog", "2.2.12", SLOWLOG).says("", "Inspects the log of slow commands."),
+        .docs("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
+    Row::container("slowlog", "2.2.12", SLOWLOG).docs("", "Inspects the log of slow commands."),
     Row::new("swapdb", 3, Shard(keys::swapdb))
         .about("4.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -251,7 +251,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .action(Action::Keyspace(KeyspaceAction::Swap))
         .databases(|_, _| vec![Reach::Named(1), Reach::Named(2)])
-        .says("index1 index2", "Exchanges two databases."),
+        .docs("index1 index2", "Exchanges two databases."),
     Row::new("sync", 1, Engine)
         .about("1.0.0", "O(n) in all keys")
         .flags(&[
@@ -263,7 +263,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "",
             "Sends an RDB snapshot, followed by the replication stream.",
         ),
@@ -272,92 +272,92 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .tips(NONDETERMINISTIC)
         .action(Action::Time)
-        .says("", "Returns the server's time: seconds and microseconds."),
+        .docs("", "Returns the server's time: seconds and microseconds."),
 ];
 
 const ACL: &[Row] = &[
     change_acl("acl|addtoken", -4)
         .about("7.4.0", "O(n) in the users")
-        .says(
+        .docs(
             "username name [EX seconds]",
             "Creates an API token for a user; the token is shown only once.",
         ),
     Row::new("acl|cat", -2, Engine)
         .about("6.0.0", "O(n) in the commands")
         .flags(NOSCRIPT_ANY_STATE)
-        .says(
+        .docs(
             "[category]",
             "Lists the categories of commands, or the commands of one.",
         ),
     change_acl("acl|delrole", -3)
         .about("7.4.0", "O(n) in the users")
-        .says(
+        .docs(
             "role...",
             "Deletes roles that are not assigned to any user.",
         ),
     change_acl("acl|deltoken", 4)
         .about("7.4.0", "O(n) in the users")
-        .says("username name", "Revokes an API token."),
+        .docs("username name", "Revokes an API token."),
     change_acl("acl|deluser", -3)
         .about("6.0.0", "O(n) in the connections")
-        .says(
+        .docs(
             "username...",
             "Removes users, and closes their connections.",
         ),
     Row::new("acl|dryrun", -4, Engine)
         .about("7.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
-        .says(
+        .docs(
             "username command [arg...]",
             "Checks whether a user may run a command, without running it.",
         ),
     Row::new("acl|genpass", -2, Engine)
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("[bits]", "Generates a random password."),
+        .docs("[bits]", "Generates a random password."),
     Row::new("acl|getrole", 3, Engine)
         .about("7.4.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
-        .says("role", "Returns a role's permissions and users."),
+        .docs("role", "Returns a role's permissions and users."),
     Row::new("acl|getuser", 3, Engine)
         .about("6.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says("username", "Returns a user's permissions."),
+        .docs("username", "Returns a user's permissions."),
     Row::help("acl|help", "6.0.0"),
     Row::new("acl|list", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says("", "Lists all users as ACL rules."),
+        .docs("", "Lists all users as ACL rules."),
     Row::new("acl|load", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
-        .says("", "Loads users from the file named by aclfile."),
+        .docs("", "Loads users from the file named by aclfile."),
     Row::new("acl|log", -2, Engine)
         .about("6.0.0", "O(n) in the entries")
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "[count | RESET]",
             "Lists recent denied commands and failed logins.",
         ),
     Row::new("acl|roles", 2, Engine)
         .about("7.4.0", "O(n) in the roles")
         .flags(ADMIN_ANY_STATE)
-        .says("", "Lists the roles."),
+        .docs("", "Lists the roles."),
     Row::new("acl|save", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
-        .says("", "Writes the users into the file named by aclfile."),
+        .docs("", "Writes the users into the file named by aclfile."),
     change_acl("acl|setrole", -3)
         .about("7.4.0", "O(n) in the rules and the users")
         .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
-        .says(
+        .docs(
             "role [rule...]",
             "Creates a role or changes its permissions.",
         ),
@@ -365,41 +365,41 @@ const ACL: &[Row] = &[
         .about("6.0.0", "O(n) in the rules")
         .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
-        .says(
+        .docs(
             "username [rule...]",
             "Creates a user or changes its credentials and permissions.",
         ),
     Row::new("acl|users", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(ADMIN_ANY_STATE)
-        .says("", "Lists the users."),
+        .docs("", "Lists the users."),
     Row::new("acl|whoami", 2, Engine)
         .about("6.0.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
-        .says("", "Returns this connection's username."),
+        .docs("", "Returns this connection's username."),
 ];
 
 const COMMAND: &[Row] = &[
     Row::new("command|count", 2, Engine)
         .about("2.8.13", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Counts the supported commands."),
+        .docs("", "Counts the supported commands."),
     Row::new("command|docs", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says(
+        .docs(
             "[command-name...]",
             "Returns the summary and syntax of commands.",
         ),
     Row::new("command|getkeys", -3, Engine)
         .about("2.8.13", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("command [arg...]", "Lists the keys in a command line."),
+        .docs("command [arg...]", "Lists the keys in a command line."),
     Row::new("command|getkeysandflags", -3, Engine)
         .about("7.0.0", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says(
+        .docs(
             "command [arg...]",
             "Lists the keys in a command line, with their access flags.",
         ),
@@ -408,7 +408,7 @@ const COMMAND: &[Row] = &[
         .about("2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says(
+        .docs(
             "[command-name...]",
             "Describes commands: arguments, flags, keys, categories.",
         ),
@@ -416,7 +416,7 @@ const COMMAND: &[Row] = &[
         .about("7.0.0", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(UNORDERED)
-        .says(
+        .docs(
             "[FILTERBY (MODULE module-name | ACLCAT category | PATTERN pattern)]",
             "Lists the names of commands.",
         ),
@@ -426,20 +426,20 @@ const CONFIG: &[Row] = &[
     Row::new("config|get", -3, Engine)
         .about("2.0.0", "O(n) in the settings")
         .flags(ADMIN_ANY_STATE)
-        .says("parameter...", "Reads the settings that match a pattern."),
+        .docs("parameter...", "Reads the settings that match a pattern."),
     Row::help("config|help", "5.0.0"),
     Row::new("config|resetstat", 2, Engine)
         .about("2.0.0", "O(1)")
         .flags(ADMIN_ANY_STATE)
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
-        .says("", "Resets all statistics."),
+        .docs("", "Resets all statistics."),
     Row::new("config|rewrite", 2, Engine)
         .about("2.8.0", "O(n) in the settings")
         .flags(ADMIN_ANY_STATE)
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
-        .says("", "Writes the current settings to the configuration file."),
+        .docs("", "Writes the current settings to the configuration file."),
     Row::new("config|set", -4, Engine)
         .about("2.0.0", "O(n) in the settings named")
         .flags(ADMIN_ANY_STATE)
@@ -448,7 +448,7 @@ const CONFIG: &[Row] = &[
         .action(Action::SetConfig)
         .databases(config_set_databases)
         .is_secret(|args, index| is_secret_setting(args, 2, index))
-        .says(
+        .docs(
             "(parameter value)...",
             "Changes one or more settings atomically.",
         ),
@@ -463,7 +463,7 @@ const LATENCY: &[Row] = &[
             "request_policy:all_nodes",
             "response_policy:special",
         ])
-        .says("", "Explains recent latency spikes and suggests remedies."),
+        .docs("", "Explains recent latency spikes and suggests remedies."),
     Row::new("latency|graph", 3, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
@@ -472,7 +472,7 @@ const LATENCY: &[Row] = &[
             "request_policy:all_nodes",
             "response_policy:special",
         ])
-        .says("event", "Plots the recent latency spikes of an event."),
+        .docs("event", "Plots the recent latency spikes of an event."),
     Row::help("latency|help", "2.8.13"),
     Row::new("latency|histogram", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
@@ -482,7 +482,7 @@ const LATENCY: &[Row] = &[
             "request_policy:all_nodes",
             "response_policy:special",
         ])
-        .says(
+        .docs(
             "[command...]",
             "Returns cumulative latency histograms by command.",
         ),
@@ -494,7 +494,7 @@ const LATENCY: &[Row] = &[
             "request_policy:all_nodes",
             "response_policy:special",
         ])
-        .says("event", "Lists the recent latency spikes of an event."),
+        .docs("event", "Lists the recent latency spikes of an event."),
     Row::new("latency|latest", 2, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
@@ -503,13 +503,13 @@ const LATENCY: &[Row] = &[
             "request_policy:all_nodes",
             "response_policy:special",
         ])
-        .says("", "Lists the latest latency spike of each event."),
+        .docs("", "Lists the latest latency spike of each event."),
     Row::new("latency|reset", -2, Engine)
         .about("2.8.13", "O(1)")
         .flags(ADMIN_ANY_STATE)
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
         .attributes(&[Attribute::Audited])
-        .says("[event...]", "Clears the recorded latency spikes."),
+        .docs("[event...]", "Clears the recorded latency spikes."),
 ];
 
 const MEMORY: &[Row] = &[
@@ -521,7 +521,7 @@ const MEMORY: &[Row] = &[
             "response_policy:special",
         ])
         .attributes(&[Attribute::Report])
-        .says("", "Explains unusual memory usage."),
+        .docs("", "Explains unusual memory usage."),
     Row::help("memory|help", "4.0.0"),
     Row::new("memory|malloc-stats", 2, Engine)
         .about("4.0.0", "O(1)")
@@ -531,11 +531,11 @@ const MEMORY: &[Row] = &[
             "response_policy:special",
         ])
         .attributes(&[Attribute::Report])
-        .says("", "Prints allocator statistics."),
+        .docs("", "Prints allocator statistics."),
     Row::new("memory|purge", 2, Engine)
         .about("4.0.0", "O(1)")
         .tips(ON_ALL_SHARDS)
-        .says("", "Asks the allocator to give pages back to the system."),
+        .docs("", "Asks the allocator to give pages back to the system."),
     Row::new("memory|stats", 2, Engine)
         .about("4.0.0", "O(1)")
         .tips(&[
@@ -544,13 +544,13 @@ const MEMORY: &[Row] = &[
             "response_policy:special",
         ])
         .attributes(&[Attribute::Report])
-        .says("", "Reports memory usage by component."),
+        .docs("", "Reports memory usage by component."),
     Row::new("memory|usage", -3, Shard(object::memory_usage))
         .uses_value(|_| false)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
-        .says(
+        .docs(
             "key [SAMPLES count]",
             "Returns a key's memory usage in bytes, including overhead.",
         ),
@@ -562,12 +562,12 @@ const MODULE: &[Row] = &[
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(UNORDERED)
-        .says("", "Returns an empty list: modules are not supported."),
+        .docs("", "Returns an empty list: modules are not supported."),
     Row::new("module|load", -3, Engine)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "path [arg...]",
             "Not supported: this server loads no modules.",
         ),
@@ -575,7 +575,7 @@ const MODULE: &[Row] = &[
         .about("7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says(
+        .docs(
             "path [CONFIG name value]... [ARGS arg...]",
             "Not supported: this server loads no modules.",
         ),
@@ -583,7 +583,7 @@ const MODULE: &[Row] = &[
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .says("name", "Not supported: this server loads no modules."),
+        .docs("name", "Not supported: this server loads no modules."),
 ];
 
 const SLOWLOG: &[Row] = &[
@@ -593,7 +593,7 @@ const SLOWLOG: &[Row] = &[
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .attributes(&[Attribute::Report])
         .databases(ALL_DATABASES)
-        .says("[count]", "Lists the newest slow commands."),
+        .docs("[count]", "Lists the newest slow commands."),
     Row::help("slowlog|help", "6.2.0"),
     Row::new("slowlog|len", 2, Engine)
         .about("2.2.12", "O(1)")
@@ -604,19 +604,19 @@ const SLOWLOG: &[Row] = &[
             "nondeterministic_output",
         ])
         .attributes(&[Attribute::Report])
-        .says("", "Counts the slow commands on record."),
+        .docs("", "Counts the slow commands on record."),
     Row::new("slowlog|reset", 2, Engine)
         .about("2.2.12", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
-        .says("", "Clears the slow log."),
+        .docs("", "Clears the slow log."),
     Row::new("slowlog|times", -2, Engine)
         .about("7.4.0", "O(n) in the entries returned")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .databases(ALL_DATABASES)
-        .says(
+        .docs(
             "[count]",
             "Lists the newest slow commands with their time per stage.",
         ),
@@ -645,7 +645,7 @@ fn config_set_databases(args: Args<'_>, _: Db) -> Vec<Reach> {
     Vec::from_iter(
         (2..args.len())
             .step_by(2)
-            .any(|index| is_word(args, index, "namespaces"))
+            .any(|index| is_keyword(args, index, "namespaces"))
             .then_some(Reach::All),
     )
 }

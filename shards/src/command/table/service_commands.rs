@@ -131,7 +131,7 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
     })
     .group(group)
     .about("7.4.0", command.complexity)
-    .says(command.syntax, command.summary)
+    .docs(command.syntax, command.summary)
 }
 
 const fn contains(names: &[&str], name: &str) -> bool {

@@ -25,7 +25,7 @@ const COMMANDS: &[Row] = &[
         .key(1, INSERT)
         .element(2)
         .writes(Form::Change, Events::Write(Classes::SET, "sadd"))
-        .says(
+        .docs(
             "key member...",
             "Adds members to a set, creating it if needed.",
         ),
@@ -33,17 +33,17 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Counts the members of a set."),
+        .docs("key", "Counts the members of a set."),
     combine("sdiff", -2, Shard(sets::sdiff))
         .about("1.0.0", "O(n) in the members of all sets")
-        .says(
+        .docs(
             "key...",
             "Returns the members of the first set that are in none of the others.",
         ),
     combine_and_store("sdiffstore", -3, Shard(sets::sdiffstore))
         .about("1.0.0", "O(n) in the members of all sets")
         .writes(Form::Change, Events::Write(Classes::SET, "sdiffstore"))
-        .says(
+        .docs(
             "destination:key key...",
             "Stores the result of an SDIFF in another key.",
         ),
@@ -52,7 +52,7 @@ const COMMANDS: &[Row] = &[
             "1.0.0",
             "O(n*m) in the members of the smallest set and the sets",
         )
-        .says("key...", "Returns the members common to all given sets."),
+        .docs("key...", "Returns the members common to all given sets."),
     Row::new("sintercard", -3, Shard(sets::sintercard))
         .about(
             "7.0.0",
@@ -61,7 +61,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .counted(1, READ)
         .spread(Spread::Borrow)
-        .says(
+        .docs(
             "numkeys:integer key... [LIMIT limit:integer]",
             "Counts the members common to all given sets, up to an optional limit.",
         ),
@@ -71,7 +71,7 @@ const COMMANDS: &[Row] = &[
             "O(n*m) in the members of the smallest set and the sets",
         )
         .writes(Form::Change, Events::Write(Classes::SET, "sinterstore"))
-        .says(
+        .docs(
             "destination:key key...",
             "Stores the result of an SINTER in another key.",
         ),
@@ -80,19 +80,19 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .element(2)
-        .says("key member", "Checks whether a set has a member."),
+        .docs("key member", "Checks whether a set has a member."),
     Row::new("smembers", 2, Shard(sets::smembers))
         .about("1.0.0", "O(n) in the members of the set")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(UNORDERED)
-        .says("key", "Lists all members of a set."),
+        .docs("key", "Lists all members of a set."),
     Row::new("smismember", -3, Shard(sets::smismember))
         .about("6.2.0", "O(n) in the members requested")
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says(
+        .docs(
             "key member...",
             "Checks several values for membership in a set.",
         ),
@@ -104,7 +104,7 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Member)
         .writes(Form::Change, Events::Custom(smove_events))
-        .says(
+        .docs(
             "source:key destination:key member",
             "Moves a member from one set to another.",
         ),
@@ -114,7 +114,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_DELETE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Shrink(Classes::SET, "spop"))
-        .says(
+        .docs(
             "key [count]",
             "Removes and returns random members of a set.",
         ),
@@ -123,14 +123,14 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says("key [count]", "Returns random members of a set."),
+        .docs("key [count]", "Returns random members of a set."),
     Row::new("srem", -3, Shard(sets::srem))
         .about("1.0.0", "O(n) in the members removed")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SET, "srem"))
-        .says(
+        .docs(
             "key member...",
             "Removes members from a set, and the key if none remain.",
         ),
@@ -139,13 +139,13 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key cursor [MATCH pattern] [COUNT count]",
             "Scans the members of a set with a cursor.",
         ),
     combine("sunion", -2, Shard(sets::sunion))
         .about("1.0.0", "O(n) in the members of all sets")
-        .says(
+        .docs(
             "key...",
             "Returns the members that are in any of the given sets.",
         ),
@@ -153,7 +153,7 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(n) in the members of all sets")
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SET, "sunionstore"))
-        .says(
+        .docs(
             "destination:key key...",
             "Stores the result of an SUNION in another key.",
         ),

@@ -1,6 +1,6 @@
 //! Command table: sorted sets.
 
-use super::arguments::{is_any, is_word};
+use super::arguments::{is_any, is_keyword};
 use super::presets::{
     DELETE, FAST_READ, FAST_WRITE_DENYOOM, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE,
     READ_METADATA, READ_UPDATE, UPDATE,
@@ -8,7 +8,7 @@ use super::presets::{
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs, Transfer};
-use crate::command::sorted_sets::{self, algebra, pop, range, walk};
+use crate::command::sorted_sets::{self, algebra, members, pop, range};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::events::{Classes, Events, KeyChange};
@@ -32,7 +32,7 @@ const COMMANDS: &[Row] = &[
         .counted(2, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
-        .says(
+        .docs(
             "timeout:double numkeys:integer key... (MIN | MAX) [COUNT count]",
             "Like ZMPOP, but blocks while all sorted sets are empty.",
         ),
@@ -46,7 +46,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
-        .says(
+        .docs(
             "key... timeout:double",
             "Pops the highest-scored member of the first non-empty sorted set; blocks while all \
              are empty.",
@@ -61,7 +61,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
-        .says(
+        .docs(
             "key... timeout:double",
             "Pops the lowest-scored member of the first non-empty sorted set; blocks while all are \
              empty.",
@@ -72,7 +72,7 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .element(3)
         .writes(Form::Change, Events::Custom(zadd_events))
-        .says(
+        .docs(
             "key [NX | XX] [GT | LT] [CH] [INCR] (score:double member)...",
             "Adds sorted set members or updates their scores, with optional conditions.",
         ),
@@ -80,12 +80,12 @@ const COMMANDS: &[Row] = &[
         .about("1.2.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Counts the members of a sorted set."),
+        .docs("key", "Counts the members of a sorted set."),
     Row::new("zcount", 4, Shard(range::zcount))
         .about("2.0.0", "O(log n)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key min:double max:double",
             "Counts the members whose scores lie in a range.",
         ),
@@ -94,7 +94,7 @@ const COMMANDS: &[Row] = &[
             "6.2.0",
             "O(n*k) in the members of the first and the number of keys",
         )
-        .says(
+        .docs(
             "numkeys:integer key... [WITHSCORES]",
             "Returns the members of the first sorted set that are in none of the others.",
         ),
@@ -107,7 +107,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Write(Classes::SORTED_SET, "zdiffstore"),
         )
-        .says(
+        .docs(
             "destination:key numkeys:integer key...",
             "Stores the result of a ZDIFF in another key.",
         ),
@@ -117,7 +117,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .element(3)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zincr"))
-        .says(
+        .docs(
             "key increment member",
             "Adds to a member's score; a missing member counts as 0.",
         ),
@@ -127,7 +127,7 @@ const COMMANDS: &[Row] = &[
             "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the \
              members returned",
         )
-        .says(
+        .docs(
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] \
              [WITHSCORES]",
             "Returns the members common to all given sorted sets.",
@@ -137,7 +137,7 @@ const COMMANDS: &[Row] = &[
             "7.0.0",
             "O(n*k) in the members of the smallest and the number of keys",
         )
-        .says(
+        .docs(
             "numkeys:integer key... [LIMIT limit:integer]",
             "Counts the members common to all given sorted sets, up to an optional limit.",
         ),
@@ -151,7 +151,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Write(Classes::SORTED_SET, "zinterstore"),
         )
-        .says(
+        .docs(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | \
              MIN | MAX)]",
             "Stores the result of a ZINTER in another key.",
@@ -160,7 +160,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.9", "O(log n)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key min max",
             "Counts the members in a lexicographic range; all scores must be equal.",
         ),
@@ -173,7 +173,7 @@ const COMMANDS: &[Row] = &[
         .counted(1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
-        .says(
+        .docs(
             "numkeys:integer key... (MIN | MAX) [COUNT count]",
             "Pops the lowest- or highest-scored members of the first non-empty sorted set.",
         ),
@@ -182,25 +182,25 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says("key member...", "Returns the scores of several members."),
+        .docs("key member...", "Returns the scores of several members."),
     Row::new("zpopmax", -2, Shard(pop::zpopmax))
         .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
-        .says("key [count]", "Pops the members with the highest scores."),
+        .docs("key [count]", "Pops the members with the highest scores."),
     Row::new("zpopmin", -2, Shard(pop::zpopmin))
         .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
-        .says("key [count]", "Pops the members with the lowest scores."),
-    Row::new("zrandmember", -2, Shard(walk::zrandmember))
+        .docs("key [count]", "Pops the members with the lowest scores."),
+    Row::new("zrandmember", -2, Shard(members::zrandmember))
         .about("6.2.0", "O(m log n) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key [count [WITHSCORES]]",
             "Returns random members of a sorted set.",
         ),
@@ -208,7 +208,7 @@ const COMMANDS: &[Row] = &[
         .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key start:string stop:string [BYSCORE | BYLEX] [REV] [LIMIT offset count] \
              [WITHSCORES]",
             "Returns the members in a rank, score or lexicographic range.",
@@ -217,7 +217,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key min max [LIMIT offset count]",
             "Returns the members in a lexicographic range; all scores must be equal.",
         ),
@@ -225,7 +225,7 @@ const COMMANDS: &[Row] = &[
         .about("1.0.5", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key min:double max:double [WITHSCORES] [LIMIT offset count]",
             "Returns the members whose scores lie in a range.",
         ),
@@ -240,7 +240,7 @@ const COMMANDS: &[Row] = &[
             Events::Write(Classes::SORTED_SET, "zrangestore"),
         )
         .inputs(Inputs::AfterFirst)
-        .says(
+        .docs(
             "dst:key src:key min:string max:string [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
             "Stores the result of a ZRANGE in another key.",
         ),
@@ -249,7 +249,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says(
+        .docs(
             "key member [WITHSCORE]",
             "Returns a member's rank, counted from the lowest score.",
         ),
@@ -262,7 +262,7 @@ const COMMANDS: &[Row] = &[
         .key(1, DELETE)
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zrem"))
-        .says(
+        .docs(
             "key member...",
             "Removes members from a sorted set, and the key if none remain.",
         ),
@@ -277,7 +277,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Shrink(Classes::SORTED_SET, "zremrangebylex"),
         )
-        .says(
+        .docs(
             "key min max",
             "Removes the members in a lexicographic range; all scores must be equal.",
         ),
@@ -292,7 +292,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Shrink(Classes::SORTED_SET, "zremrangebyrank"),
         )
-        .says(
+        .docs(
             "key start stop:integer",
             "Removes the members in a rank range.",
         ),
@@ -307,7 +307,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Shrink(Classes::SORTED_SET, "zremrangebyscore"),
         )
-        .says(
+        .docs(
             "key min:double max:double",
             "Removes the members whose scores lie in a range.",
         ),
@@ -315,7 +315,7 @@ const COMMANDS: &[Row] = &[
         .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key start stop:integer [WITHSCORES]",
             "Returns the members in a rank range, counted from the highest score.",
         ),
@@ -323,7 +323,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key max min [LIMIT offset count]",
             "Returns the members in a lexicographic range, in descending order.",
         ),
@@ -331,7 +331,7 @@ const COMMANDS: &[Row] = &[
         .about("2.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key max:double min:double [WITHSCORES] [LIMIT offset count]",
             "Returns the members whose scores lie in a range, in descending order.",
         ),
@@ -340,16 +340,16 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says(
+        .docs(
             "key member [WITHSCORE]",
             "Returns a member's rank, counted from the highest score.",
         ),
-    Row::new("zscan", -3, Shard(walk::zscan))
+    Row::new("zscan", -3, Shard(members::zscan))
         .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key cursor [MATCH pattern] [COUNT count]",
             "Scans the members and scores of a sorted set with a cursor.",
         ),
@@ -358,10 +358,10 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .element(2)
-        .says("key member", "Returns the score of a member."),
+        .docs("key member", "Returns the score of a member."),
     combine("zunion", -3, Shard(algebra::zunion))
         .about("6.2.0", "O(n log n) in the members of all inputs")
-        .says(
+        .docs(
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] \
              [WITHSCORES]",
             "Returns the members that are in any of the given sorted sets.",
@@ -373,7 +373,7 @@ const COMMANDS: &[Row] = &[
             Form::Change,
             Events::Write(Classes::SORTED_SET, "zunionstore"),
         )
-        .says(
+        .docs(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | \
              MIN | MAX)]",
             "Stores the result of a ZUNION in another key.",
@@ -422,7 +422,7 @@ fn zadd_events(change: &mut KeyChange<'_>) {
 fn zmpop_events(change: &mut KeyChange<'_>) {
     change.emit(
         Classes::SORTED_SET,
-        if is_word(change.args, change.keys_end(), "min") {
+        if is_keyword(change.args, change.keys_end(), "min") {
             "zpopmin"
         } else {
             "zpopmax"

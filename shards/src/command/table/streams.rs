@@ -26,7 +26,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, UPDATE)
         .writes(Form::Change, Events::None)
-        .says(
+        .docs(
             "key group id...",
             "Acknowledges entries in a consumer group and counts those that were pending.",
         ),
@@ -35,7 +35,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Delete])
         .writes(Form::Change, Events::Custom(xdelex_events))
-        .says(
+        .docs(
             "key group [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Acknowledges pending entries in a group and deletes them from the stream.",
         ),
@@ -45,7 +45,7 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
-        .says(
+        .docs(
             "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold \
              [LIMIT count]] (* | id) (field value)...",
             "Appends an entry to a stream, creating it if needed, and optionally trims it.",
@@ -59,7 +59,7 @@ const COMMANDS: &[Row] = &[
         .key(1, DELETE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::None)
-        .says(
+        .docs(
             "key group consumer min-idle-time start:string [COUNT count] [JUSTID]",
             "Scans for idle pending entries and transfers them to a consumer.",
         ),
@@ -69,7 +69,7 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::None)
-        .says(
+        .docs(
             "key group consumer min-idle-time id... [IDLE ms:integer] [TIME \
              unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             "Transfers the given pending entries to a consumer.",
@@ -79,7 +79,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xdel"))
-        .says(
+        .docs(
             "key id...",
             "Deletes stream entries and counts those that existed.",
         ),
@@ -88,19 +88,19 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Change, Events::Custom(xdelex_events))
-        .says(
+        .docs(
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Deletes stream entries, with a policy for entries that consumer groups still \
              reference.",
         ),
-    Row::container("xgroup", "5.0.0", XGROUP).says("", "Manages consumer groups."),
+    Row::container("xgroup", "5.0.0", XGROUP).docs("", "Manages consumer groups."),
     Row::container("xinfo", "5.0.0", XINFO)
-        .says("", "Describes streams, consumer groups and consumers."),
+        .docs("", "Describes streams, consumer groups and consumers."),
     Row::new("xlen", 2, Shard(streams::xlen))
         .about("5.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Counts the entries of a stream."),
+        .docs("key", "Counts the entries of a stream."),
     Row::new("xpending", -3, Shard(streams::xpending))
         .about(
             "5.0.0",
@@ -109,7 +109,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .tips(NONDETERMINISTIC)
-        .says(
+        .docs(
             "key group [[IDLE min-idle-time] start:string end:string count [consumer]]",
             "Lists or summarizes a group's delivered but unacknowledged entries.",
         ),
@@ -120,7 +120,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key start:string end:string [COUNT count]",
             "Reads the stream entries in an ID range.",
         ),
@@ -133,7 +133,7 @@ const COMMANDS: &[Row] = &[
         .waits(Kind::Stream, Limit::Block)
         .streams(1, READ)
         .spread(Spread::Read)
-        .says(
+        .docs(
             "[COUNT count] [BLOCK milliseconds] STREAMS key... id...",
             "Reads stream entries after the given IDs, optionally blocking.",
         ),
@@ -146,7 +146,7 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
         .inputs(Inputs::None)
-        .says(
+        .docs(
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] \
              [NOACK] STREAMS key... id...",
             "Delivers new entries to a group's consumer, optionally blocking, or rereads its \
@@ -159,7 +159,7 @@ const COMMANDS: &[Row] = &[
         )
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key end:string start:string [COUNT count]",
             "Reads the stream entries in an ID range, newest first.",
         ),
@@ -168,7 +168,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xsetid"))
-        .says(
+        .docs(
             "key last-id [ENTRIESADDED entries-added:integer] [MAXDELETEDID max-deleted-id]",
             "Sets a stream's last ID and counters; used for replication.",
         ),
@@ -178,7 +178,7 @@ const COMMANDS: &[Row] = &[
         .key(1, DELETE)
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xtrim"))
-        .says(
+        .docs(
             "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
             "Removes the oldest entries of a stream, by maximum length or minimum ID.",
         ),
@@ -193,7 +193,7 @@ const XGROUP: &[Row] = &[
             Form::Change,
             Events::Write(Classes::STREAM, "xgroup-create"),
         )
-        .says(
+        .docs(
             "key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]",
             "Creates a consumer group that starts after a given ID.",
         ),
@@ -209,7 +209,7 @@ const XGROUP: &[Row] = &[
         Form::Change,
         Events::Write(Classes::STREAM, "xgroup-createconsumer"),
     )
-    .says("key group consumer", "Adds a consumer to a group."),
+    .docs("key group consumer", "Adds a consumer to a group."),
     Row::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
         .about("5.0.0", "O(n) in the consumer's pending entries")
         .flags(&[Flags::WRITE])
@@ -218,7 +218,7 @@ const XGROUP: &[Row] = &[
             Form::Change,
             Events::Write(Classes::STREAM, "xgroup-delconsumer"),
         )
-        .says(
+        .docs(
             "key group consumer",
             "Deletes a consumer and its pending entries, and counts those entries.",
         ),
@@ -230,14 +230,14 @@ const XGROUP: &[Row] = &[
             Form::Change,
             Events::Write(Classes::STREAM, "xgroup-destroy"),
         )
-        .says("key group", "Deletes a consumer group."),
+        .docs("key group", "Deletes a consumer group."),
     Row::help("xgroup|help", "5.0.0"),
     Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
         .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE])
         .key(2, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-setid"))
-        .says(
+        .docs(
             "key group (id | $) [ENTRIESREAD entries-read:integer]",
             "Moves a consumer group's read position.",
         ),
@@ -249,18 +249,18 @@ const XINFO: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, READ)
         .tips(NONDETERMINISTIC)
-        .says("key group", "Describes the consumers of a group."),
+        .docs("key group", "Describes the consumers of a group."),
     Row::new("xinfo|groups", 3, Shard(streams::xinfo_groups))
         .about("5.0.0", "O(n) in the groups")
         .flags(&[Flags::READONLY])
         .key(2, READ)
-        .says("key", "Describes the groups that read a stream."),
+        .docs("key", "Describes the groups that read a stream."),
     Row::help("xinfo|help", "5.0.0"),
     Row::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
         .about("5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
         .key(2, READ)
-        .says(
+        .docs(
             "key [FULL [COUNT count]]",
             "Describes a stream; FULL adds its entries, groups and consumers.",
         ),

@@ -28,19 +28,19 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Appends])
         .writes(Form::Change, Events::Write(Classes::STRING, "append"))
         .overwritten_ranges(|_| Some(Vec::new()))
-        .says(
+        .docs(
             "key value",
             "Appends bytes to a string, creating it if needed.",
         ),
     increment("decr", 2, Shard(counters::decr))
         .about("1.0.0", "O(1)")
-        .says(
+        .docs(
             "key",
             "Subtracts 1 from an integer; a missing key counts as 0.",
         ),
     increment("decrby", 3, Shard(counters::decrby))
         .about("1.0.0", "O(1)")
-        .says(
+        .docs(
             "key decrement",
             "Subtracts an amount from an integer; a missing key counts as 0.",
         ),
@@ -49,7 +49,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
-        .says(
+        .docs(
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
             "Deletes a key if its value or digest meets a condition.",
         ),
@@ -58,7 +58,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
-        .says(
+        .docs(
             "key value",
             "Deletes a key only if it holds the given string, for example to release a lock.",
         ),
@@ -66,7 +66,7 @@ const COMMANDS: &[Row] = &[
         .about("8.4.0", "O(n) in the length of the string")
         .flags(FAST_READ)
         .key(1, READ)
-        .says(
+        .docs(
             "key",
             "Returns the XXH3 digest of a string, for conditions of SET and DELEX.",
         ),
@@ -74,20 +74,20 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
-        .says("key", "Reads a string."),
+        .docs("key", "Reads a string."),
     Row::new("getdel", 2, Shard(strings::getdel))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, READ_DELETE)
         .writes(Form::Outcome, Events::None)
         .ignores_old_value(|_| true)
-        .says("key", "Reads a string and removes its key."),
+        .docs("key", "Reads a string and removes its key."),
     Row::new("getex", -2, Shard(strings::getex))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .writes(Form::Deadline, Events::Custom(getex_events))
-        .says(
+        .docs(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | PERSIST]",
             "Reads a string and optionally changes its TTL.",
@@ -96,7 +96,7 @@ const COMMANDS: &[Row] = &[
         .about("2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says(
+        .docs(
             "key start end",
             "Reads an inclusive byte range of a string.",
         ),
@@ -107,16 +107,16 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
-        .says(
+        .docs(
             "key value",
             "Sets a string and returns the old value. Superseded by SET with GET.",
         ),
     increment("incr", 2, Shard(counters::incr))
         .about("1.0.0", "O(1)")
-        .says("key", "Adds 1 to an integer; a missing key counts as 0."),
+        .docs("key", "Adds 1 to an integer; a missing key counts as 0."),
     increment("incrby", 3, Shard(counters::incrby))
         .about("1.0.0", "O(1)")
-        .says(
+        .docs(
             "key increment",
             "Adds an amount to an integer; a missing key counts as 0.",
         ),
@@ -125,7 +125,7 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrbyfloat"))
-        .says(
+        .docs(
             "key increment:double",
             "Adds a floating-point amount to a number; a missing key counts as 0.",
         ),
@@ -134,7 +134,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .keys(1, 1, 1, READ)
         .spread(Spread::Borrow)
-        .says(
+        .docs(
             "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
             "Computes the longest common subsequence of two strings.",
         ),
@@ -144,7 +144,7 @@ const COMMANDS: &[Row] = &[
         .keys(1, -1, 1, READ)
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
-        .says(
+        .docs(
             "key...",
             "Reads several strings atomically; missing keys and other types are nil.",
         ),
@@ -161,7 +161,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Verbatim, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
-        .says("(key value)...", "Sets several strings atomically."),
+        .docs("(key value)...", "Sets several strings atomically."),
     Row::new("msetex", -4, Shard(strings::msetex))
         .uses_value(|_| false)
         .about("8.4.0", "O(n) in the keys")
@@ -174,7 +174,7 @@ const COMMANDS: &[Row] = &[
         ])
         .writes(Form::Outcome, Events::Custom(msetex_events))
         .inputs(Inputs::None)
-        .says(
+        .docs(
             "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT \
              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             "Sets several strings with a shared TTL, with an optional condition on all keys.",
@@ -188,7 +188,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .inputs(Inputs::None)
-        .says(
+        .docs(
             "(key value)...",
             "Sets several strings, or none if any of the keys exists.",
         ),
@@ -199,7 +199,7 @@ const COMMANDS: &[Row] = &[
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
-        .says(
+        .docs(
             "key milliseconds value",
             "Sets a string with a TTL in milliseconds.",
         ),
@@ -221,7 +221,7 @@ const COMMANDS: &[Row] = &[
         .requires_absence(|args| has_option(args, 3, &["nx"]))
         .uses_value(|args| has_option(args, 3, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]))
         .key_access(set_access)
-        .says(
+        .docs(
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE \
              ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL]",
@@ -234,7 +234,7 @@ const COMMANDS: &[Row] = &[
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
-        .says("key seconds value", "Sets a string with a TTL in seconds."),
+        .docs("key seconds value", "Sets a string with a TTL in seconds."),
     Row::new("setnx", 3, Shard(strings::setnx))
         .uses_value(|_| false)
         .about("1.0.0", "O(1)")
@@ -243,7 +243,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .requires_absence(|_| true)
-        .says("key value", "Sets a string unless the key exists."),
+        .docs("key value", "Sets a string unless the key exists."),
     Row::new("setrange", 4, Shard(strings::setrange))
         .about("2.2.0", "O(n) in the bytes written")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
@@ -255,7 +255,7 @@ const COMMANDS: &[Row] = &[
             ])
         })
         .padded_bytes(|args| unsigned(args.get(2)).saturating_add(args.get(3).len() as u64))
-        .says(
+        .docs(
             "key offset value",
             "Overwrites a string from an offset, padding with zeros if needed.",
         ),
@@ -263,12 +263,12 @@ const COMMANDS: &[Row] = &[
         .about("2.2.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
-        .says("key", "Returns the length of a string, in bytes."),
+        .docs("key", "Returns the length of a string, in bytes."),
     Row::new("substr", 4, Shard(strings::getrange))
         .about("1.0.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .key(1, READ)
-        .says("key start end", "Legacy alias of GETRANGE."),
+        .docs("key start end", "Legacy alias of GETRANGE."),
 ];
 
 /// Adds to an integer or subtracts from it.

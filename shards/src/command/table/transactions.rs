@@ -24,7 +24,7 @@ const COMMANDS: &[Row] = &[
             Flags::ALLOW_BUSY,
         ])
         .attributes(&[Attribute::NeverQueued])
-        .says(
+        .docs(
             "",
             "Drops the commands queued since MULTI and unwatches all keys.",
         ),
@@ -38,7 +38,7 @@ const COMMANDS: &[Row] = &[
         ])
         .attributes(&[Attribute::NeverQueued, Attribute::NeedsLeader])
         .action(Action::Exec)
-        .says(
+        .docs(
             "",
             "Runs the commands queued since MULTI atomically, unless a watched key changed.",
         ),
@@ -53,7 +53,7 @@ const COMMANDS: &[Row] = &[
         ])
         .attributes(&[Attribute::Pipelined, Attribute::NeverQueued])
         .action(Action::Multi)
-        .says(
+        .docs(
             "",
             "Begins a transaction; later commands are queued until EXEC.",
         ),
@@ -66,7 +66,7 @@ const COMMANDS: &[Row] = &[
             Flags::FAST,
             Flags::ALLOW_BUSY,
         ])
-        .says("", "Stops watching all keys."),
+        .docs("", "Stops watching all keys."),
     Row::new("watch", -2, Engine)
         .about("2.2.0", "O(1) for each key")
         .flags(&[
@@ -78,7 +78,7 @@ const COMMANDS: &[Row] = &[
         ])
         .keys(1, -1, 1, READ_METADATA)
         .attributes(&[Attribute::NeverQueued, Attribute::ReadsReplicatedState])
-        .says(
+        .docs(
             "key...",
             "Aborts the next EXEC if any of these keys changes first.",
         ),

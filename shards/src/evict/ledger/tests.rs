@@ -64,8 +64,8 @@ impl Cache {
         let accepted = (0..count).filter(|number| {
             let (shard, name) = (&mut self.shards[index], format!("{group}:{number}"));
             shard.sync_ledger(self.now);
-            let has_room = shard.make_room(self.now);
-            if has_room {
+            let can_write = shard.make_room(self.now);
+            if can_write {
                 shard.put(
                     Db(0),
                     &shard.key(name.as_bytes()),
@@ -76,12 +76,12 @@ impl Cache {
                 );
             }
             self.run(index);
-            has_room
+            can_write
         });
         accepted.count()
     }
 
-    fn kept_percent(&self, group: usize, count: usize) -> usize {
+    fn retained_percent(&self, group: usize, count: usize) -> usize {
         let shard = &self.shards[group % self.shards.len()];
         let exists = |number: &usize| {
             shard
@@ -119,7 +119,7 @@ fn every_policy_keeps_the_same_keys_as_one_shard() {
                 "{policy:?}: {}",
                 cache.used_bytes()
             );
-            [0, 1, 2].map(|group| cache.kept_percent(group, GROUPS[group].0))
+            [0, 1, 2].map(|group| cache.retained_percent(group, GROUPS[group].0))
         });
         for several in [two, eight] {
             assert!(
@@ -154,7 +154,7 @@ fn a_value_larger_than_a_share_displaces_older_keys() {
     }
     cache.advance(5000);
     assert_eq!(cache.fill(7, 1, LIMIT * 3 / 4, None), 1);
-    assert_eq!(cache.kept_percent(7, 1), 100);
+    assert_eq!(cache.retained_percent(7, 1), 100);
     assert!((LIMIT * 9 / 10..=LIMIT).contains(&cache.used_bytes()));
 }
 

@@ -4,7 +4,7 @@
 //! 16 bytes per pending entry.
 
 use super::{BackLength, Nodes, encode_id, raw};
-use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest, Toward};
+use crate::collection::stream::{EntryId, Group, NodeLimits, ReadOrder, Stream, StreamRest};
 use crate::rdb::chunks::Chunks;
 use crate::rdb::encode_length;
 use std::ops::ControlFlow;
@@ -69,11 +69,15 @@ impl Parts {
                 written: Vec::new(),
                 open: None,
             };
-            part.entries()
-                .visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+            part.entries().visit(
+                EntryId::MIN,
+                EntryId::MAX,
+                ReadOrder::OldestFirst,
+                &mut |entry| {
                     node.add_to_open(&entry);
                     ControlFlow::Continue(())
-                });
+                },
+            );
             node.close();
             out.end().extend_from_slice(&node.written);
         }

@@ -198,8 +198,8 @@ impl<'s, 'k> Editor<'s, 'k> {
                 {
                     self.convert_to_large();
                     self.put_large(field, value);
-                } else if let Some(spot) = found {
-                    self.splice(spot.value, &[value], len);
+                } else if let Some(span) = found {
+                    self.splice(span.value, &[value], len);
                 } else {
                     self.splice(end..end, &[field, value], len + 1);
                 }
@@ -218,8 +218,8 @@ impl<'s, 'k> Editor<'s, 'k> {
                 .is_some_and(|(members, heap)| members.remove(heap, member)),
             Some(pack) => {
                 let (found, len) = (find(&pack, self.is_paired(), member), pack.len());
-                found.is_some_and(|spot| {
-                    self.splice(spot.start..spot.value.end, &[], len - 1);
+                found.is_some_and(|span| {
+                    self.splice(span.start..span.value.end, &[], len - 1);
                     true
                 })
             }

@@ -121,7 +121,13 @@ impl Shard {
     }
 
     /// Reports a change that left the stream's entries untouched.
-    pub(crate) fn note_stream_kept(&mut self, db: Db, key: &Key<'_>, found: FoundStream, now: u64) {
+    pub(crate) fn note_stream_metadata_change(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        found: FoundStream,
+        now: u64,
+    ) {
         self.note_change_at(db, key, found.handle, Fate::Kept, now);
     }
 }

@@ -122,7 +122,7 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             {
                 let stored = field_ttl::stored(value, deadline);
                 match &found {
-                    Some(spot) => packed.splice(spot.value.clone(), &[&stored], len),
+                    Some(span) => packed.splice(span.value.clone(), &[&stored], len),
                     None => packed.splice(end..end, &[name, &stored], len + 1),
                 }
                 return found.is_none();
@@ -150,8 +150,8 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = if let State::Packed(packed) = &mut self.state {
             let (found, len) = (find(&packed.pack(), true, name), packed.pack().len());
-            if let Some(spot) = &found {
-                packed.splice(spot.start..spot.value.end, &[], len - 1);
+            if let Some(span) = &found {
+                packed.splice(span.start..span.value.end, &[], len - 1);
             }
             found.is_some()
         } else {
@@ -368,7 +368,7 @@ impl Shard {
     ) -> Handle {
         let (place, old) = found;
         let record = self.record(old);
-        let (deadline, access, is_armed, old_wake) = (
+        let (deadline, access, is_armed, old_first_expiry) = (
             record.deadline(),
             record.access(),
             record.is_armed(),
@@ -381,9 +381,11 @@ impl Shard {
         let field_end = FieldEnds::take(value).and_then(|(ends, _)| ends.first);
         let had_field_deadlines = record.has_field_deadlines();
         self.dbs[usize::from(db.0)].note_field_deadlines(had_field_deadlines, field_end.is_some());
-        let wake = earlier(deadline, field_end);
+        let new_first_expiry = earlier(deadline, field_end);
         let bytes = Shape::new(key.len(), value.len(), deadline).bytes();
-        if self.heap.fits_exactly(old, bytes) && may_stay_armed(is_armed, old_wake, wake) {
+        if self.heap.fits_exactly(old, bytes)
+            && may_stay_armed(is_armed, old_first_expiry, new_first_expiry)
+        {
             let target = self.heap.bytes_mut(old);
             record::write(target, tag, access, deadline, &key, value);
             record::set_armed(target, is_armed);

@@ -52,7 +52,7 @@ pub(super) struct Claim {
     pub(super) scope: Scope,
     pub(super) bytes: usize,
     /// Evictable memory that the write builds on.
-    pub(super) kept_bytes: usize,
+    pub(super) unevictable_bytes: usize,
     pub(super) is_small: bool,
 }
 
@@ -232,7 +232,7 @@ impl Balance {
         } else {
             self.limit_bytes / OVERSHOOT_DIVISOR
         };
-        self.protected_bytes() + claim.kept_bytes + claim.bytes
+        self.protected_bytes() + claim.unevictable_bytes + claim.bytes
             <= self.limit_bytes.saturating_add(overshoot_bytes)
     }
 

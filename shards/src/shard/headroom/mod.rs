@@ -281,7 +281,7 @@ impl Shard {
             self.sync_headroom(scope);
             self.publish_scope(scope);
             // A write cannot make room by evicting its own keys.
-            let kept_bytes = if self.evicts_any_key(scope, db) && !is_small {
+            let unevictable_bytes = if self.evicts_any_key(scope, db) && !is_small {
                 growth.old_bytes
             } else {
                 0
@@ -289,7 +289,7 @@ impl Shard {
             claims.push(Claim {
                 scope,
                 bytes: growth.bytes(),
-                kept_bytes,
+                unevictable_bytes,
                 is_small,
             });
         }

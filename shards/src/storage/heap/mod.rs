@@ -807,12 +807,12 @@ mod tests {
         ) {
             let mut heap = Heap::new();
             let mut live: BTreeMap<u32, u8> = BTreeMap::new();
-            for (index, (dice, bytes, pick)) in steps.into_iter().enumerate() {
+            for (index, (rng, bytes, pick)) in steps.into_iter().enumerate() {
                 let picked = live
                     .keys()
                     .nth(usize::from(pick) % live.len().max(1))
                     .and_then(|bits| Handle::from_bits(*bits));
-                match (dice, picked) {
+                match (rng, picked) {
                     (0..=5, _) | (_, None) => {
                         let handle = heap.take(bytes);
                         prop_assert!(
@@ -825,10 +825,10 @@ mod tests {
                         );
                     }
                     (6, Some(handle)) if heap.is_large(handle) => {
-                        let kept = heap.capacity(handle).min(bytes);
+                        let retained = heap.capacity(handle).min(bytes);
                         heap.resize_large(handle, bytes.max(RECORD_BYTES_MAX + 1));
                         prop_assert!(
-                            heap.bytes(handle)[..kept]
+                            heap.bytes(handle)[..retained]
                                 .iter()
                                 .all(|byte| *byte == live[&handle.bits()])
                         );

@@ -131,8 +131,8 @@ proptest! {
     ) {
         let mut twin = Twin::new(partition);
         let mut next = 0;
-        for (index, (hash, dice, pick)) in steps.into_iter().enumerate() {
-            if dice >= removals || twin.model.is_empty() {
+        for (index, (hash, draws, pick)) in steps.into_iter().enumerate() {
+            if draws >= removals || twin.model.is_empty() {
                 next += 1;
                 twin.insert(hash, next);
             } else {

@@ -474,14 +474,14 @@ impl LargeValue for Box<Tree> {
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let (before, kept_blocks) = (
+        let (before, retained_blocks) = (
             self.element_bytes(),
             self.blocks.len().saturating_sub(budget),
         );
-        let freed = self.blocks.len() - kept_blocks;
+        let freed = self.blocks.len() - retained_blocks;
         self.owned_bytes -= self
             .blocks
-            .drain(kept_blocks..)
+            .drain(retained_blocks..)
             .map(|block| allocated(block.bytes.len()))
             .sum::<usize>();
         self.owned_bytes -= self

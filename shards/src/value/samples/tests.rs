@@ -82,14 +82,17 @@ fn read(shard: &Shard, key: &[u8]) -> Option<Vec<u8>> {
     Some(value.packed().into_owned())
 }
 
-fn with_request<T>(words: &[impl AsRef<[u8]>], work: impl FnOnce(&Command, Args<'_>) -> T) -> T {
+fn with_request<T>(
+    arguments: &[impl AsRef<[u8]>],
+    work: impl FnOnce(&Command, Args<'_>) -> T,
+) -> T {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-    for word in words {
+    for argument in arguments {
         spans.push(Span {
             start: bytes.len() as u32,
-            len: word.as_ref().len() as u32,
+            len: argument.as_ref().len() as u32,
         });
-        bytes.extend_from_slice(word.as_ref());
+        bytes.extend_from_slice(argument.as_ref());
     }
     let args = Args::new(&bytes, &spans);
     let Resolved::Command(number) = resolve(args) else {
@@ -98,8 +101,8 @@ fn with_request<T>(words: &[impl AsRef<[u8]>], work: impl FnOnce(&Command, Args<
     work(COMMANDS_BY_NUMBER[usize::from(number)], args)
 }
 
-fn send(shard: &mut Shard, words: &[impl AsRef<[u8]>]) -> String {
-    with_request(words, |command, args| {
+fn send(shard: &mut Shard, arguments: &[impl AsRef<[u8]>]) -> String {
+    with_request(arguments, |command, args| {
         let Handler::Shard(handler) = command.handler else {
             panic!("not a shard command")
         };
@@ -312,8 +315,8 @@ fn rewritten_commands_restore_it() {
         let (mut shard, mut replica) = (shard_with(values), new_shard());
         let key = shard.key(b"k");
         shard.set_deadline(DB, &key, Some(Deadline(5_000)), NOW);
-        shard.remake(DB, &key, NOW, &mut |words| {
-            assert_eq!(send(&mut replica, words), "+OK")
+        shard.remake(DB, &key, NOW, &mut |arguments| {
+            assert_eq!(send(&mut replica, arguments), "+OK")
         });
         replica.reload(NOW).unwrap();
         assert_eq!(

@@ -40,7 +40,7 @@ fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
     };
     let mut key = keys;
     line.split(' ')
-        .map(|word| match word {
+        .map(|argument| match argument {
             "%" => {
                 key += 1;
                 format!("{{w}}{kind}{}", key % 2).into_bytes()
@@ -60,7 +60,7 @@ fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
             "#" => (*elements.next().expect("one element per placeholder") as i64 - 600)
                 .to_string()
                 .into_bytes(),
-            _ => word.as_bytes().to_vec(),
+            _ => argument.as_bytes().to_vec(),
         })
         .collect()
 }
@@ -453,9 +453,10 @@ fn work_is_independent_of_collection_size() {
             let numbered = |line: &str, number| {
                 let mut args = request(line, 0, &[number]);
                 args.iter_mut()
-                    .filter(|word| word.starts_with(b"{w}"))
-                    .for_each(|word| {
-                        *word = [b"{w}", kind.as_bytes(), &word[word.len() - 1..]].concat();
+                    .filter(|argument| argument.starts_with(b"{w}"))
+                    .for_each(|argument| {
+                        *argument =
+                            [b"{w}", kind.as_bytes(), &argument[argument.len() - 1..]].concat();
                     });
                 args
             };

@@ -50,12 +50,14 @@ pub(super) fn shard_commands() -> Vec<&'static Command> {
 
 /// An argument: a keyword from the command's syntax, a bit field type, a key, a number or arbitrary
 /// bytes.
-pub(super) fn word(command: &'static Command) -> BoxedStrategy<Vec<u8>> {
+pub(super) fn argument(command: &'static Command) -> BoxedStrategy<Vec<u8>> {
     let options: Vec<Vec<u8>> = command
         .syntax
         .split(|letter: char| !letter.is_ascii_alphanumeric())
-        .filter(|word| word.len() > 1 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
-        .map(|word| word.as_bytes().to_vec())
+        .filter(|argument| {
+            argument.len() > 1 && argument.bytes().all(|byte| byte.is_ascii_uppercase())
+        })
+        .map(|argument| argument.as_bytes().to_vec())
         .chain(["i8", "u63", "i64", "u1", "*", "[a-"].map(Vec::from))
         .collect();
     prop_oneof![
@@ -79,7 +81,7 @@ fn request() -> impl Strategy<Value = Vec<Vec<u8>>> {
         } else {
             min_args
         };
-        prop::collection::vec(word(command), min_args..=max_args)
+        prop::collection::vec(argument(command), min_args..=max_args)
             .prop_map(move |args| name.iter().cloned().chain(args).collect())
     })
 }
@@ -148,7 +150,7 @@ proptest! {
             let (before, reply, after) = send_with_state(&mut session, request);
             let printable: Vec<_> = request
                 .iter()
-                .map(|word| String::from_utf8_lossy(word))
+                .map(|argument| String::from_utf8_lossy(argument))
                 .collect();
             prop_assert_eq!(
                 after_reply(&reply),

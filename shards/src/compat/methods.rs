@@ -1,5 +1,6 @@
-//! Released methods of [`Shard`] that our own code no longer uses.
+//! Released methods of [`Shard`] and [`Command`] that our own code no longer uses.
 
+use crate::command::Command;
 use crate::propagation::Propagation;
 use crate::shard::Shard;
 use crate::storage::arena::Prefaulter;
@@ -20,5 +21,12 @@ impl Shard {
     #[inline]
     pub fn retold(&self) -> Option<&Propagation> {
         self.propagation()
+    }
+}
+
+impl Command {
+    /// Sets the argument syntax and the summary.
+    pub const fn says(self, syntax: &'static str, summary: &'static str) -> Command {
+        self.docs(syntax, summary)
     }
 }
