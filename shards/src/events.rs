@@ -269,11 +269,9 @@ pub fn name_touches<'a>(
             | Fate::Trimmed
             | Fate::FieldsEnded
             | Fate::Removed => {
-                let (is_new, is_trimmed, has_ended_fields) = (
-                    fate == Fate::Made,
-                    fate == Fate::Trimmed,
-                    fate == Fate::FieldsEnded,
-                );
+                let is_new = fate == Fate::Made;
+                let is_trimmed = fate == Fate::Trimmed;
+                let has_ended_fields = fate == Fate::FieldsEnded;
                 let fate = Some(fate).filter(|_| !is_new && !is_trimmed && !has_ended_fields);
                 match outcomes
                     .iter_mut()

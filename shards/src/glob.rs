@@ -56,7 +56,8 @@ fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
             at += 1;
         } else if let Some((after, tried)) = &mut retry {
             *tried += 1;
-            (rest, at) = (after, *tried);
+            rest = after;
+            at = *tried;
         } else {
             return false;
         }
@@ -105,10 +106,15 @@ fn class<'a, const ANY_CASE: bool>(pattern: &mut &'a [u8], members: &'a [u8], by
             }
             [from, b'-', to, ref rest @ ..] => {
                 // Ranges compare signed bytes, like C's `char` on the platforms that Redis runs on.
-                let (from, to, mut byte) = (from as i8, to as i8, byte as i8);
-                let (mut low, mut high) = (from.min(to), from.max(to));
+                let from = from as i8;
+                let to = to as i8;
+                let mut byte = byte as i8;
+                let mut low = from.min(to);
+                let mut high = from.max(to);
                 if ANY_CASE {
-                    (low, high, byte) = (lower(low), lower(high), lower(byte));
+                    low = lower(low);
+                    high = lower(high);
+                    byte = lower(byte);
                 }
                 found |= (low..=high).contains(&byte);
                 rest

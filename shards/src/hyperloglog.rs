@@ -120,7 +120,8 @@ pub(crate) struct Run {
 
 /// The runs of a sparse value, up to its last byte. Does not check their total length.
 fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
-    let (mut at, mut first) = (HEADER_BYTES, 0);
+    let mut at = HEADER_BYTES;
+    let mut first = 0;
     std::iter::from_fn(move || {
         let head = *value.get(at)?;
         let (bytes, len, rank) = match head >> 6 {
@@ -139,7 +140,8 @@ fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
             len,
             rank,
         };
-        (at, first) = (at + bytes, first + len);
+        at += bytes;
+        first += len;
         Some(run)
     })
 }
@@ -298,7 +300,8 @@ fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
     }
-    let (mut sum, mut factor) = (x, 1.0);
+    let mut sum = x;
+    let mut factor = 1.0;
     loop {
         x *= x;
         let before = sum;
@@ -315,7 +318,8 @@ fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;
     }
-    let (mut sum, mut factor) = (1.0 - x, 1.0);
+    let mut sum = 1.0 - x;
+    let mut factor = 1.0;
     loop {
         x = x.sqrt();
         let before = sum;
@@ -380,17 +384,17 @@ pub(crate) fn make_dense(value: &mut Vec<u8>) {
 }
 
 fn dense_rank(registers: &[u8], index: usize) -> u8 {
-    let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
+    let byte = index * REGISTER_BITS / 8;
+    let shift = index * REGISTER_BITS % 8;
     let next = registers.get(byte + 1).copied().unwrap_or(0);
     (u16::from_le_bytes([registers[byte], next]) >> shift & 0x3f) as u8
 }
 
 fn set_dense(registers: &mut [u8], index: usize, rank: u8) {
-    let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
-    let (mask, bits) = (
-        (0x3f_u16 << shift).to_le_bytes(),
-        (u16::from(rank) << shift).to_le_bytes(),
-    );
+    let byte = index * REGISTER_BITS / 8;
+    let shift = index * REGISTER_BITS % 8;
+    let mask = (0x3f_u16 << shift).to_le_bytes();
+    let bits = (u16::from(rank) << shift).to_le_bytes();
     registers[byte] = registers[byte] & !mask[0] | bits[0];
     if mask[1] != 0 {
         registers[byte + 1] = registers[byte + 1] & !mask[1] | bits[1];
@@ -570,7 +574,8 @@ mod tests {
             bytes_max in 16..400usize,
         ) {
             let mut plain = vec![0; REGISTERS];
-            let (mut sparse, mut dense) = (empty(), empty());
+            let mut sparse = empty();
+            let mut dense = empty();
             make_dense(&mut dense);
             for (index, rank) in near.into_iter().chain(updates) {
                 let update = Update { index, rank };

@@ -141,7 +141,8 @@ impl HashView<'_> {
 
     /// Visits names and values until `visit` returns false.
     pub fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
-        let (mut cursor, mut continues) = (0, true);
+        let mut cursor = 0;
+        let mut continues = true;
         while continues {
             cursor = self.elements.scan(cursor, 64, &mut |name, value| {
                 continues = continues && visit(name, value)

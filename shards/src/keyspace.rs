@@ -296,7 +296,8 @@ impl Keyspace {
             let Some(rest) = nth.checked_sub(sum(group) as usize) else {
                 break;
             };
-            (nth, from) = (rest, from + GROUP);
+            nth = rest;
+            from += GROUP;
         }
         for (index, len) in self.lens.iter().enumerate().skip(from) {
             match nth.checked_sub(*len as usize) {

@@ -99,7 +99,8 @@ impl LongDouble {
     pub fn to_f64(self) -> Option<f64> {
         // Scale in two steps, because the power of two alone may underflow where the product does
         // not.
-        let (half, rest) = (self.exponent / 2, self.exponent - self.exponent / 2);
+        let half = self.exponent / 2;
+        let rest = self.exponent - self.exponent / 2;
         let value = self.mantissa as f64 * 2f64.powi(half) * 2f64.powi(rest);
         let is_representable =
             self.is_finite() && value.is_finite() && (value != 0.0 || self.mantissa == 0);
@@ -228,7 +229,8 @@ fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     } else {
         let dropped = bits - u64::BITS;
         let retained = (value >> dropped) as u64;
-        let (low, half) = (value & ((1 << dropped) - 1), 1u128 << (dropped - 1));
+        let low = value & ((1 << dropped) - 1);
+        let half = 1u128 << (dropped - 1);
         let up = match low.cmp(&half) {
             Ordering::Less => false,
             Ordering::Equal => sticky || retained % 2 == 1,
@@ -242,9 +244,11 @@ fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     };
     let top_bit = exponent + u64::BITS as i32;
     if top_bit > TOP_BIT_MAX {
-        (mantissa, exponent) = (0, EXPONENT_INFINITE);
+        mantissa = 0;
+        exponent = EXPONENT_INFINITE;
     } else if top_bit < TOP_BIT_MIN {
-        (mantissa, exponent) = (0, 0);
+        mantissa = 0;
+        exponent = 0;
     }
     LongDouble {
         negative: false,
@@ -327,7 +331,8 @@ impl Natural {
         let mut carry = addend;
         for limb in &mut self.0 {
             let wide = u128::from(*limb) * u128::from(factor) + u128::from(carry);
-            (*limb, carry) = (wide as u64, (wide >> 64) as u64);
+            *limb = wide as u64;
+            carry = (wide >> 64) as u64;
         }
         if carry != 0 {
             self.0.push(carry);
@@ -343,7 +348,8 @@ impl Natural {
     }
 
     fn shift_left(&mut self, bits: u32) {
-        let (limbs, bits) = ((bits / 64) as usize, bits % 64);
+        let limbs = (bits / 64) as usize;
+        let bits = bits % 64;
         if bits > 0 {
             self.mul_add(1 << bits, 0);
         }
@@ -384,7 +390,8 @@ impl Natural {
             let (difference, under) =
                 limb.overflowing_sub(other.0.get(index).copied().unwrap_or(0));
             let (difference, under_again) = difference.overflowing_sub(u64::from(borrow));
-            (*limb, borrow) = (difference, under || under_again);
+            *limb = difference;
+            borrow = under || under_again;
         }
         assert!(!borrow, "subtraction must not underflow");
     }
@@ -396,10 +403,8 @@ impl Natural {
             let mut remainder = 0u64;
             for limb in self.0.iter_mut().rev() {
                 let wide = u128::from(remainder) << 64 | u128::from(*limb);
-                (*limb, remainder) = (
-                    (wide / u128::from(CHUNK)) as u64,
-                    (wide % u128::from(CHUNK)) as u64,
-                );
+                *limb = (wide / u128::from(CHUNK)) as u64;
+                remainder = (wide % u128::from(CHUNK)) as u64;
             }
             chunks.push(remainder);
         }

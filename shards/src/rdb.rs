@@ -208,7 +208,8 @@ pub(crate) fn encode(value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
 }
 
 fn encode_for(dialect: Dialect, value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
-    let (from, (number, version)) = (out.len(), format_of(dialect, value_type));
+    let from = out.len();
+    let (number, version) = format_of(dialect, value_type);
     out.reserve(packed.len() + 16 + FOOTER_BYTES);
     out.push(number);
     Encoder::new(dialect, out).value(value_type, packed);

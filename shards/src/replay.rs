@@ -76,9 +76,13 @@ impl Shard {
                     effects,
                 );
         }
-        let (Body::Command(encoded_args), true) = (entry.body, entry.db.0 < self.db_count()) else {
+        let Body::Command(encoded_args) = entry.body else {
             return true;
         };
+        // Replay will refuse such an entry.
+        if entry.db.0 >= self.db_count() {
+            return true;
+        }
         let mut spans = Vec::new();
         let args = encoded_args.spans(&mut spans);
         !command_of(args)

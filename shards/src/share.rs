@@ -251,7 +251,8 @@ impl Drop for Permit {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, each) = (self.name, self.limit.each());
+        let name = self.name;
+        let each = self.limit.each();
         write!(
             f,
             "{SHARE_USED_UP}{name} is used up; a user or address may hold {each}, or less while \
@@ -318,13 +319,13 @@ mod tests {
 
     #[test]
     fn a_request_waits_only_behind_its_own_tenant() {
-        let (shares, a, b) = (Shares::new("things"), user("a"), user("b"));
+        let shares = Shares::new("things");
+        let a = user("a");
+        let b = user("b");
         let [for_large, for_small] = [(); 2].map(|()| Arc::new(Wakeups::default()));
         let held = shares.try_take(LIMIT, &a, 10).unwrap();
-        let (mut large, mut small) = (
-            pin!(shares.take(LIMIT, &a, 10)),
-            pin!(shares.take(LIMIT, &a, 1)),
-        );
+        let mut large = pin!(shares.take(LIMIT, &a, 10));
+        let mut small = pin!(shares.take(LIMIT, &a, 1));
         assert!(
             poll(large.as_mut(), &for_large).is_pending()
                 && poll(small.as_mut(), &for_small).is_pending()
@@ -347,16 +348,12 @@ mod tests {
 
     #[test]
     fn a_cancelled_request_lets_the_next_one_through() {
-        let (shares, a, wakeups) = (
-            Shares::new("things"),
-            user("a"),
-            Arc::new(Wakeups::default()),
-        );
+        let shares = Shares::new("things");
+        let a = user("a");
+        let wakeups = Arc::new(Wakeups::default());
         let _held = shares.try_take(LIMIT, &a, 10).unwrap();
-        let (mut large, mut small) = (
-            Box::pin(shares.take(LIMIT, &a, 10)),
-            pin!(shares.take(LIMIT, &a, 1)),
-        );
+        let mut large = Box::pin(shares.take(LIMIT, &a, 10));
+        let mut small = pin!(shares.take(LIMIT, &a, 1));
         assert!(
             poll(large.as_mut(), &Arc::default()).is_pending()
                 && poll(small.as_mut(), &wakeups).is_pending()

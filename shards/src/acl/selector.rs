@@ -146,7 +146,8 @@ impl Selector {
             return Err(ALL_KEYS_ALREADY);
         };
         let tilde = rule.iter().position(|byte| *byte == b'~').ok_or(SYNTAX)?;
-        let (access, pattern) = (rule[..tilde].to_ascii_uppercase(), &rule[tilde + 1..]);
+        let access = rule[..tilde].to_ascii_uppercase();
+        let pattern = &rule[tilde + 1..];
         let (reads, writes) = match access.as_slice() {
             b"" | b"%RW" | b"%WR" => (true, true),
             b"%R" => (true, false),
@@ -158,7 +159,8 @@ impl Selector {
         }
         match keys.get_mut(pattern) {
             Some(granted) => {
-                (granted.reads, granted.writes) = (granted.reads || reads, granted.writes || writes)
+                granted.reads |= reads;
+                granted.writes |= writes;
             }
             None => keys.push(pattern.into(), Access { reads, writes }),
         }
@@ -197,7 +199,8 @@ impl Selector {
             self.put_command(number, true);
             return Ok(());
         };
-        let (container, argument) = (&name[..bar], &name[bar + 1..]);
+        let container = &name[..bar];
+        let argument = &name[bar + 1..];
         let (number, command) = find_full(container).ok_or(UNKNOWN_COMMAND)?;
         if container.contains(&b'|') {
             return Err(ARGUMENT_OF_SUBCOMMAND);
@@ -244,7 +247,8 @@ impl Selector {
     /// for its subcommands.
     fn record_rule(&mut self, rule: &str, allow: bool) {
         // `}` follows `|` in ASCII, so this range covers every name that starts with `rule|`.
-        let (from, to) = (format!("{rule}|"), format!("{rule}}}"));
+        let from = format!("{rule}|");
+        let to = format!("{rule}}}");
         let superseded: Vec<Arc<str>> = self
             .rules
             .range::<str>((Bound::Included(&*from), Bound::Excluded(&*to)))

@@ -157,7 +157,8 @@ impl World {
 
     fn link(&mut self, a: usize, b: usize) {
         let [own, other] = [(a, b), (b, a)].map(|(own, other)| {
-            let (region, name) = (&mut self.regions[own], other.to_string());
+            let region = &mut self.regions[own];
+            let name = other.to_string();
             if region.definition.link(&name).is_none() {
                 let link = |id| Link {
                     id,
@@ -169,23 +170,21 @@ impl World {
             }
             region.definition.link(&name).unwrap().id
         });
-        let (a, b) = (
-            (
-                a,
-                Peer {
-                    db: DB,
-                    link: own,
-                    epoch: other,
-                },
-            ),
-            (
-                b,
-                Peer {
-                    db: DB,
-                    link: other,
-                    epoch: own,
-                },
-            ),
+        let a = (
+            a,
+            Peer {
+                db: DB,
+                link: own,
+                epoch: other,
+            },
+        );
+        let b = (
+            b,
+            Peer {
+                db: DB,
+                link: other,
+                epoch: own,
+            },
         );
         for ends in [[a, b], [b, a]] {
             self.wires.push(Wire {
@@ -260,7 +259,8 @@ impl World {
     }
 
     fn step(&mut self, rng: &mut Rng) {
-        let (wire, region) = (rng.below(self.wires.len()), rng.below(self.regions.len()));
+        let wire = rng.below(self.wires.len());
+        let region = rng.below(self.regions.len());
         match rng.below(40) {
             0 => self.reconnect(wire),
             1 => self.wires[wire]
@@ -316,12 +316,12 @@ fn the_newest_write_wins_and_no_region_goes_back() {
         let rng = &mut Rng::new(seed);
         let (mut world, links) = random_world(rng);
         links.iter().for_each(|(a, b)| world.link(*a, *b));
-        let (mut writes, mut seen, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
+        let mut writes = BTreeMap::new();
+        let mut seen = BTreeMap::new();
+        let mut count = 0;
         for step in 0..600 {
-            let (index, key) = (
-                rng.below(world.regions.len()),
-                format!("{{t}}{}", rng.below(4)),
-            );
+            let index = rng.below(world.regions.len());
+            let key = format!("{{t}}{}", rng.below(4));
             let region = &mut world.regions[index];
             match rng.below(24) {
                 0 => count += usize::from(region.run("incr n{t}").starts_with(':')),
@@ -390,11 +390,9 @@ fn regions_with_data_converge_when_they_link_at_any_time() {
         let rng = &mut Rng::new(seed);
         let (mut world, links) = random_world(rng);
         for step in 0..=links.len() * 120 {
-            let (index, key, ttl) = (
-                rng.below(world.regions.len()),
-                rng.below(12),
-                rng.below(200),
-            );
+            let index = rng.below(world.regions.len());
+            let key = rng.below(12);
+            let ttl = rng.below(200);
             let line = match rng.below(if step < 20 { 4 } else { 50 }) {
                 0..3 => format!("set {{t}}{key} {step}"),
                 3..5 => format!("incr n{{t}}{}", key % 2),
@@ -620,7 +618,8 @@ fn an_oversized_value_is_counted_and_does_not_block_the_link() {
 
 #[test]
 fn what_cannot_merge_is_refused_by_name() {
-    let (region, large) = (&mut pair().regions[0], "x".repeat(1 << 20));
+    let region = &mut pair().regions[0];
+    let large = "x".repeat(1 << 20);
     for line in ["set k", "set k", "setex k 9", "getset k"].map(|start| format!("{start} {large}"))
     {
         assert!(!region.run(&line).starts_with('-'), "{}", &line[..9]);
@@ -769,7 +768,8 @@ fn sinks_miss_no_write_despite_flushes_and_lost_replies() {
 
 #[test]
 fn damaged_pages_and_definitions_cause_no_panic() {
-    let (rng, mut refused) = (&mut Rng::new(1), 0);
+    let rng = &mut Rng::new(1);
+    let mut refused = 0;
     for _ in 0..500 {
         let mut world = World::new(&[0, 0]);
         world.regions[0].run("set {t}copied v");

@@ -70,8 +70,10 @@ fn random_command(rng: &mut Rng) -> String {
 #[test]
 fn replies_snapshots_and_digests_do_not_depend_on_residency() {
     for seed in 0..20 {
-        let ((mut cold, mut hot, log), mut rng) = (shards(), Rng::new(seed));
-        let (partition, mut expected) = (cold.key(b"{tag}").partition(), None);
+        let (mut cold, mut hot, log) = shards();
+        let mut rng = Rng::new(seed);
+        let partition = cold.key(b"{tag}").partition();
+        let mut expected = None;
         for now in NOW..NOW + 2000 {
             let line = random_command(&mut rng);
             assert_eq!(
@@ -97,7 +99,10 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
                 }
                 (Some(done), _) => match cold.snapshot_step(1, 1, &mut Vec::new()) {
                     Step::More => {}
-                    step => (expected, _) = (None, assert_eq!(step, done, "seed {seed}")),
+                    step => {
+                        assert_eq!(step, done, "seed {seed}");
+                        expected = None;
+                    }
                 },
                 _ => _ = [&mut cold, &mut hot].map(|shard| shard.tick(now, 100)),
             }
@@ -209,7 +214,8 @@ fn a_string_stays_in_memory_while_a_snapshot_slices_it() {
 
 /// A shard with random cold data, and the items of its incremental snapshot.
 fn incremental_snapshot(rng: &mut Rng, rows: usize) -> (Shard, Arc<MemorySpill>, Vec<u8>) {
-    let ((mut shard, _, log), mut items) = (shards(), Vec::new());
+    let (mut shard, _, log) = shards();
+    let mut items = Vec::new();
     (0..300).for_each(|_| _ = execute(&mut shard, &random_command(rng), NOW));
     (0..rows).for_each(|_| {
         _ = execute(

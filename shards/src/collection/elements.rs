@@ -115,7 +115,8 @@ impl<'a> Elements<'a> {
     /// Visits members until `visit` returns false. The underlying scan rarely reads more than a few
     /// further members.
     pub(crate) fn visit_until(&self, visit: &mut dyn FnMut(&'a [u8]) -> bool) {
-        let (mut cursor, mut continues) = (0, true);
+        let mut cursor = 0;
+        let mut continues = true;
         while continues {
             cursor = self.scan(cursor, 1, &mut |member, _| {
                 continues = continues && visit(member)

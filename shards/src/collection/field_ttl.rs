@@ -158,7 +158,8 @@ impl<'a> Timed<'a> {
                 .filter(|field| !field.is_over(self.now))
         });
         drawn.or_else(|| {
-            let (mut nth, mut picked) = (rng.below(len), None);
+            let mut nth = rng.below(len);
+            let mut picked = None;
             self.visit(&mut |field| {
                 picked = if nth == 0 { Some(field) } else { picked };
                 nth = nth.wrapping_sub(1);
@@ -407,7 +408,8 @@ impl LargeValue for TimedMembers {
                     return;
                 };
                 // Handles break ties, so the entry's position changes.
-                let (score, before) = (deadline.0 as f64, self.order.bytes());
+                let score = deadline.0 as f64;
+                let before = self.order.bytes();
                 self.order
                     .remove_scored(score, |other| other.bits() <= old.bits());
                 self.order.insert_scored(Entry { score, handle }, |other| {

@@ -250,7 +250,8 @@ impl List {
         self.log_undo(|list| list.inverse_of_remove_equal(element, limit, from));
         let mut removed = 0;
         self.account(heap, |list| {
-            let (mut edited, mut last) = (0, 0);
+            let mut edited = 0;
+            let mut last = 0;
             for step in 0..list.nodes.len() {
                 if removed == limit {
                     break;
@@ -270,7 +271,8 @@ impl List {
                     };
                     list.edit_node(at, |node| node.remove_equal(element, skip, to_remove));
                     removed += to_remove;
-                    (edited, last) = (edited + 1, at);
+                    edited += 1;
+                    last = at;
                 }
             }
             list.len -= removed;

@@ -66,7 +66,8 @@ impl Index<'_> {
     /// `moves` pairs each old handle with the new one.
     fn rebuild(self, heap: &mut Heap, mut moves: Vec<(u32, Handle)>) {
         moves.sort_unstable_by_key(|(old, _)| *old);
-        let (old, mut entries) = (std::mem::take(self.order), Vec::new());
+        let old = std::mem::take(self.order);
+        let mut entries = Vec::new();
         old.visit(0..old.len(), Direction::Up, &mut |entry| {
             let at = moves
                 .binary_search_by_key(&entry.handle.bits(), |(old, _)| *old)
@@ -521,7 +522,8 @@ impl Members {
     #[cold]
     fn switch_store(&mut self, heap: &mut Heap, index: Option<Index<'_>>) {
         let mut store = ElementStore::new(!self.store.is_detached());
-        let (mut moves, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
+        let mut moves = Vec::with_capacity(self.len());
+        let mut buffer = Vec::new();
         self.record_bytes = 0;
         self.table
             .set_detached(heap, store.is_detached(), |heap, old| {
@@ -547,7 +549,8 @@ impl Members {
 
     /// Modifies the table and accounts for its change in size.
     fn change_table(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
-        let (before, blocks_before) = (self.table.directory_bytes(), heap.bytes_blocks());
+        let before = self.table.directory_bytes();
+        let blocks_before = heap.bytes_blocks();
         change(&mut self.table, heap);
         self.store.note_blocks(blocks_before, heap.bytes_blocks());
         heap.note_directory(before, self.table.directory_bytes());
@@ -595,7 +598,8 @@ impl LargeValue for Members {
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let (mut handles, mut freed) = (Vec::new(), 0);
+        let mut handles = Vec::new();
+        let mut freed = 0;
         while freed < budget.max(1) {
             let mut more = false;
             self.change_table(heap, |table, heap| {
@@ -641,7 +645,8 @@ impl LargeValue for Members {
             return true;
         };
         if !snapshot.early.pop_into(out) {
-            let (mut entries, mut seen) = (Vec::new(), 0);
+            let mut entries = Vec::new();
+            let mut seen = 0;
             while let Some(from) = snapshot
                 .from
                 .filter(|_| seen < budget.len && !budget.is_spent(out))

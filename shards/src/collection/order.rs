@@ -94,7 +94,8 @@ impl Order {
 
     /// The number of entries for which `before` holds. They must precede all others.
     pub(crate) fn place(&self, mut before: impl FnMut(Entry) -> bool) -> usize {
-        let (mut place, mut next) = (0, self.root.as_ref());
+        let mut place = 0;
+        let mut next = self.root.as_ref();
         while let Some(node) = next {
             match node {
                 Node::Leaf(entries) => return place + entries.partition_point(before),
@@ -286,7 +287,8 @@ impl Order {
     /// # Panics
     /// If they are not.
     pub(crate) fn check(&self, in_order: &mut dyn FnMut(Entry, Entry) -> bool) {
-        let (mut last, mut bytes) = (None, 0);
+        let mut last = None;
+        let mut bytes = 0;
         if let Some(root) = &self.root {
             assert!(root.width() > 0, "an empty root");
             root.check(&mut bytes, &mut |entry| {
@@ -720,7 +722,8 @@ impl Inner {
         match (&mut self.children[at], right) {
             (Node::Leaf(left), Node::Leaf(right)) => left.append(&right),
             (Node::Inner(left), Node::Inner(mut right)) => {
-                let (from, len) = (left.children.len(), right.children.len());
+                let from = left.children.len();
+                let len = right.children.len();
                 left.firsts.append(&right.firsts);
                 left.counts[from..from + len].copy_from_slice(&right.counts[..len]);
                 left.children.append(&mut right.children);
@@ -751,7 +754,8 @@ impl Entries {
     }
 
     fn set(&mut self, at: usize, entry: Entry) {
-        (self.scores[at], self.handles[at]) = (entry.score, Some(entry.handle));
+        self.scores[at] = entry.score;
+        self.handles[at] = Some(entry.handle);
     }
 
     fn insert(&mut self, at: usize, entry: Entry) {
@@ -801,7 +805,8 @@ impl Entries {
     }
 
     fn partition_point(&self, mut before: impl FnMut(Entry) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len);
+        let mut low = 0;
+        let mut high = self.len;
         while low < high {
             let middle = low.midpoint(high);
             if before(self.get(middle)) {
@@ -834,7 +839,8 @@ mod tests {
     fn check_same(order: &Order, model: &[u32]) {
         order.check(&mut is_before);
         assert_eq!(order.len(), model.len());
-        let (mut up, mut down) = (Vec::new(), Vec::new());
+        let mut up = Vec::new();
+        let mut down = Vec::new();
         order.visit(0..model.len(), Direction::Up, &mut |entry| up.push(entry));
         order.visit(0..model.len(), Direction::Down, &mut |entry| {
             down.push(entry)
@@ -892,7 +898,8 @@ mod tests {
             [&|number| number, &|number| LEN - 1 - number, &scattered];
         for insert_order in orders {
             for remove_order in orders {
-                let (mut order, mut model) = (Order::default(), Vec::new());
+                let mut order = Order::default();
+                let mut model = Vec::new();
                 (0..LEN).for_each(|number| put(&mut order, &mut model, insert_order(number)));
                 check_same(&order, &model);
                 let grown = order.bytes();
@@ -939,7 +946,8 @@ mod tests {
             runs in prop::collection::vec((0..3000u32, 1..300u32, 1..4u32), 1..40),
             parts in prop::collection::vec((0.0..1.0f64, 0.0..1.0f64), 8)
         ) {
-            let (mut order, mut model) = (Order::default(), Vec::new());
+            let mut order = Order::default();
+            let mut model = Vec::new();
             for (from, len, step) in runs {
                 (0..len).for_each(|index| put(&mut order, &mut model, from + index * step));
                 order.check(&mut is_before);
@@ -948,7 +956,8 @@ mod tests {
             for (from, to) in parts {
                 let [from, to] = [from, to].map(|part| (part * (model.len() + 1) as f64) as usize);
                 let part = from.min(to)..from.max(to);
-                let (mut up, mut down) = (Vec::new(), Vec::new());
+                let mut up = Vec::new();
+                let mut down = Vec::new();
                 order.visit(part.clone(), Direction::Up, &mut |entry| up.push(entry));
                 order.visit(part.clone(), Direction::Down, &mut |entry| {
                     down.insert(0, entry)

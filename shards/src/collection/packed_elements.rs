@@ -87,11 +87,9 @@ impl Packed {
     /// Replaces the byte range `at` of the elements with length-prefixed `parts`. `count` is the
     /// new element count.
     pub(crate) fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
-        let (start, end, len) = (
-            self.head_bytes + at.start,
-            self.head_bytes + at.end,
-            self.bytes.len(),
-        );
+        let start = self.head_bytes + at.start;
+        let end = self.head_bytes + at.end;
+        let len = self.bytes.len();
         let rest = start + bytes_of(parts);
         let new_len = len - end + rest;
         if new_len > len {

@@ -10,10 +10,8 @@ const BYTES_MAX: usize = 64 * 1024;
 
 /// Rewrites a value as one `RESTORE`.
 pub(crate) fn as_restore(value: Stored<'_>, emit: &mut Emit<'_>) {
-    let (at, mut payload) = (
-        value.expires_at().unwrap_or_else(|| Digits::of_u64(0)),
-        Vec::new(),
-    );
+    let at = value.expires_at().unwrap_or_else(|| Digits::of_u64(0));
+    let mut payload = Vec::new();
     with_type!(value.value_type(), T => T::dump(value, &mut payload));
     emit(&[
         b"RESTORE",

@@ -299,7 +299,8 @@ impl Reading<'_> {
         if id >= self.last {
             return (id == self.last).then_some(self.added);
         }
-        let (first, len) = (first?, self.entries.len() as u64);
+        let first = first?;
+        let len = self.entries.len() as u64;
         let has_no_gaps = self.last_removed == EntryId::MIN || self.last_removed < first;
         match id.cmp(&first) {
             _ if !has_no_gaps => None,

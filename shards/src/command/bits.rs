@@ -23,7 +23,8 @@ pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(len) = string_len(shard, call) else {
         return;
     };
-    let (byte_index, mask) = (offset / 8, 0x80 >> (offset % 8));
+    let byte_index = offset / 8;
+    let mask = 0x80 >> (offset % 8);
     let is_on = |shard: &Shard| {
         shard
             .peek_key(call.db, &call.key, call.now)

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn timeout_is_extracted_from_request() {
         let check = |limit, line: &str, expected| {
-            let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut spans = Vec::new();
             for argument in line.split(' ') {
                 spans.push(Span {
                     start: bytes.len() as u32,

@@ -191,14 +191,12 @@ mod tests {
         ] {
             let effect = with_args(line, |args| {
                 let command = command_of(args);
-                let (key, before) = (
-                    shard.key(
-                        keys_of(command, args)
-                            .next()
-                            .map_or(b"", |index| args.get(index)),
-                    ),
-                    shard.changes(),
+                let key = shard.key(
+                    keys_of(command, args)
+                        .next()
+                        .map_or(b"", |index| args.get(index)),
                 );
+                let before = shard.changes();
                 execute(&mut shard, line, 1000);
                 ChangeRecord::new(
                     &shard,

@@ -45,13 +45,12 @@ impl Shard {
                 Content::Deferred
             }
             (Transfer::Member, Some(Kind::Set)) => {
-                let (set, member) = (self.peek_set(db, key, now).ok()??, args.get(3));
+                let set = self.peek_set(db, key, now).ok()??;
+                let member = args.get(3);
                 // One filler stands for all other members, so that the excerpt becomes empty only
                 // if the set does.
-                let (has_member, filler): (_, &[u8]) = (
-                    set.contains(member),
-                    if member == b"a" { b"b" } else { b"a" },
-                );
+                let has_member = set.contains(member);
+                let filler: &[u8] = if member == b"a" { b"b" } else { b"a" };
                 let members = [
                     has_member.then_some(member),
                     (set.len() > usize::from(has_member)).then_some(filler),

@@ -39,7 +39,8 @@ pub struct Fused {
 }
 
 const fn fused(name: &str, op: Op, key_step: u8, value_index: u8) -> Fused {
-    let (mut word, mut index) = ([b' '; 8], 0);
+    let mut word = [b' '; 8];
+    let mut index = 0;
     while index < name.len() {
         word[index] = name.as_bytes()[index];
         index += 1;
@@ -102,7 +103,8 @@ const PERFECT_HASH: (u64, [Option<Fused>; 1 << SLOT_BITS]) = {
 static BY_NAME: [Option<Fused>; 1 << SLOT_BITS] = PERFECT_HASH.1;
 
 static BY_NUMBER: [Option<Fused>; super::COMMAND_COUNT] = {
-    let (mut all, mut index) = ([None; super::COMMAND_COUNT], 0);
+    let mut all = [None; super::COMMAND_COUNT];
+    let mut index = 0;
     while index < ALL.len() {
         all[ALL[index].number as usize] = Some(ALL[index]);
         index += 1;
@@ -163,10 +165,8 @@ impl Head {
         if !command.takes(args) || (fused.key_step == 2 && args.is_multiple_of(2)) {
             return None;
         }
-        let (bytes, end) = (
-            u128::from_le_bytes(*input.first_chunk()?),
-            name.start + name.len,
-        );
+        let bytes = u128::from_le_bytes(*input.first_chunk()?);
+        let end = name.start + name.len;
         // A longer head never matches again, because a mask of zero cannot leave the `*`.
         let mask = 128u32
             .checked_sub(8 * end)
@@ -350,7 +350,8 @@ mod tests {
             .into_iter()
             .flatten()
             {
-                let (mut spans, mut expected) = (Vec::new(), Vec::new());
+                let mut spans = Vec::new();
+                let mut expected = Vec::new();
                 if let Some(bytes) = head.parse_arguments(&input, &mut spans) {
                     assert_eq!(
                         parse(&input, &Limits::OPEN, &mut expected),

@@ -452,8 +452,9 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Parses the precondition, the TTL change and the index of the first field. Replies with an error
 /// and returns `None` if an option is invalid.
 fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, usize)> {
-    let (mut precondition, mut ttl_change, mut index) =
-        (Precondition::Any, TtlChange::Unspecified, 2);
+    let mut precondition = Precondition::Any;
+    let mut ttl_change = TtlChange::Unspecified;
+    let mut index = 2;
     while index < call.args.len() {
         if call.arg_is(index, "FIELDS") {
             let pairs = call.args.len().saturating_sub(index + 2);

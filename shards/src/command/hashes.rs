@@ -58,7 +58,9 @@ fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> O
         call.reply.error(arity_error);
         return None;
     }
-    let (db, key, args) = (call.db, call.key, call.args);
+    let db = call.db;
+    let key = call.key;
+    let args = call.args;
     let pairs = (2..args.len())
         .step_by(2)
         .map(|index| (args.get(index), args.get(index + 1)));

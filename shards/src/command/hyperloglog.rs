@@ -24,7 +24,8 @@ impl Call<'_, '_> {
 
 /// `PFADD key [element ...]`
 pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (args, sparse_bytes_max) = (call.args, shard.pack_limits().hyperloglog);
+    let args = call.args;
+    let sparse_bytes_max = shard.pack_limits().hyperloglog;
     let updates = || args.iter_from(2).map(Update::of);
     let mut value = match shard.peek_key(call.db, &call.key, call.now) {
         None => sketches::empty(),
@@ -95,7 +96,8 @@ fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if let Some(count) = sketch.cached_count() {
         return call.reply.integer(count as i64);
     }
-    let (count, bytes) = (sketches::count(&sketch), value.len());
+    let count = sketches::count(&sketch);
+    let bytes = value.len();
     if !shard.is_passive() {
         sketches::set_cached_count(
             shard.resize(call.db, &call.key, bytes, call.now),

@@ -408,7 +408,8 @@ mod tests {
 
     /// The number of complete replies in `bytes`, and the offset at which the last one ends.
     fn replies_in(bytes: &[u8]) -> (usize, usize) {
-        let (mut at, mut count) = (0, 0);
+        let mut at = 0;
+        let mut count = 0;
         while at < bytes.len() {
             at = reply_end(bytes, at);
             count += 1;

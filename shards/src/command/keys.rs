@@ -91,8 +91,10 @@ enum Existing {
 /// or too large. Renaming a key to itself does nothing and returns `false`, as for an existing
 /// destination.
 fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) -> Option<bool> {
-    let (db, now) = (call.db, call.now);
-    let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
+    let db = call.db;
+    let now = call.now;
+    let source = call.key_at(shard, 1);
+    let target = call.key_at(shard, 2);
     if shard.peek_metadata(db, &source, now).is_none() {
         call.reply.error(errors::NO_SUCH_KEY);
         return None;
@@ -138,7 +140,8 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Ok(options) => (options.db.unwrap_or(call.db), options.replace),
         Err(error) => return call.reply.error(error),
     };
-    let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
+    let source = call.key_at(shard, 1);
+    let target = call.key_at(shard, 2);
     if call.db == target_db && source.bytes == target.bytes {
         return call.reply.error(errors::SAME_OBJECT);
     }

@@ -189,16 +189,15 @@ struct Match {
 
 impl Traceback {
     fn new(left: &[u8], right: &[u8]) -> Traceback {
-        let (row_bits, row_words) = (right.len(), right.len().div_ceil(WORD_BITS));
+        let row_bits = right.len();
+        let row_words = right.len().div_ceil(WORD_BITS);
         let rows_per_word = (WORD_BITS / row_bits.max(1)).max(1);
         let mut words = Vec::with_capacity(left.len().div_ceil(rows_per_word) * row_words);
         let mut rows = 0;
         let common_len = common_len(left, right, |row| {
             if let ([bits], nth @ 1..) = (row, rows % rows_per_word) {
-                let (word, shift) = (
-                    words.last_mut().expect("an earlier row started this word"),
-                    nth * row_bits,
-                );
+                let word = words.last_mut().expect("an earlier row started this word");
+                let shift = nth * row_bits;
                 *word = *word & !(u64::MAX << shift) | bits << shift;
             } else {
                 words.extend_from_slice(row);
@@ -224,7 +223,8 @@ impl Traceback {
 
     /// Visits the matches from last to first.
     fn for_each_match(&self, left: &[u8], right: &[u8], mut visit: impl FnMut(Match)) {
-        let (mut left_end, mut right_end) = (left.len(), right.len());
+        let mut left_end = left.len();
+        let mut right_end = right.len();
         let mut open: Option<Match> = None;
         while left_end > 0 && right_end > 0 {
             if left[left_end - 1] == right[right_end - 1] {
@@ -266,13 +266,15 @@ mod tests {
                 };
             }
         }
-        let (mut i, mut j) = (left.len(), right.len());
+        let mut i = left.len();
+        let mut j = right.len();
         let mut matches: Vec<(usize, usize, usize)> = Vec::new();
         let mut contiguous = false;
         while i > 0 && j > 0 {
             let same = left[i - 1] == right[j - 1];
             if same {
-                (i, j) = (i - 1, j - 1);
+                i -= 1;
+                j -= 1;
                 let len = if contiguous {
                     matches.pop().expect("a match is in progress").2 + 1
                 } else {

@@ -343,7 +343,9 @@ pub fn lpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let found = match shard.view(call.db, &call.key, Kind::List, call.now) {
         Ok(None) => Vec::new(),
         Ok(Some(view)) => {
-            let (mut found, mut matches, mut seen) = (Vec::new(), 0, 0);
+            let mut found = Vec::new();
+            let mut matches = 0;
+            let mut seen = 0;
             view.visit_from(options.from, &mut |position, other| {
                 seen += 1;
                 if other == element {
@@ -533,7 +535,8 @@ impl End {
 }
 
 fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) {
-    let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
+    let source = call.key_at(shard, 1);
+    let target = call.key_at(shard, 2);
     match shard.peek_view(call.db, &source, Kind::List, call.now) {
         Ok(Some(_)) => {}
         Ok(None) => return call.reply.null(),
@@ -566,10 +569,8 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
     shard.merge_changes_since(changes_before);
     // Propagate a pop and a push, because the keys are usually in different partitions, each with
     // its own WAL stream.
-    let (pop, push) = (
-        &[from.pop_name(), source.bytes][..],
-        &[to.push_name(), target.bytes, &moved][..],
-    );
+    let pop = &[from.pop_name(), source.bytes][..];
+    let push = &[to.push_name(), target.bytes, &moved][..];
     // A rotation pushes first: popping the only element would delete the key and its TTL.
     shard.propagate_as(&if source.bytes == target.bytes {
         [push, pop]

@@ -111,15 +111,14 @@ impl<'a> Call<'a, '_> {
     /// Prefetches a group of keys at a time.
     fn keys_in_order(&self, step: usize) -> impl FnMut(&Shard, usize) -> Key<'a> + use<'a> {
         const GROUP: usize = 16;
-        let (args, db) = (self.args, self.db);
-        let (mut group, mut nth) = (
-            [HashedKey {
-                hash: 0,
-                slot: self.key.slot,
-                db,
-            }; GROUP],
-            GROUP,
-        );
+        let args = self.args;
+        let db = self.db;
+        let mut group = [HashedKey {
+            hash: 0,
+            slot: self.key.slot,
+            db,
+        }; GROUP];
+        let mut nth = GROUP;
         move |shard, index| {
             if nth == GROUP {
                 let keys = &mut group[..(args.len() - index).div_ceil(step).min(GROUP)];

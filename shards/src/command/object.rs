@@ -95,7 +95,8 @@ fn debug_line(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Option<Strin
     let value = shard.stored(call.db, key, call.now)?;
     let mut payload = Vec::new();
     shard.encode_value(call.db, key, call.now, &mut payload);
-    let (encoding, serialized_bytes) = (encoding_of(value), payload.len() - rdb::FRAME_BYTES);
+    let encoding = encoding_of(value);
+    let serialized_bytes = payload.len() - rdb::FRAME_BYTES;
     let (idle_seconds, used_seconds) = match inspected.usage {
         Usage::IdleMs(idle_ms) => (idle_ms / 1000, call.now.saturating_sub(idle_ms) / 1000),
         Usage::Frequency(_) => (0, call.now / 1000),

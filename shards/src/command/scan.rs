@@ -257,7 +257,8 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
         return;
     };
     let with_values = kind == Kind::Hash && options.with_values;
-    let (mut bytes, mut count) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut count = 0;
     // A small set of integers that is scanned in one call is returned in sorted order.
     let mut numbers = (kind == Kind::Set && cursor == Cursor::default()).then(IntMembers::default);
     let mut bulks = Reply::new(&mut bytes, Proto::Resp2);
@@ -303,7 +304,8 @@ pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = ScanOptions::parse(call, 2, Scanned::Keys) else {
         return;
     };
-    let (mut bulks, mut expired) = (Vec::new(), Vec::new());
+    let mut bulks = Vec::new();
+    let mut expired = Vec::new();
     let step = scan_step(
         shard,
         call.db,
@@ -341,7 +343,8 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
         ..ScanOptions::DEFAULT
     };
     let mut bulks = Vec::new();
-    let (mut cursor, mut found) = (Cursor::default(), 0);
+    let mut cursor = Cursor::default();
+    let mut found = 0;
     loop {
         let step = scan_step(
             shard,
@@ -352,7 +355,8 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
             &mut bulks,
             &mut |_| {},
         );
-        (cursor, found) = (step.next, found + step.keys);
+        cursor = step.next;
+        found += step.keys;
         if cursor == Cursor::default() {
             break;
         }

@@ -31,7 +31,10 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<Editor<
 
 /// `SADD key member [member ...]`
 pub fn sadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (db, key, args, now) = (call.db, call.key, call.args, call.now);
+    let db = call.db;
+    let key = call.key;
+    let args = call.args;
+    let now = call.now;
     let found = shard.locate_live(db, &key, now);
     let new = shard.change_members(db, &key, found, Kind::Set, now, |set, heap| {
         let new = args
@@ -149,11 +152,9 @@ pub fn scard(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `SMOVE source destination member`
 pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (source, target, member) = (
-        call.key_at(shard, 1),
-        call.key_at(shard, 2),
-        call.args.get(3),
-    );
+    let source = call.key_at(shard, 1);
+    let target = call.key_at(shard, 2);
+    let member = call.args.get(3);
     let is_member = match shard.peek_set(call.db, &source, call.now) {
         // If the source is missing, the destination's type is not checked.
         Ok(None) => return call.reply.integer(0),
@@ -306,7 +307,9 @@ pub fn sdiffstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) {
-    let (mut bytes, mut members, mut numbers) = (Vec::new(), 0, IntMembers::default());
+    let mut bytes = Vec::new();
+    let mut members = 0;
+    let mut numbers = IntMembers::default();
     let mut bulks = Reply::new(&mut bytes, call.reply.proto());
     let combined = combine(shard, call, 1..call.args.len(), algebra, &mut |member| {
         bulks.bulk(member);

@@ -164,7 +164,8 @@ impl<'a> Pattern<'a> {
         let Some(star) = memchr::memchr(b'*', text) else {
             return Pattern::Nothing;
         };
-        let (before, after) = (&text[..star], &text[star + 1..]);
+        let before = &text[..star];
+        let after = &text[star + 1..];
         match after.windows(2).position(|pair| pair == b"->") {
             Some(arrow) if arrow + 2 < after.len() => Pattern::Key {
                 before,
@@ -249,7 +250,8 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     let Some(mut options) = Options::parse(call, grammar) else {
         return;
     };
-    let (db, now) = (call.db, call.now);
+    let db = call.db;
+    let now = call.now;
     let kind = match shard.read_key(db, &call.key, now) {
         None => None,
         Some(found) => match found.kind() {
@@ -386,14 +388,16 @@ fn store(
     elements: &ElementBuffer,
     chosen: &[usize],
 ) {
-    let (db, now) = (call.db, call.now);
+    let db = call.db;
+    let now = call.now;
     // A replica must store what its primary has stored.
     let bytes_max = if shard.keeps_expired() {
         usize::MAX
     } else {
         shard.reply_bytes_max(db)
     };
-    let (mut packer, mut bytes) = (Packer::default(), 0);
+    let mut packer = Packer::default();
+    let mut bytes = 0;
     for index in chosen {
         for pattern in get {
             if bytes > bytes_max {
@@ -406,7 +410,8 @@ fn store(
             });
         }
     }
-    let (count, destination) = (packer.len(), call.key_at(shard, destination));
+    let count = packer.len();
+    let destination = call.key_at(shard, destination);
     if !call.may_store(shard, db, &destination, bytes) {
         return;
     }

@@ -191,7 +191,9 @@ pub(super) fn put_scored(
     let Some(mut set) = call.open_sorted_set(shard) else {
         return;
     };
-    let (mut added, mut changed, mut last) = (0, 0, None);
+    let mut added = 0;
+    let mut changed = 0;
+    let mut last = None;
     for (score, member) in scored {
         // Only an increment can fail. It has a single member, so nothing has changed yet.
         let updated = set.update(member, |before| options.score(before, *score));

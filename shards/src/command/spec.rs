@@ -531,7 +531,8 @@ pub struct KeyAccesses(u16);
 impl KeyAccesses {
     /// The set of the given flags.
     pub const fn of(accesses: &[KeyAccess]) -> KeyAccesses {
-        let (mut bits, mut index) = (0, 0);
+        let mut bits = 0;
+        let mut index = 0;
         while index < accesses.len() {
             bits |= 1 << accesses[index] as u16;
             index += 1;

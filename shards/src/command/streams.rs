@@ -81,10 +81,8 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     {
         return call.reply.error("ERR Elements are too large to be stored");
     }
-    let (found, args) = (
-        found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)),
-        call.args,
-    );
+    let found = found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now));
+    let args = call.args;
     let limits = shard.pack_limits().stream;
     shard.edit_stream(call.db, &call.key, found, |stream| {
         let fields = (0..arg_count / 2).map(|pair| {
@@ -213,7 +211,8 @@ fn id_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
 /// `XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]`
 pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(last) = id_at(call, 2) else { return };
-    let (mut added, mut last_removed) = (None, EntryId::MIN);
+    let mut added = None;
+    let mut last_removed = EntryId::MIN;
     for index in (3..call.args.len()).step_by(2) {
         let has_value = index + 1 < call.args.len();
         if has_value && call.arg_is(index, "ENTRIESADDED") {
@@ -423,7 +422,8 @@ fn reply_no_group(reply: &mut Reply<'_>, parts: &[&[u8]]) {
 
 /// Replies with the error for an unknown or malformed subcommand.
 fn reply_subcommand_error(args: Args<'_>, reply: &mut Reply<'_>) {
-    let (name, container) = (args.get(1), args.get(0).to_ascii_uppercase());
+    let name = args.get(1);
+    let container = args.get(0).to_ascii_uppercase();
     let parts = [
         &b"ERR unknown subcommand or wrong number of arguments for '"[..],
         &name[..name.len().min(128)],

@@ -55,7 +55,8 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
             call.reply.error(errors::WRONG_TYPE)
         }
         Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
-            let (end, len) = (record.bytes().len(), record.value().len());
+            let end = record.bytes().len();
+            let len = record.value().len();
             if !shard.raw_record(handle).is_stub() {
                 call.reply.bulk_header(len);
                 return Some(Unfinished::Shared(
@@ -513,7 +514,8 @@ pub(super) fn clamped_range(start: i64, end: i64, len: usize) -> Option<std::ops
             position
         }
     };
-    let (start, end) = (from_left(start), from_left(end).min(len - 1));
+    let start = from_left(start);
+    let end = from_left(end).min(len - 1);
     (start <= end).then(|| start as usize..end as usize + 1)
 }
 

@@ -31,11 +31,9 @@ struct Suggestion<'a> {
 impl<'a> Suggestion<'a> {
     fn decode(member: &'a [u8]) -> Option<Suggestion<'a>> {
         let mut parts = member.splitn(4, |byte| *byte == 0);
-        let (folded, text, score) = (
-            str::from_utf8(parts.next()?).ok()?,
-            parts.next()?,
-            parse_score(parts.next()?)?,
-        );
+        let folded = str::from_utf8(parts.next()?).ok()?;
+        let text = parts.next()?;
+        let score = parse_score(parts.next()?)?;
         Some(Suggestion {
             folded,
             text,
@@ -84,7 +82,10 @@ fn find(set: &SortedSet<'_>, name: &[u8]) -> Option<Vec<u8>> {
 
 /// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`
 pub(super) fn add(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (args, mut increments, mut payload, mut at) = (call.args, false, None, 4);
+    let args = call.args;
+    let mut increments = false;
+    let mut payload = None;
+    let mut at = 4;
     let Some(folded) = folded_text(call) else {
         return;
     };
@@ -167,7 +168,10 @@ pub(super) fn delete(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `FT.SUGGET key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]`
 pub(super) fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (args, mut count, mut at, mut flags) = (call.args, 5, 3, [false; 3]);
+    let args = call.args;
+    let mut count = 5;
+    let mut at = 3;
+    let mut flags = [false; 3];
     let Some(prefix) = folded_text(call) else {
         return;
     };
@@ -192,7 +196,8 @@ pub(super) fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         at += 1;
     }
-    let ([is_fuzzy, has_scores, has_payloads], chars) = (flags, prefix.chars().count());
+    let [is_fuzzy, has_scores, has_payloads] = flags;
+    let chars = prefix.chars().count();
     if is_fuzzy && chars > FUZZY_CHARS_MAX {
         return call
             .reply
@@ -264,10 +269,8 @@ fn order_bits(bits: i32) -> i32 {
 fn within_one_edit(set: &SortedSet<'_>, prefix: &str) -> Vec<Range<usize>> {
     let mut found = vec![with_prefix(set, prefix.as_bytes())];
     for (at, edited) in prefix.char_indices() {
-        let (head, [from, after]) = (
-            &prefix.as_bytes()[..at],
-            [at, at + edited.len_utf8()].map(|at| &prefix.as_bytes()[at..]),
-        );
+        let head = &prefix.as_bytes()[..at];
+        let [from, after] = [at, at + edited.len_utf8()].map(|at| &prefix.as_bytes()[at..]);
         found.push(with_prefix(set, &[head, after].concat()));
         // Only the characters that follow `head` in some member are worth inserting or
         // substituting.

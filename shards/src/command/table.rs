@@ -66,7 +66,8 @@ const GROUPS: &[Group] = &[
 
 /// The number of top-level commands.
 const TOP_COUNT: usize = {
-    let (mut count, mut group) = (0, 0);
+    let mut count = 0;
+    let mut group = 0;
     while group < GROUPS.len() {
         count += GROUPS[group].rows.len();
         group += 1;
@@ -76,6 +77,7 @@ const TOP_COUNT: usize = {
 
 /// The number of commands, including subcommands.
 pub const COMMAND_COUNT: usize = {
+    // The released API listing has this expression verbatim, as the length of an array.
     let (mut count, mut index) = (0, 0);
     while index < TOP_COUNT {
         count += 1 + COMMANDS_ORDERED[index].subcommands.len();
@@ -87,7 +89,8 @@ const _: () = assert!(COMMAND_COUNT < u16::MAX as usize);
 
 /// The number of subcommands.
 const SUBCOMMAND_COUNT: usize = {
-    let (mut count, mut index) = (0, 0);
+    let mut count = 0;
+    let mut index = 0;
     while index < TOP_COUNT {
         count += ROWS[index].subcommands.len();
         index += 1;
@@ -98,7 +101,8 @@ const SUBCOMMAND_COUNT: usize = {
 /// The rows of the top-level commands, by number. Only the compiler reads them.
 static ROWS: [Row; TOP_COUNT] = {
     let mut all = [Row::new("", 0, Handler::Container); TOP_COUNT];
-    let (mut count, mut group) = (0, 0);
+    let mut count = 0;
+    let mut group = 0;
     while group < GROUPS.len() {
         let mut index = 0;
         while index < GROUPS[group].rows.len() {
@@ -193,7 +197,8 @@ pub static COMMANDS_BY_NUMBER: [&Command; COMMAND_COUNT] = {
 /// The number of each command's first subcommand.
 static FIRST_SUBCOMMAND: [u16; TOP_COUNT] = {
     let mut all = [0; TOP_COUNT];
-    let (mut number, mut index) = (TOP_COUNT, 0);
+    let mut number = TOP_COUNT;
+    let mut index = 0;
     while index < TOP_COUNT {
         all[index] = number as u16;
         number += ROWS[index].subcommands.len();
@@ -450,11 +455,14 @@ pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
             passed,
             from,
         } => {
-            let (mut at, mut next, mut end) = (from as usize, 0, 0);
+            let mut at = from as usize;
+            let mut next = 0;
+            let mut end = 0;
             while at + 1 < len {
                 let is = |word: &str| args.get(at).eq_ignore_ascii_case(word.as_bytes());
                 if words.iter().any(|word| is(word)) {
-                    (next, end) = (at + 1, at + 2);
+                    next = at + 1;
+                    end = at + 2;
                     at += 1;
                 } else if let Some((_, count)) = passed.iter().find(|(word, _)| is(word)) {
                     at += usize::from(*count);
@@ -474,7 +482,8 @@ pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
             passed,
             from,
         } => {
-            let (first, mut at) = (first as usize, from as usize);
+            let first = first as usize;
+            let mut at = from as usize;
             if first < len && !args.get(first).is_empty() {
                 return KeyIndices {
                     ahead: None,
@@ -682,7 +691,8 @@ const _: () = assert!(
 );
 
 const fn is_before(left: &str, right: &str) -> bool {
-    let (left, right) = (left.as_bytes(), right.as_bytes());
+    let left = left.as_bytes();
+    let right = right.as_bytes();
     let mut index = 0;
     while index < left.len() && index < right.len() {
         if left[index] != right[index] {
@@ -740,7 +750,8 @@ mod tests {
             .iter()
             .filter(|command| matches!(command.handler, Handler::Shard(_)))
         {
-            let (name, properties) = (command.full_name, command.properties());
+            let name = command.full_name;
+            let properties = command.properties();
             if command.flags.has(Flags::WRITE) && !is_released(name) {
                 assert!(
                     properties.level > FeatureLevel::OLDEST,

@@ -46,7 +46,8 @@ pub(crate) fn command_of(args: Args<'_>) -> &'static Command {
 
 /// Runs a shard command in database 0, and returns its RESP2 reply.
 pub(crate) fn execute(shard: &mut Shard, line: &str, now: u64) -> Vec<u8> {
-    let (spans, mut reply) = (spans_of(line), Vec::new());
+    let spans = spans_of(line);
+    let mut reply = Vec::new();
     let args = Args::new(line.as_bytes(), &spans);
     let command = command_of(args);
     let Handler::Shard(handler) = command.handler else {

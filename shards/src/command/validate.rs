@@ -88,7 +88,8 @@ pub(super) struct CopyOptions {
 
 impl CopyOptions {
     pub(super) fn parse(args: Args<'_>, db_count: u16) -> Result<CopyOptions, &'static str> {
-        let (mut options, mut rest) = (CopyOptions::default(), args.iter_from(3));
+        let mut options = CopyOptions::default();
+        let mut rest = args.iter_from(3);
         while let Some(option) = rest.next() {
             if option.eq_ignore_ascii_case(b"REPLACE") {
                 options.replace = true;

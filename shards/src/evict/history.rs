@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_new_table_is_cleared_in_steps() {
-        let (mut history, keys) = (History::default(), 100_000);
+        let mut history = History::default();
+        let keys = 100_000;
         history.fit(keys);
         for evictions in 1..=keys.div_ceil(CLEARED_PER_EVICTION) {
             assert_eq!(history.initial_uses(Db(0), PartitionId(0), 0x1234), 0);

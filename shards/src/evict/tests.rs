@@ -181,7 +181,8 @@ fn policies_respect_budget_and_eligibility() {
     for eviction in Eviction::ALL {
         let budget = 400_000;
         let mut shard = shard(3, eviction, budget);
-        let (mut refused, mut used_max) = (0, 0);
+        let mut refused = 0;
+        let mut used_max = 0;
         for index in 0..30_000 {
             let now = START + index as u64 / 10;
             let bytes = key_bytes(index);
@@ -331,7 +332,8 @@ fn one_seed_evicts_the_same_keys() {
 
 #[test]
 fn lfu_counter_grows_logarithmically_and_decays() {
-    let (mut rng, mut lfu) = (Rng::new(1), tracker(Tracking::Frequency));
+    let mut rng = Rng::new(1);
+    let mut lfu = tracker(Tracking::Frequency);
     let mut access = lfu.created_with(0, START);
     let mut after = Vec::new();
     for uses in 1..=1_000_000 {
@@ -382,12 +384,10 @@ fn idle_ms(shard: &Shard, index: usize, now: u64) -> u64 {
 /// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only
 /// once.
 fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
-    let (mut shard, zipf, mut rng, mut hits) = (
-        shard(9, Eviction::AllKeysLru, 170_000),
-        Zipf::new(20_000),
-        Rng::new(1),
-        0,
-    );
+    let mut shard = shard(9, Eviction::AllKeysLru, 170_000);
+    let zipf = Zipf::new(20_000);
+    let mut rng = Rng::new(1);
+    let mut hits = 0;
     configure(&mut shard);
     for step in 0..50_000 {
         let now = START + step as u64 / 25;
@@ -408,10 +408,8 @@ fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
 
 #[test]
 fn the_fine_clock_and_the_adaptive_policy_each_raise_the_hit_ratio() {
-    let (coarse, fine) = (
-        hit_ratio_with_scan(|_| {}, false),
-        hit_ratio_with_scan(|_| {}, true),
-    );
+    let coarse = hit_ratio_with_scan(|_| {}, false);
+    let fine = hit_ratio_with_scan(|_| {}, true);
     let adaptive = hit_ratio_with_scan(Shard::set_adaptive_eviction, true);
     assert!(
         fine > coarse + 0.02 && adaptive > fine + 0.05,
@@ -458,7 +456,8 @@ fn each_write_to_a_full_cache_with_ttls_evicts_about_one_key() {
         let mut shard = shard(2, eviction, 2_000_000);
         let mut burst_max = 0;
         for batch in 0..1000 {
-            let (now, before) = (START + batch as u64, shard.counts().evicted);
+            let now = START + batch as u64;
+            let before = shard.counts().evicted;
             shard.age_access_times(now);
             (0..100).for_each(|index| {
                 _ = look_aside(
@@ -560,7 +559,8 @@ fn a_lowered_limit_is_reached_in_bounded_steps() {
 fn eviction_frees_little_more_than_it_must() {
     let mut shard = shard(2, Eviction::AllKeysLru, usize::MAX);
     (0..150_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::Never, START));
-    let (budget, record_bytes) = (shard.used_bytes() - 1, shard.used_bytes() / 150_000);
+    let budget = shard.used_bytes() - 1;
+    let record_bytes = shard.used_bytes() / 150_000;
     shard.set_memory_budget(Some(budget));
     assert!(shard.make_room(START));
     assert!(

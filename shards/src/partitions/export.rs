@@ -149,7 +149,8 @@ impl Export {
     /// # Errors
     /// See [`Flushed`].
     pub fn read(&mut self, shard: &mut Shard, bytes_max: usize) -> Result<Vec<u8>, Flushed> {
-        let (mut chunk, mut has_scanned) = (Vec::new(), false);
+        let mut chunk = Vec::new();
+        let mut has_scanned = false;
         while chunk.len() < bytes_max && !self.is_caught_up() {
             if self.offset == self.current.len() {
                 if self.is_scanning && std::mem::replace(&mut has_scanned, true) {
@@ -161,8 +162,8 @@ impl Export {
                 {
                     break;
                 }
-                (self.current, self.offset) =
-                    (self.next_frames(shard, bytes_max - chunk.len())?, 0);
+                self.current = self.next_frames(shard, bytes_max - chunk.len())?;
+                self.offset = 0;
                 self.hasher.write(&self.current);
             }
             let length = (self.current.len() - self.offset).min(bytes_max - chunk.len());
@@ -173,7 +174,8 @@ impl Export {
     }
 
     fn next_frames(&mut self, shard: &mut Shard, bytes: usize) -> Result<Vec<u8>, Flushed> {
-        let (mut items, mut frame) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut frame = Vec::new();
         if self.is_scanning {
             let step = shard.snapshot_step(RECORDS_PER_STEP, bytes, &mut items);
             self.is_scanning = step == Step::More;

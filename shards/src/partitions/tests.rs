@@ -27,8 +27,9 @@ fn shard(seed: u64) -> Shard {
 /// Runs a command in database 0, and logs it to `tail`.
 fn run(shard: &mut Shard, tail: &mut Tail, line: &str) {
     let spans = spans_of(line);
-    let (args, mut reply, mut encoded_args) =
-        (Args::new(line.as_bytes(), &spans), Vec::new(), Vec::new());
+    let args = Args::new(line.as_bytes(), &spans);
+    let mut reply = Vec::new();
+    let mut encoded_args = Vec::new();
     let Handler::Shard(handler) = command_of(args).handler else {
         panic!("{line}")
     };
@@ -103,11 +104,9 @@ fn replay(shard: &mut Shard, change: Change<'_>) -> Result<(), LogError> {
 /// after the snapshot.
 fn export(source: &mut Shard, size: usize, last: &str) -> Vec<Vec<u8>> {
     (0..size).for_each(|n| write_every_type(source, &mut Tail::new(partition()), n));
-    let (mut export, mut tail, mut chunks) = (
-        Export::begin(source, partition(), NOW),
-        Tail::new(partition()),
-        Vec::new(),
-    );
+    let mut export = Export::begin(source, partition(), NOW);
+    let mut tail = Tail::new(partition());
+    let mut chunks = Vec::new();
     while !export.is_in_tail() {
         write_every_type(source, &mut tail, size + chunks.len());
         export.append(&mut tail);
@@ -134,7 +133,8 @@ fn digests(shard: &Shard, now: u64) -> [u64; 3] {
 #[test]
 fn a_copy_is_hidden_until_adopted_and_then_equals_the_source() {
     for last in ["PERSIST {kv}0", "SWAPDB 0 1", "FLUSHALL SYNC"] {
-        let (mut source, mut target) = (shard(1), shard(2));
+        let mut source = shard(1);
+        let mut target = shard(2);
         run(
             &mut source,
             &mut Tail::new(partition()),
@@ -185,11 +185,9 @@ fn a_copy_is_hidden_until_adopted_and_then_equals_the_source() {
 
 #[test]
 fn a_damaged_stream_is_never_adopted_and_leaks_nothing() {
-    let (stream, mut rng, mut target) = (
-        export(&mut shard(1), 3, "DEL {kv}0").concat(),
-        Rng::new(1),
-        shard(2),
-    );
+    let stream = export(&mut shard(1), 3, "DEL {kv}0").concat();
+    let mut rng = Rng::new(1);
+    let mut target = shard(2);
     for _ in 0..1000 {
         let mut damaged = stream.clone();
         damaged[rng.below(stream.len())] ^= 1 << rng.below(8);
@@ -212,13 +210,11 @@ fn a_damaged_stream_is_never_adopted_and_leaks_nothing() {
 
 #[test]
 fn the_ownership_layout_is_fixed() {
-    let (ownership, bytes) = (
-        Ownership {
-            epoch: 5,
-            state: State::Frozen(0x102),
-        },
-        *b"\x01\x02\x01\x05\0\0\0\0\0\0\0",
-    );
+    let ownership = Ownership {
+        epoch: 5,
+        state: State::Frozen(0x102),
+    };
+    let bytes = *b"\x01\x02\x01\x05\0\0\0\0\0\0\0";
     assert_eq!(
         (ownership.to_bytes(), Ownership::from_bytes(bytes)),
         (bytes.to_vec(), Some(ownership))

@@ -78,7 +78,8 @@ mod tests {
             &[100_000, 5, 70_000, 3, 3],
             &[1; 200_000],
         ] {
-            let (mut chunks, mut expected) = (Chunks::default(), Vec::new());
+            let mut chunks = Chunks::default();
+            let mut expected = Vec::new();
             for round in 0..3u8 {
                 let mut others = Chunks::default();
                 for length in lengths {

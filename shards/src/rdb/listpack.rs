@@ -243,7 +243,8 @@ mod tests {
                 .chain(texts.iter().map(|(byte, length)| vec![*byte; *length]))
                 .collect();
             elements.iter().for_each(|element| listpack.put(element));
-            let (bytes, mut read) = (listpack.finish(), Vec::new());
+            let bytes = listpack.finish();
+            let mut read = Vec::new();
             prop_assert_eq!(
                 EMPTY_BYTES
                     + elements

@@ -24,7 +24,8 @@ pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
     // worker's stack.
     let mut table = vec![0u32; 1 << TABLE_BITS];
     let mut compressed = Vec::new();
-    let (mut at, mut literals_from) = (0, 0);
+    let mut at = 0;
+    let mut literals_from = 0;
     while let Some(next) = value.get(at..at + LENGTH_MIN) {
         let slot = &mut table[hash([next[0], next[1], next[2]])];
         let seen = (*slot as usize).checked_sub(1);
@@ -103,7 +104,8 @@ fn write_literals(literals: &[u8], compressed: &mut Vec<u8>) {
 }
 
 fn write_reference(distance: usize, length: usize, compressed: &mut Vec<u8>) {
-    let (high, low) = (((distance - 1) >> 8) as u8, (distance - 1) as u8);
+    let high = ((distance - 1) >> 8) as u8;
+    let low = (distance - 1) as u8;
     let length = length - 2;
     if length < 7 {
         compressed.extend_from_slice(&[(length as u8) << 5 | high, low]);

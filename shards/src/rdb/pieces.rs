@@ -104,7 +104,8 @@ impl Leaf {
         let Some((db, record, extent)) = assembly.add(item)? else {
             return Ok(());
         };
-        let (value_type, value) = (Type::of(record), Type::of(record).split(record.value()).1);
+        let value_type = Type::of(record);
+        let value = Type::of(record).split(record.value()).1;
         // A replica gets field expiry times as commands, because servers before Redis 7.4 would
         // reject the whole file.
         let omits_field_ttls = record.tag().is_timed() && !self.includes_field_ttls;
@@ -347,7 +348,8 @@ mod tests {
             chance_seed: 1,
             db_count: 1,
         });
-        let (packed, mut file) = (long_stream().pack(ConsumerTimes::Included), Vec::new());
+        let packed = long_stream().pack(ConsumerTimes::Included);
+        let mut file = Vec::new();
         for key in [&b"stream"[..], b"{stream}"] {
             let key = shard.key(key);
             shard.put_packed(Db(0), &key, Kind::Stream, &packed, Expiry::Never, 1_000);

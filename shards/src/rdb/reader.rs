@@ -266,7 +266,8 @@ impl<R: BufRead> Reader<R> {
                 }
                 OPCODE_KEY_METADATA if self.version >= 13 => skip_key_metadata(&mut self.source)?,
                 OPCODE_RESIZE_DB => {
-                    let (keys, expires) = (self.source.length()?, self.source.length()?);
+                    let keys = self.source.length()?;
+                    let expires = self.source.length()?;
                     return Ok(Item::Sizes {
                         db: self.db,
                         keys,

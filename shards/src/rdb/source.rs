@@ -127,7 +127,8 @@ impl<R: BufRead> Source<R> {
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
-        let (mut bytes, mut filled) = ([0; N], 0);
+        let mut bytes = [0; N];
+        let mut filled = 0;
         self.read_chunks(N as u64, |chunk| {
             bytes[filled..filled + chunk.len()].copy_from_slice(chunk);
             filled += chunk.len();
@@ -176,7 +177,8 @@ impl<R: BufRead> Source<R> {
                 push_integer(i64::from(i32::from_le_bytes(self.array()?)))
             }
             Head::Encoded(ENCODED_LZF) => {
-                let (compressed_bytes, value_bytes) = (self.length()?, self.length()?);
+                let compressed_bytes = self.length()?;
+                let value_bytes = self.length()?;
                 // Compression never expands data, so a compressed length over the limit means that
                 // the string is corrupt or too long.
                 if value_bytes > LONGEST || compressed_bytes > LONGEST {

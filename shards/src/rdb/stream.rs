@@ -182,11 +182,9 @@ pub(crate) fn rebuild_with_commands(
             ControlFlow::Continue(())
         },
     );
-    let (last, added, removed) = (
-        stream.last().text(),
-        Digits::of_u64(stream.added()),
-        stream.last_removed().text(),
-    );
+    let last = stream.last().text();
+    let added = Digits::of_u64(stream.added());
+    let removed = stream.last_removed().text();
     emit(&[
         b"XSETID",
         key,
@@ -367,10 +365,8 @@ impl Nodes {
                 .all(|((name, _), other)| name == other);
         let from = open.entries.len();
         let flags = if same_fields { FLAG_SAME_FIELDS } else { 0 };
-        let (ms, seq) = (
-            entry.id.ms.wrapping_sub(open.base.ms),
-            entry.id.seq.wrapping_sub(open.base.seq),
-        );
+        let ms = entry.id.ms.wrapping_sub(open.base.ms);
+        let seq = entry.id.seq.wrapping_sub(open.base.seq);
         open.entries
             .extend([flags, ms as i64, seq as i64].map(Item::Number));
         if !same_fields {
@@ -416,7 +412,8 @@ pub(super) fn read<R: BufRead>(
 ) -> Result<Read, ReadError> {
     let since_7_0 = number >= 19;
     let mut stream = Stream::default();
-    let (mut bytes, mut is_too_long) = (0usize, false);
+    let mut bytes = 0usize;
+    let mut is_too_long = false;
     for _ in 0..source.length()? {
         if !source.string(text)? {
             return source.damaged(INVALID_ENCODING);
@@ -436,7 +433,8 @@ pub(super) fn read<R: BufRead>(
     }
     source.length()?;
     let last = read_id(source)?;
-    let (mut last_removed, mut added) = (EntryId::MIN, stream.entries().len() as u64);
+    let mut last_removed = EntryId::MIN;
+    let mut added = stream.entries().len() as u64;
     if since_7_0 {
         read_id(source)?;
         last_removed = read_id(source)?;
@@ -563,7 +561,8 @@ fn read_group<R: BufRead>(
 
 /// Adds the entries of a node to `stream`. `None` if the node is malformed.
 fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
-    let (mut bytes, mut ends) = (Vec::with_capacity(node.len()), Vec::new());
+    let mut bytes = Vec::with_capacity(node.len());
+    let mut ends = Vec::new();
     listpack::visit(node, &mut |element| {
         bytes.extend_from_slice(element);
         ends.push(bytes.len());
@@ -577,7 +576,9 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
         Some(&bytes[start..end])
     };
     let number = |element: Option<&[u8]>| number::parse_i64(element?);
-    let (live, removed, names_count) = (number(next())?, number(next())?, number(next())?);
+    let live = number(next())?;
+    let removed = number(next())?;
+    let names_count = number(next())?;
     let names = (0..names_count)
         .map(|_| next())
         .collect::<Option<Vec<&[u8]>>>()?;
@@ -586,7 +587,9 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
     }
     let mut found = 0;
     for _ in 0..live.checked_add(removed)? {
-        let (flags, ms, seq) = (number(next())?, number(next())?, number(next())?);
+        let flags = number(next())?;
+        let ms = number(next())?;
+        let seq = number(next())?;
         let id = EntryId {
             ms: base.ms.wrapping_add(ms as u64),
             seq: base.seq.wrapping_add(seq as u64),

@@ -24,8 +24,11 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
     if word(0) != bytes.len() {
         return None;
     }
-    let (tail, count) = (word(4), u16::from_le_bytes([head[8], head[9]]));
-    let (mut seen, mut prev_len, mut last) = (0usize, 0usize, HEADER_BYTES);
+    let tail = word(4);
+    let count = u16::from_le_bytes([head[8], head[9]]);
+    let mut seen = 0usize;
+    let mut prev_len = 0usize;
+    let mut last = HEADER_BYTES;
     while *rest.first()? != END {
         let from = rest.len();
         last = bytes.len() - from;

@@ -165,10 +165,8 @@ impl Shard {
         let mut digests = take(&mut self.digests);
         let is_too_large =
             digests.iter().map(|scan| scan.changed_bytes).sum::<usize>() > CHANGED_BYTES_MAX;
-        let (scan, mut budget) = (
-            digests.first_mut()?,
-            if is_too_large { usize::MAX } else { records },
-        );
+        let scan = digests.first_mut()?;
+        let mut budget = if is_too_large { usize::MAX } else { records };
         while let Some(&table) = scan.pending.keys().next().filter(|_| budget > 0) {
             budget = scan.scan(self, table, budget);
         }

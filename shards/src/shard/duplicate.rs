@@ -38,12 +38,10 @@ impl Shard {
         let record: Record<'_> = self
             .live_raw_record(db, key, now)
             .filter(|record| record.tag().is_large())?;
-        let (id, tag, access, value) = (
-            LargeId::of(record),
-            record.tag(),
-            record.access(),
-            record.value().to_vec(),
-        );
+        let id = LargeId::of(record);
+        let tag = record.tag();
+        let access = record.access();
+        let value = record.value().to_vec();
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
         let large = self
             .larges

@@ -73,10 +73,8 @@ impl Shard {
     /// # Panics
     /// If the exporting shard was corrupt.
     pub fn put_excerpt(&mut self, db: Db, key: &Key<'_>, excerpt: &Excerpt, now: u64) {
-        let (expiry, mut placeholder) = (
-            excerpt.expires_at.map_or(Expiry::Never, Expiry::At),
-            Packer::default(),
-        );
+        let expiry = excerpt.expires_at.map_or(Expiry::Never, Expiry::At);
+        let mut placeholder = Packer::default();
         if let Some(headroom) = &mut self.headroom {
             headroom.note_original(db, key.bytes, excerpt.memory_bytes);
         }
@@ -149,9 +147,12 @@ impl Shard {
         let record = source
             .live_record(from.0, &from.1, now)
             .expect("the source exists");
-        let (tag, access, mut copied) = (record.tag(), record.access(), 0);
+        let tag = record.tag();
+        let access = record.access();
+        let mut copied = 0;
         if is_move && tag.is_large() && source.larges.can_change_shard(LargeId::of(record)) {
-            let (id, mut value) = (LargeId::of(record), record.value().to_vec());
+            let id = LargeId::of(record);
+            let mut value = record.value().to_vec();
             if let Some(members) = source.larges.members(id) {
                 members.transfer_accounting(&mut source.heap, &mut self.heap);
             }

@@ -22,7 +22,10 @@ impl Shard {
         for (keyspace, db) in alive.chain(self.pending_free.iter().map(|keyspace| (keyspace, None)))
         {
             let is_flushed = db.is_none();
-            let (mut timed, mut hashes_timed, mut len, mut record_bytes) = (0, 0, 0, 0);
+            let mut timed = 0;
+            let mut hashes_timed = 0;
+            let mut len = 0;
+            let mut record_bytes = 0;
             keyspace.visit(&mut |partition, entry| {
                 let record = self.raw_record(entry.handle);
                 let key = self.key(record.key());

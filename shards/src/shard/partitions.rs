@@ -132,7 +132,9 @@ impl Shard {
             .zip(0..)
             .filter_map(|(keyspace, db)| Some((keyspace.table(partition)?, Db(db))))
         {
-            let (mut samples, mut bytes, mut cursor) = (0, 0, Some(0));
+            let mut samples = 0;
+            let mut bytes = 0;
+            let mut cursor = Some(0);
             while let Some(hash) = cursor.filter(|_| samples < USAGE_SAMPLES.min(table.len())) {
                 cursor = table.visit_range(hash, &mut |entry| {
                     samples += 1;

@@ -163,8 +163,9 @@ impl Shard {
             return self.expirer.arm(&mut self.heap, handle, now);
         };
         let record = self.raw_record(handle);
-        let (old_deadline, old_first_expiry, armed) =
-            (record.deadline(), record.first_expiry(), record.is_armed());
+        let old_deadline = record.deadline();
+        let old_first_expiry = record.first_expiry();
+        let armed = record.is_armed();
         let had_field_deadlines = record.has_field_deadlines();
         self.free_outside_record(Some(db), handle);
         let keyspace = &mut self.dbs[usize::from(db.0)];

@@ -52,10 +52,8 @@ impl Shard {
             .chunk_by(|one, next| one.0 == next.0)
             .flat_map(|fields| fields.chunks(ARGS_MAX))
         {
-            let (at, count) = (
-                Digits::of_u64(fields[0].0),
-                Digits::of_u64(fields.len() as u64),
-            );
+            let at = Digits::of_u64(fields[0].0);
+            let count = Digits::of_u64(fields.len() as u64);
             let mut args: Vec<&[u8]> = vec![
                 b"HPEXPIREAT",
                 key.bytes,

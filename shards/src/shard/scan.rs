@@ -193,11 +193,15 @@ impl Shard {
         let keyspace = &self.dbs[usize::from(db.0)];
         let (mut partition, mut hash) = from.parts();
         while partition < end {
-            match keyspace.partition_from(partition) {
-                Some(next) if next.0 < end => {
-                    (partition, hash) = (next.0, if next.0 == partition { hash } else { 0 })
-                }
-                _ => break,
+            let Some(next) = keyspace
+                .partition_from(partition)
+                .filter(|next| next.0 < end)
+            else {
+                break;
+            };
+            if next.0 != partition {
+                partition = next.0;
+                hash = 0;
             }
             let table = keyspace
                 .table(PartitionId(partition))
@@ -207,7 +211,10 @@ impl Shard {
             });
             match next {
                 Some(next) => hash = next,
-                None => (partition, hash) = (partition + 1, 0),
+                None => {
+                    partition += 1;
+                    hash = 0;
+                }
             }
             if !visit(None) {
                 return if partition < end {

@@ -104,13 +104,15 @@ impl LongRecord {
 impl QueuedCollection {
     /// Appends some of its elements as a record. Returns their digest.
     fn emit(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
-        let (len, packed) = (packer.len(), packer.finish());
+        let len = packer.len();
+        let packed = packer.finish();
         let bytes = self.record_of(&if self.tag.is_timed() {
             field_ttl::value_of(&packed)
         } else {
             packed
         });
-        let (total, offset) = (self.total as u64, self.offset as u64);
+        let total = self.total as u64;
+        let offset = self.offset as u64;
         SnapshotItem::Part {
             db: self.db,
             total,
@@ -219,11 +221,9 @@ impl SnapshotScan {
         let Some(total) = shard.larges.begin_snapshot(id) else {
             return false;
         };
-        let (tag, access, deadline) = (
-            record.tag().with_large(false),
-            shard.access.latest_clock().coarse(record.access()),
-            record.deadline(),
-        );
+        let tag = record.tag().with_large(false);
+        let access = shard.access.latest_clock().coarse(record.access());
+        let deadline = record.deadline();
         self.collections.push_back(QueuedCollection {
             db,
             id,
@@ -376,7 +376,10 @@ impl SnapshotScan {
             });
             match next {
                 Some(next) => self.hash = next,
-                None => (self.db, self.hash) = (self.db + 1, 0),
+                None => {
+                    self.db += 1;
+                    self.hash = 0;
+                }
             }
         }
         for (db, Entry { hash, handle }) in &entries {
@@ -605,7 +608,8 @@ impl Shard {
         else {
             return;
         };
-        let (hash, key) = (key.hash, key.bytes);
+        let hash = key.hash;
+        let key = key.bytes;
         if (db.0, hash) < (scan.db, scan.hash) {
             if let Some(index) = scan
                 .long

@@ -153,7 +153,9 @@ proptest! {
 
     #[test]
     fn matches_map_model(steps in prop::collection::vec(step(), 1..600)) {
-        let (mut shard, mut model, mut now) = (shard(2), Model::default(), START);
+        let mut shard = shard(2);
+        let mut model = Model::default();
+        let mut now = START;
         for (index, step) in steps.into_iter().enumerate() {
             let db = Db((index % 7 == 0).into());
             match step {
@@ -162,7 +164,8 @@ proptest! {
                     value: len,
                     ttl,
                 } => {
-                    let (bytes, value) = (key_bytes(key), value(len, index as u64));
+                    let bytes = key_bytes(key);
+                    let value = value(len, index as u64);
                     let key = shard.key(&bytes);
                     let old = model
                         .get(db, &bytes, now)
@@ -186,7 +189,8 @@ proptest! {
                     if let (Some(resized), Some(expected)) =
                         (resized.last_mut(), expected.last_mut())
                     {
-                        (*resized, *expected) = (index as u8, index as u8);
+                        *resized = index as u8;
+                        *expected = index as u8;
                     }
                     model.0.insert((db.0, bytes), (expected, deadline));
                 }
@@ -237,7 +241,8 @@ proptest! {
                     }
                 }
                 Step::Move { from, to } => {
-                    let (from, to) = (key_bytes(from), key_bytes(to));
+                    let from = key_bytes(from);
+                    let to = key_bytes(to);
                     let record = shard.export(db, &shard.key(&from), now);
                     prop_assert_eq!(record.is_some(), model.get(db, &from, now).is_some());
                     if let Some(record) = record {
@@ -443,14 +448,12 @@ fn a_slot_can_be_counted_and_listed() {
 
 #[test]
 fn digests_depend_on_content_only() {
-    let (mut one, mut two) = (
-        shard(1),
-        Shard::new(ShardConfig {
-            key_seed: KeySeed::new(99),
-            chance_seed: 1,
-            db_count: 1,
-        }),
-    );
+    let mut one = shard(1);
+    let mut two = Shard::new(ShardConfig {
+        key_seed: KeySeed::new(99),
+        chance_seed: 1,
+        db_count: 1,
+    });
     for index in 0..1000u64 {
         let bytes = format!("key:{index}");
         let expiry = if index % 3 == 0 {

@@ -98,12 +98,10 @@ impl Shard {
         else {
             return false;
         };
-        let (tag, value, access, deadline) = (
-            record.tag(),
-            record.value().to_vec(),
-            record.access(),
-            record.deadline(),
-        );
+        let tag = record.tag();
+        let value = record.value().to_vec();
+        let access = record.access();
+        let deadline = record.deadline();
         self.before_change(source.0, source.1);
         self.put_tagged(
             target.0,
@@ -128,7 +126,8 @@ impl Shard {
         let Some(value) = self.value_of(record, 0).flattened() else {
             return self.residency.resolve_once(record);
         };
-        let (key, deadline) = (record.key(), record.deadline());
+        let key = record.key();
+        let deadline = record.deadline();
         let shape = Shape::new(key.len(), value.len(), deadline);
         let mut bytes = vec![0; shape.bytes()];
         record::write(

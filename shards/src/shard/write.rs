@@ -52,13 +52,15 @@ impl Shard {
         }
         let record = self.raw_record(old);
         assert!(!record.is_stub(), "a cold value cannot change in place");
-        let (shape, deadline) = (record.shape(), record.deadline());
+        let shape = record.shape();
+        let deadline = record.deadline();
         let bytes = Shape {
             value_bytes,
             ..shape
         }
         .bytes();
-        let (capacity, is_large) = (self.heap.capacity(old), self.heap.is_large(old));
+        let capacity = self.heap.capacity(old);
+        let is_large = self.heap.is_large(old);
         let is_wasteful = capacity > 2 * bytes.max(RECORD_BYTES_MAX / 16);
         let mut handle = old;
         if !shape.keeps_layout(value_bytes)
@@ -134,8 +136,9 @@ impl Shard {
         };
         let deadline = deadline.map(Deadline::clamped);
         let record = self.raw_record(old);
-        let (old_deadline, old_first_expiry, armed) =
-            (record.deadline(), record.first_expiry(), record.is_armed());
+        let old_deadline = record.deadline();
+        let old_first_expiry = record.first_expiry();
+        let armed = record.is_armed();
         let new_first_expiry = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
         if old_deadline == deadline {
             return true;
@@ -280,7 +283,8 @@ impl Shard {
     ) {
         self.unindex(db, handle);
         let record = self.raw_record(handle);
-        let (deadline, had_field_deadlines) = (record.deadline(), record.has_field_deadlines());
+        let deadline = record.deadline();
+        let had_field_deadlines = record.has_field_deadlines();
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.note_deadline(deadline, None);
         keyspace.note_field_deadlines(had_field_deadlines, false);

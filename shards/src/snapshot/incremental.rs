@@ -94,13 +94,11 @@ pub(crate) fn put_location(
 }
 
 fn take_fields<'a>(tag: u8, bytes: &mut &'a [u8]) -> Option<Item<'a>> {
-    let mut number = || u32::try_from(varint::take(bytes)?).ok();
+    let mut take_u32 = || u32::try_from(varint::take(bytes)?).ok();
     if tag == SEGMENT {
-        let (number, entry_bytes, file) = (
-            number()?,
-            number()?,
-            LinkedSegment::from_bytes(fixed(bytes)?),
-        );
+        let number = take_u32()?;
+        let entry_bytes = take_u32()?;
+        let file = LinkedSegment::from_bytes(fixed(bytes)?);
         return Some(Item::Segment(SegmentItem {
             number,
             entry_bytes,
@@ -109,9 +107,9 @@ fn take_fields<'a>(tag: u8, bytes: &mut &'a [u8]) -> Option<Item<'a>> {
         }));
     }
     let location = Location {
-        segment: number()?,
-        offset: number()?,
-        len: number()?,
+        segment: take_u32()?,
+        offset: take_u32()?,
+        len: take_u32()?,
     };
     take(bytes)
         .filter(|item| {

@@ -451,7 +451,9 @@ impl Assembly {
                 bytes,
             } => {
                 if offset == 0 {
-                    (self.db, self.total, self.bytes) = (db, total, Vec::new());
+                    self.db = db;
+                    self.total = total;
+                    self.bytes = Vec::new();
                 }
                 let len = self.bytes.len() as u64;
                 if offset != len
@@ -833,7 +835,8 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
-            let (mut left, mut tally) = (&bytes[..], Tally::default());
+            let mut left = &bytes[..];
+            let mut tally = Tally::default();
             while let Ok(Some(item)) = SnapshotItem::take(&mut left) {
                 let _ = (item.key(), tally.add(&item).is_ok());
             }

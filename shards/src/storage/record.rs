@@ -176,7 +176,9 @@ pub(crate) const FIELD_ENDS_BYTES: usize = 2 * DEADLINE_BYTES;
 impl FieldEnds {
     /// Computes the bounds from all fields' expiry times, in any order.
     pub(crate) fn of(deadlines: impl Iterator<Item = Option<Deadline>>) -> FieldEnds {
-        let (mut first, mut last, mut has_persistent) = (None, None, false);
+        let mut first = None;
+        let mut last = None;
+        let mut has_persistent = false;
         for deadline in deadlines {
             has_persistent |= deadline.is_none();
             last = last.max(deadline);
@@ -462,7 +464,8 @@ impl<'a> Record<'a> {
 
     #[inline]
     pub(crate) fn key(self) -> &'a [u8] {
-        let (start, (key_bytes, _)) = (header_bytes(self.head().kind_flags), self.lengths());
+        let start = header_bytes(self.head().kind_flags);
+        let (key_bytes, _) = self.lengths();
         // SAFETY: a record is at least as long as its flags and lengths imply; see `trusted` and
         // `check`.
         unsafe { self.0.get_unchecked(start..start + key_bytes) }
@@ -581,7 +584,8 @@ impl<'a> Record<'a> {
 
     #[inline]
     pub(crate) fn access(self) -> u32 {
-        let (flags, [a, b, c]) = (self.head().kind_flags, self.head().access);
+        let flags = self.head().kind_flags;
+        let [a, b, c] = self.head().access;
         u32::from_le_bytes([flags, a, b, c]) >> 8
     }
 
@@ -699,7 +703,8 @@ pub(crate) fn write_header(
     if shape.is_long() {
         flags |= FLAG_LONG;
         target[..HEAD_BYTES].copy_from_slice(&[flags, access_0, access_1, access_2, 0, 0]);
-        let (key_bytes, value_bytes) = (length_u32(key_bytes), length_u32(value_bytes));
+        let key_bytes = length_u32(key_bytes);
+        let value_bytes = length_u32(value_bytes);
         target[HEAD_BYTES..HEAD_BYTES + 4].copy_from_slice(&key_bytes.to_le_bytes());
         target[HEAD_BYTES + 4..HEAD_BYTES + LONG_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
     } else {

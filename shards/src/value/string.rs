@@ -45,7 +45,8 @@ impl ValueType for StringType {
     }
 
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
-        let (key, text) = (value.record.key(), value.record.value());
+        let key = value.record.key();
+        let text = value.record.value();
         match value.expires_at() {
             None => emit(&[b"SET", key, text]),
             Some(at) => emit(&[b"SET", key, text, b"PXAT", at.as_bytes()]),

@@ -94,7 +94,8 @@ impl Blocks {
                 place: self.at,
                 why: error.why,
             })?;
-            (self.number, self.at) = (self.number + 1, self.at + step as u64);
+            self.number += 1;
+            self.at += step as u64;
             used += step;
         }
         Ok(used)

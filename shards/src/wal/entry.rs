@@ -407,7 +407,8 @@ impl<'a> Iterator for Entries<'a> {
         let Some(entry) =
             take_bytes(&mut self.left).and_then(|bytes| read(bytes, self.clock_base_ms))
         else {
-            (self.count, self.left) = (0, &[]);
+            self.count = 0;
+            self.left = &[];
             return Some(Err(LogError::new(
                 place,
                 "invalid entry in a frame with a valid checksum; it may be from a newer version",
@@ -519,7 +520,8 @@ mod tests {
 
     impl Owned {
         fn with<T>(&self, check: impl FnOnce(&Entry<'_>) -> T) -> T {
-            let (mut cores, mut words) = (Vec::new(), Vec::new());
+            let mut cores = Vec::new();
+            let mut words = Vec::new();
             let part = self
                 .part
                 .as_ref()
@@ -563,7 +565,8 @@ mod tests {
     }
 
     fn with_args<T>(args: &[Vec<u8>], check: impl FnOnce(Args<'_>) -> T) -> T {
-        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut spans = Vec::new();
         for arg in args {
             spans.push(Span {
                 start: bytes.len() as u32,
@@ -754,7 +757,9 @@ mod tests {
             db in 0..300u16,
             clock_offset in 0u64..100_000
         ) {
-            let (mut fast, mut slow, mut words) = (Vec::new(), Vec::new(), Vec::new());
+            let mut fast = Vec::new();
+            let mut slow = Vec::new();
+            let mut words = Vec::new();
             with_args(&args, |args| {
                 encode_command(
                     partition,

@@ -28,11 +28,9 @@ impl LinkedSegment {
     pub fn of_name(name: &str) -> Option<LinkedSegment> {
         let (id, rest) = name.strip_suffix(".spill")?.split_once('-')?;
         let (bytes, crc32c) = rest.split_once('-')?;
-        let (id, bytes, crc32c) = (
-            u64::from_str_radix(id, 16).ok()?,
-            bytes.parse().ok()?,
-            u32::from_str_radix(crc32c, 16).ok()?,
-        );
+        let id = u64::from_str_radix(id, 16).ok()?;
+        let bytes = bytes.parse().ok()?;
+        let crc32c = u32::from_str_radix(crc32c, 16).ok()?;
         Some(LinkedSegment { id, bytes, crc32c }).filter(|segment| segment.name() == name)
     }
 
@@ -40,10 +38,8 @@ impl LinkedSegment {
     /// belong to `whole`.
     pub fn extend(&mut self, bytes: &[u8], whole: LinkedSegment) {
         let bytes = &bytes[..bytes.len().min((whole.bytes - self.bytes) as usize)];
-        (self.bytes, self.crc32c) = (
-            self.bytes + bytes.len() as u32,
-            crc32c::crc32c_append(self.crc32c, bytes),
-        );
+        self.bytes += bytes.len() as u32;
+        self.crc32c = crc32c::crc32c_append(self.crc32c, bytes);
     }
 
     /// The segment without contents. [Extending](LinkedSegment::extend) it by an intact file gives
@@ -188,10 +184,8 @@ mod tests {
             live_bytes: 9,
             segments: [SEGMENT].into(),
         };
-        let (file, expected) = (
-            manifest.to_bytes_with(Some(&links)),
-            (manifest, Some(links)),
-        );
+        let file = manifest.to_bytes_with(Some(&links));
+        let expected = (manifest, Some(links));
         assert_eq!(Manifest::read_with_links(&file).as_ref(), Ok(&expected));
         for at in 0..file.len() {
             let mut flipped = file.clone();

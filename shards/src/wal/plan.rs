@@ -423,7 +423,8 @@ mod tests {
             commands in commands(),
             lost in prop::array::uniform4(0u64..12)
         ) {
-            let (mut lengths, mut parts) = ([0u64; 4], Vec::new());
+            let mut lengths = [0u64; 4];
+            let mut parts = Vec::new();
             for (number, (is_held, cores)) in commands.iter().enumerate() {
                 for core in cores {
                     lengths[usize::from(*core)] += 1;

@@ -192,12 +192,10 @@ impl Scan {
         }
         self.ended = Some((self.seq, self.at));
         self.room_bytes = header.room_bytes;
-        (self.seed, self.align_bytes, self.seq, self.at) = (
-            seed,
-            header.align_bytes as usize,
-            header.seq,
-            SEGMENT_HEADER_BYTES as u64,
-        );
+        self.seed = seed;
+        self.align_bytes = header.align_bytes as usize;
+        self.seq = header.seq;
+        self.at = SEGMENT_HEADER_BYTES as u64;
         Ok(())
     }
 

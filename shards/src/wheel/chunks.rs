@@ -140,7 +140,8 @@ impl Chunks {
     }
 
     pub(super) fn update_at(&mut self, cursor: u64, update: impl FnOnce(&mut u32)) -> Option<u64> {
-        let (index, at) = ((cursor / IDS as u64) as u32, cursor as usize % IDS);
+        let index = (cursor / IDS as u64) as u32;
+        let at = cursor as usize % IDS;
         if self.0.has(index) && at < self.0.get(index).len as usize {
             update(&mut self.0.get_mut(index).ids[at]);
             return Some(cursor + 1);

@@ -330,7 +330,8 @@ impl Wheel {
     /// A level's first occupied slot, counted from time zero. All its entries lie within one
     /// rotation from `opened`.
     fn first_occupied(&self, level: usize) -> Option<u64> {
-        let (count, start) = (SLOTS[level], self.opened[level]);
+        let count = SLOTS[level];
+        let start = self.opened[level];
         let first_word = slot_of(level, 0) / 64;
         let words = &self.occupied[first_word..first_word + count / 64];
         let from = start as usize % count;
@@ -530,7 +531,8 @@ mod tests {
         let mut wheel = Wheel::new();
         (0..10_000).for_each(|id| wheel.insert(id, 10 + u64::from(id) * 100));
         wheel.start_sweep();
-        let (mut batch, mut seen) = (Batch::EMPTY, 0);
+        let mut batch = Batch::EMPTY;
+        let mut seen = 0;
         while wheel.take_sweep(&mut batch, BATCH) {
             seen += batch.ids().len();
             // Retained IDs are reinserted behind the sweep, so they are not seen twice.

@@ -108,7 +108,8 @@ fn send_with_state(
 /// The bytes after the reply at the start of `bytes`, or `None` if that reply is incomplete.
 fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let (line, rest) = (&bytes[..end], &bytes[end + 2..]);
+    let line = &bytes[..end];
+    let rest = &bytes[end + 2..];
     let number = || std::str::from_utf8(&line[1..]).ok()?.parse::<i64>().ok();
     match line[0] {
         b'+' | b'-' | b',' => Some(rest),
@@ -141,7 +142,8 @@ proptest! {
         requests in prop::collection::vec(request(), 1..40),
         resp3 in any::<bool>()
     ) {
-        let (mut session, mut twin) = (Session::new(), Session::new());
+        let mut session = Session::new();
+        let mut twin = Session::new();
         if resp3 {
             session.directive("resp3");
             twin.directive("resp3");

@@ -125,11 +125,9 @@ proptest! {
             .into_iter()
             .find(|index| bit(&value, *index) == wanted)
             .map_or(-1, |index| index as i64);
-        let (wanted, start, end) = (
-            u8::from(wanted).to_string(),
-            start.to_string(),
-            end.to_string(),
-        );
+        let wanted = u8::from(wanted).to_string();
+        let start = start.to_string();
+        let end = end.to_string();
         let reply = session.send(&[
             "BITPOS",
             "k",
@@ -215,7 +213,8 @@ proptest! {
         let mut session = session_with(&value);
         value.resize(value.len().max(offset / 8 + 1), 0);
         let was_on = bit(&value, offset);
-        let (offset_text, on_text) = (offset.to_string(), u8::from(on).to_string());
+        let offset_text = offset.to_string();
+        let on_text = u8::from(on).to_string();
         prop_assert_eq!(
             integer(&session.send(&["SETBIT", "k", &offset_text, &on_text])),
             i64::from(was_on)
@@ -241,8 +240,9 @@ proptest! {
         number in any::<i64>()
     ) {
         let mut session = session_with(&value);
-        let (kind, offset_text, number_text) =
-            (format!("u{bits}"), offset.to_string(), number.to_string());
+        let kind = format!("u{bits}");
+        let offset_text = offset.to_string();
+        let number_text = number.to_string();
         let at = |value: &[u8]| {
             (offset..offset + bits).fold(0u64, |sum, index| {
                 sum << 1 | u64::from(index / 8 < value.len() && bit(value, index))
@@ -269,7 +269,8 @@ proptest! {
         let mut model = value.clone();
         model.resize(model.len().max((offset + bits).div_ceil(8)), 0);
         for index in 0..bits {
-            let (byte, mask) = ((offset + index) / 8, 0x80 >> ((offset + index) % 8));
+            let byte = (offset + index) / 8;
+            let mask = 0x80 >> ((offset + index) % 8);
             model[byte] = if truncated >> (bits - 1 - index) & 1 == 1 {
                 model[byte] | mask
             } else {

@@ -43,11 +43,9 @@ fn survivors_of_every_type_are_compacted() {
             .for_each(|number| run(&mut session, remove, number));
         session.tick_until_idle();
         session.with_shard_mut(|shard, now| {
-            let (resident, digest, changes) = (
-                shard.memory().resident,
-                shard.digest(Db(0), now),
-                shard.changes(),
-            );
+            let resident = shard.memory().resident;
+            let digest = shard.digest(Db(0), now);
+            let changes = shard.changes();
             shard.defrag_begin();
             let mut hits = 0;
             while shard.defrag_step(50) {

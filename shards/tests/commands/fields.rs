@@ -83,12 +83,15 @@ fn expire(model: &mut Model, name: &'static str, at: u64, now: u64, condition: &
 }
 
 fn run_steps(steps: &[Step], limits: PackLimits) {
-    let (mut session, mut model, mut now) = (Session::new(), Model::new(), 2_000_000_000_000u64);
+    let mut session = Session::new();
+    let mut model = Model::new();
+    let mut now = 2_000_000_000_000u64;
     session.with_shard_mut(|shard, _| shard.set_pack_limits(limits));
     for step in steps {
         match step.clone() {
             Step::Set(field, value) => {
-                let (name, value) = (FIELDS[field], value.to_string());
+                let name = FIELDS[field];
+                let value = value.to_string();
                 let is_new = model.insert(name, (value.clone(), None)).is_none();
                 assert_eq!(
                     session.send(&["HSET", "h", name, &value]),
@@ -107,7 +110,8 @@ fn run_steps(steps: &[Step], limits: PackLimits) {
                 );
             }
             Step::SetEx(field, value, time) => {
-                let (name, value) = (FIELDS[field], value.to_string());
+                let name = FIELDS[field];
+                let value = value.to_string();
                 if time == 0 {
                     model.remove(name)
                 } else {

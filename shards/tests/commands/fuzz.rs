@@ -142,7 +142,8 @@ fn glob_matching_takes_bounded_time() {
             .iter()
             .position(|byte| *byte == b'\n')
             .unwrap_or(input.len());
-        let (pattern, text) = (&input[..split], &input[(split + 1).min(input.len())..]);
+        let pattern = &input[..split];
+        let text = &input[(split + 1).min(input.len())..];
         let matched = glob::matches(pattern, text);
         let matched_in_any_case = glob::matches_in_any_case(pattern, text);
         if let Some(literal) = glob::literal(pattern) {
@@ -391,7 +392,8 @@ fn commands_always_reply_exactly_once() {
         db_count: 3,
     });
     let mut now = 2_000_000_000_000;
-    let (mut request, mut spans) = (Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut spans = Vec::new();
     fuzz(
         "commands",
         30_000,
@@ -536,7 +538,8 @@ impl Connection {
             unfinished: 0,
         };
         let mut partial: Option<Partial> = None;
-        let (mut begin, mut arrived) = (0, 0);
+        let mut begin = 0;
+        let mut arrived = 0;
         while arrived < stream.len() {
             arrived = arrived.saturating_add(piece_bytes()).min(stream.len());
             while begin < arrived {

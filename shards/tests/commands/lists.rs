@@ -121,10 +121,8 @@ const NIL: &[u8] = b"$-1\r\n";
 /// Clamps the inclusive range from `start` to `stop` to `len` elements, as Redis does.
 fn clamp_range(start: i64, stop: i64, len: usize) -> std::ops::Range<usize> {
     let from_head = |index: i64| if index < 0 { index + len as i64 } else { index };
-    let (start, end) = (
-        from_head(start).max(0) as usize,
-        (from_head(stop) + 1).clamp(0, len as i64) as usize,
-    );
+    let start = from_head(start).max(0) as usize;
+    let end = (from_head(stop) + 1).clamp(0, len as i64) as usize;
     if start < end { start..end } else { 0..0 }
 }
 

@@ -15,8 +15,8 @@ mod rdb; // RDB files
 mod replay; // replaying the WAL reproduces the data
 mod scan; // SCAN guarantees under concurrent changes
 mod script; // the script runner and the test session
-mod snapshots;
-mod streams; // stream trimming, propagation and blocking reads // snapshots of large collections under concurrent writes
+mod snapshots; // snapshots of large collections under concurrent writes
+mod streams; // stream trimming, propagation and blocking reads
 
 #[test]
 fn strings() {

@@ -34,7 +34,8 @@ fn run(session: &mut Session, commands: &str, numbers: impl Iterator<Item = usiz
 fn move_key(source: &mut Session, target: &mut Session) -> usize {
     target.send(&["SET", "key", ""]);
     source.with_shard_mut(|source, now| {
-        let (key, digest) = (source.key(b"key"), source.digest(Db(0), now));
+        let key = source.key(b"key");
+        let digest = source.digest(Db(0), now);
         target.with_shard_mut(|target, _| {
             let placeholder = target.export(Db(0), &key, now).unwrap();
             let copied = target.carry_from(source, [(Db(0), key); 2], &placeholder, true, now);
@@ -56,7 +57,8 @@ fn data_bytes(session: &mut Session) -> usize {
 #[test]
 fn a_moved_collection_outlives_its_first_shard() {
     for (add, remove) in KINDS {
-        let (mut source, mut target) = (Session::new(), Session::new());
+        let mut source = Session::new();
+        let mut target = Session::new();
         run(&mut source, add, 0..COUNT);
         let bytes = data_bytes(&mut source);
         assert_eq!(move_key(&mut source, &mut target), 0, "{add}");
@@ -98,7 +100,8 @@ fn move_copies_only_during_a_snapshot() {
         .into_iter()
         .flat_map(|kind| [(kind, "key"), (kind, "other")])
     {
-        let (mut source, mut out) = (Session::new(), Vec::new());
+        let mut source = Session::new();
+        let mut out = Vec::new();
         run(&mut source, add, 0..800);
         let digest = source.with_shard_mut(|shard, now| {
             shard.snapshot_begin(PartitionId::of(Slot::of(scanned.as_bytes())), now);
@@ -118,7 +121,8 @@ fn move_copies_only_during_a_snapshot() {
             while shard.snapshot_step(300, usize::MAX, &mut out) == Step::More {}
         });
         Session::new().with_shard_mut(|loaded, now| {
-            let (mut tally, mut rest) = (Tally::default(), &out[..]);
+            let mut tally = Tally::default();
+            let mut rest = &out[..];
             while let Some(item) = SnapshotItem::take(&mut rest).unwrap() {
                 if let Some(record) = tally.add(&item).unwrap() {
                     loaded.load(&record, None, now).unwrap();

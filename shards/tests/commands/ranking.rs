@@ -204,7 +204,8 @@ fn check_same(session: &mut Session, model: &Model, (first, second): (i32, i32))
 
 /// All members and scores that a full `ZSCAN` returns.
 fn scan_all(session: &mut Session) -> Vec<(i32, String)> {
-    let (mut cursor, mut seen) = ("0".to_string(), Vec::new());
+    let mut cursor = "0".to_string();
+    let mut seen = Vec::new();
     loop {
         let step = send(session, &["ZSCAN", "k", &cursor, "COUNT", "20"]);
         // `*2 $n cursor *m $n member $n score ...`

@@ -478,10 +478,8 @@ fn resumes_from_any_position() {
     }
     for position in positions {
         let Position { at, .. } = position;
-        let (mut first, mut second) = (
-            Reader::begin(REDIS_7_0).unwrap(),
-            Reader::resume(&REDIS_7_0[at as usize..], position),
-        );
+        let mut first = Reader::begin(REDIS_7_0).unwrap();
+        let mut second = Reader::resume(&REDIS_7_0[at as usize..], position);
         let mut contents = Contents::default();
         while first.position().at < at {
             contents.take(first.next().unwrap());

@@ -80,7 +80,9 @@ impl Logged {
     }
 
     fn log_evictions(&mut self) {
-        let (payload, count, now) = (&mut self.payload, &mut self.count, self.now);
+        let payload = &mut self.payload;
+        let count = &mut self.count;
+        let now = self.now;
         self.shard.drain_victims(&mut |db, key| {
             let partition = PartitionId::of(Slot::of(key)).0;
             encode(
@@ -100,7 +102,9 @@ impl Logged {
     }
 
     fn send(&mut self, db: Db, request: &[Vec<u8>]) {
-        let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut spans = Vec::new();
+        let mut out = Vec::new();
         for argument in request {
             spans.push(Span {
                 start: bytes.len() as u32,
@@ -397,7 +401,9 @@ proptest! {
                 }
             }
         }
-        let (mut whole, mut lower, mut upper) = (shard(2), shard(3), shard(4));
+        let mut whole = shard(2);
+        let mut lower = shard(3);
+        let mut upper = shard(4);
         for (_, entry) in logged.entries() {
             whole.replay(&entry, &|_| true).unwrap();
             lower
@@ -441,7 +447,9 @@ fn replay_knows_every_keyless_write() {
 fn invalid_entries_fail_without_side_effects() {
     let mut shard = shard(1);
     let mut check_rejected = |partition: u16, db: u16, arguments: &[&str], why: &str| {
-        let (mut payload, mut bytes, mut spans) = (Vec::new(), Vec::new(), Vec::new());
+        let mut payload = Vec::new();
+        let mut bytes = Vec::new();
+        let mut spans = Vec::new();
         for argument in arguments {
             spans.push(Span {
                 start: bytes.len() as u32,
@@ -535,7 +543,8 @@ fn evictions_are_reported_once_when_enabled() {
             );
         }
         shard.set_memory_budget(Some(shard.used_bytes() / 2));
-        let (mut victims, changes) = (Vec::new(), shard.changes());
+        let mut victims = Vec::new();
+        let changes = shard.changes();
         while shard.is_over_budget() {
             assert!(shard.make_room(START));
             shard.drain_victims(&mut |db, key| victims.push((db, key.to_vec())));

@@ -96,13 +96,16 @@ fn match_filter_does_not_add_steps() {
     for index in 0..500 {
         session.send(&["SET", &format!("key:{index}"), "v"]);
     }
-    let (mut cursor, mut returned, mut steps) = ("0".to_string(), Vec::new(), 0);
+    let mut cursor = "0".to_string();
+    let mut returned = Vec::new();
+    let mut steps = 0;
     loop {
         let (next, keys) = step(
             &mut session,
             &["SCAN", &cursor, "MATCH", "key:*7", "COUNT", "20"],
         );
-        (cursor, steps) = (next, steps + 1);
+        cursor = next;
+        steps += 1;
         returned.extend(keys);
         if cursor == "0" {
             break;
@@ -143,11 +146,14 @@ fn large_collections_are_scanned_incrementally() {
         session.send(&["HSET", "hash", &format!("m:{index}"), &format!("v:{index}")]);
     }
     let mut scan_all = |request: &[&str]| {
-        let (mut cursor, mut returned, mut steps) = ("0".to_string(), Vec::new(), 0);
+        let mut cursor = "0".to_string();
+        let mut returned = Vec::new();
+        let mut steps = 0;
         loop {
             let args = [&request[..2], &[&cursor], &request[2..]].concat();
             let (next, keys) = step(&mut session, &args);
-            (cursor, steps) = (next, steps + 1);
+            cursor = next;
+            steps += 1;
             returned.extend(keys);
             if cursor == "0" {
                 return (returned, steps);

@@ -314,7 +314,8 @@ impl Scan {
             chance_seed: 3,
             db_count: DBS,
         });
-        let (mut tally, mut left) = (Tally::default(), &self.out[..]);
+        let mut tally = Tally::default();
+        let mut left = &self.out[..];
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
             if let Some(record) = tally.add(&item).unwrap() {
                 loaded.load(&record, None, self.clock_ms).unwrap();

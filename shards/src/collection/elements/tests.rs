@@ -155,7 +155,8 @@ proptest! {
         commands in prop::collection::vec(prop::collection::vec(change(), 1..5), 1..60)
     ) {
         let kind = if is_hash { Kind::Hash } else { Kind::Set };
-        let (mut shard, mut model) = (shard(LIMITS), Model::new());
+        let mut shard = shard(LIMITS);
+        let mut model = Model::new();
         let idle_bytes = {
             // The database's tables are allocated with the first key and never freed.
             let key = shard.key(b"k");
@@ -165,7 +166,8 @@ proptest! {
         };
         let mut was_large = false;
         for command in &commands {
-            let (before, existed) = (shard.changes(), !model.is_empty());
+            let before = shard.changes();
+            let existed = !model.is_empty();
             let key = shard.key(b"k");
             let mut editor = Editor::open(&mut shard, DB, key, kind, NOW).unwrap();
             let mut has_changed = false;
@@ -226,7 +228,8 @@ proptest! {
         then in prop::collection::vec(change(), 1..40)
     ) {
         let kind = if is_hash { Kind::Hash } else { Kind::Set };
-        let (mut shard, mut model) = (shard(LIMITS), Model::new());
+        let mut shard = shard(LIMITS);
+        let mut model = Model::new();
         let key = shard.key(b"k");
         let mut change_all = |shard: &mut Shard, changes: &[Change]| {
             for change in changes {
@@ -236,7 +239,8 @@ proptest! {
             }
         };
         change_all(&mut shard, &first);
-        let (expected, len) = (shard.digest(DB, NOW), shard.len(DB));
+        let expected = shard.digest(DB, NOW);
+        let len = shard.len(DB);
         shard.snapshot_begin(PartitionId::of(key.slot), NOW);
         change_all(&mut shard, &then);
         let mut out = Vec::new();
@@ -250,7 +254,9 @@ proptest! {
             panic!("unexpected snapshot restart")
         };
         prop_assert_eq!(count, len as u64);
-        let (mut tally, mut left, mut loaded) = (Tally::default(), &out[..], self::shard(LIMITS));
+        let mut tally = Tally::default();
+        let mut left = &out[..];
+        let mut loaded = self::shard(LIMITS);
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
             if let Some(record) = tally.add(&item).unwrap() {
                 loaded.load(&record, None, NOW).unwrap();
@@ -279,7 +285,9 @@ proptest! {
         let mut editor = Editor::open(&mut shard, DB, key, Kind::Set, NOW).unwrap();
         (0..len).for_each(|index| assert!(editor.add(format!("stays:{index}").as_bytes())));
         editor.close();
-        let (mut cursor, mut seen, mut churn) = (0, BTreeMap::new(), churn.iter());
+        let mut cursor = 0;
+        let mut seen = BTreeMap::new();
+        let mut churn = churn.iter();
         for steps in 0.. {
             prop_assert!(steps <= len, "the scan does not terminate");
             let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
@@ -324,7 +332,8 @@ proptest! {
         (0..len).for_each(|index| assert!(editor.add(format!("m{index}").as_bytes())));
         editor.close();
         let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
-        let (elements, mut seen) = (Elements::of(view, Kind::Set), BTreeSet::new());
+        let elements = Elements::of(view, Kind::Set);
+        let mut seen = BTreeSet::new();
         elements.sample(count, &mut Rng::new(seed), &mut |member, _| {
             assert!(seen.insert(member) && elements.contains(member))
         });
@@ -342,7 +351,8 @@ fn sampling_is_uniform() {
         editor.close();
         assert_eq!(is_large(&shard, b"k", Kind::Set), len > LIMITS.set.0);
         let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
-        let (elements, mut rng) = (Elements::of(view, Kind::Set), Rng::new(1));
+        let elements = Elements::of(view, Kind::Set);
+        let mut rng = Rng::new(1);
         const DRAWS: usize = 8_000;
         for different in [1, len / 5, len / 2] {
             let mut counts = BTreeMap::new();
@@ -438,7 +448,9 @@ fn in_place_edits_work_at_all_record_lengths() {
         hash: (2000, 3000),
         ..LIMITS
     });
-    let (key, mut rng, mut model) = (shard.key(b"k"), Rng::new(3), Model::new());
+    let key = shard.key(b"k");
+    let mut rng = Rng::new(3);
+    let mut model = Model::new();
     for step in 0..3000 {
         // Grows to a few hundred fields, some larger than a slot, then shrinks to nothing.
         let puts = if step < 1500 { 9 } else { 2 };
@@ -482,7 +494,8 @@ fn oversized_collection_cannot_be_moved_or_dumped() {
         chance_seed: 5,
         db_count: 2,
     });
-    let (key, target) = (shard.key(b"k"), shard.key(b"target"));
+    let key = shard.key(b"k");
+    let target = shard.key(b"target");
     let value = vec![b'v'; 64 << 10];
     let mut sizes = 0;
     loop {
@@ -506,7 +519,8 @@ fn oversized_collection_cannot_be_moved_or_dumped() {
         "move k 1",
         "dump k",
     ] {
-        let (bytes, mut spans) = (line.as_bytes(), Vec::new());
+        let bytes = line.as_bytes();
+        let mut spans = Vec::new();
         for argument in line.split(' ') {
             spans.push(Span {
                 start: (argument.as_ptr() as usize - bytes.as_ptr() as usize) as u32,

@@ -49,7 +49,8 @@ fn mass_field_expiry_is_incremental() {
     shard.check();
     shard.tick(NOW + 49, BUDGET);
     assert_eq!(shard.counts().expired_fields, 0);
-    let (mut ticks, mut before) = (0, 0);
+    let mut ticks = 0;
+    let mut before = 0;
     loop {
         let left = shard.tick(NOW + 50, BUDGET);
         let expired = shard.counts().expired_fields;

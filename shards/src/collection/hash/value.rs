@@ -27,7 +27,8 @@ impl ValueType for HashType {
     }
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
-        let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.hash);
+        let pack = Pack::trusted(packed);
+        let (count_max, bytes_max) = limits.hash;
         pack.len() <= count_max && pack.iter().all(|element| element.len() <= bytes_max)
     }
 
@@ -46,7 +47,8 @@ impl ValueType for HashType {
     }
 
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
-        let (view, mut fields) = (value.view(), 0);
+        let view = value.view();
+        let mut fields = 0;
         view.visit_fields(&mut |field| {
             fields ^= RecordDigest::of_element(&[field.name, field.value], field.deadline)
         });
@@ -111,7 +113,8 @@ impl ValueType for TimedHashType {
     }
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
-        let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.hash);
+        let pack = Pack::trusted(packed);
+        let (count_max, bytes_max) = limits.hash;
         pack.len() <= count_max
             && field_ttl::fields(&pack)
                 .all(|field| field.name.len().max(field.value.len()) <= bytes_max)

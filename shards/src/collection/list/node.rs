@@ -152,7 +152,9 @@ impl Node {
         };
         let mut buffer = vec![0; buffer_bytes].into_boxed_slice();
         buffer[start..start + used].copy_from_slice(self.content());
-        (self.buffer, self.start, self.end) = (buffer, start, start + used);
+        self.buffer = buffer;
+        self.start = start;
+        self.end = start + used;
     }
 
     /// The element at one end.
@@ -193,8 +195,11 @@ impl Node {
 
     /// Keeps only the elements `from..to`.
     pub(super) fn keep(&mut self, from: usize, to: usize) {
-        let (low, high) = (self.offset(from), self.offset(to));
-        (self.start, self.end, self.len) = (self.start + low, self.start + high, to - from);
+        let low = self.offset(from);
+        let high = self.offset(to);
+        self.end = self.start + high;
+        self.start += low;
+        self.len = to - from;
     }
 
     /// Counts the occurrences of `element`.
@@ -206,7 +211,10 @@ impl Node {
 
     /// Removes up to `limit` occurrences of `element`, skipping the first `skip`.
     pub(super) fn remove_equal(&mut self, element: &[u8], skip: usize, limit: usize) {
-        let (mut read, mut write, mut seen, end) = (self.start, self.start, 0, self.end);
+        let mut read = self.start;
+        let mut write = self.start;
+        let mut seen = 0;
+        let end = self.end;
         let bytes = encoded_bytes(element.len());
         while read < end {
             let mut rest = &self.buffer[read..end];
@@ -249,11 +257,10 @@ impl Node {
     /// far as allowed.
     pub(super) fn replaced(&self, within: usize, cut: usize, with: Option<&[u8]>) -> Vec<Node> {
         let content = self.content();
-        let (head, tail) = (
-            &content[..self.offset(within)],
-            &content[self.offset(within + cut)..],
-        );
-        let (head_len, tail_len) = (within, self.len - within - cut);
+        let head = &content[..self.offset(within)];
+        let tail = &content[self.offset(within + cut)..];
+        let head_len = within;
+        let tail_len = self.len - within - cut;
         let mut new = vec![0; with.map_or(0, |element| encoded_bytes(element.len()))];
         if let Some(element) = with {
             encode(&mut new, element);
@@ -341,11 +348,13 @@ fn encoded_bytes(element_bytes: usize) -> usize {
 #[inline]
 fn encode(target: &mut [u8], element: &[u8]) {
     let mut rest = element.len();
-    let (mut low, mut high) = (0, target.len() - 1);
+    let mut low = 0;
+    let mut high = target.len() - 1;
     loop {
         // Seven bits in each byte, the lowest first; the top bit says that more follow.
         let byte = (rest & 0x7F) as u8 | if rest >= 0x80 { 0x80 } else { 0 };
-        (target[low], target[high]) = (byte, byte);
+        target[low] = byte;
+        target[high] = byte;
         rest >>= 7;
         low += 1;
         if rest == 0 {
@@ -386,7 +395,8 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], end: End) -> Option<&'a [u8]> {
 /// Decodes a multi-byte length. Returns it and its encoded size.
 #[cold]
 fn long_length(bytes: &[u8], end: End) -> (usize, usize) {
-    let (mut length, mut frame) = (0, 0);
+    let mut length = 0;
+    let mut frame = 0;
     loop {
         let byte = match end {
             End::Head => bytes[frame],

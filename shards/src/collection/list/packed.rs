@@ -111,7 +111,8 @@ impl PackedList {
         } else {
             matches - to_remove
         };
-        let (mut retained, mut seen) = (Vec::with_capacity(self.bytes.len()), 0);
+        let mut retained = Vec::with_capacity(self.bytes.len());
+        let mut seen = 0;
         varint::put((self.len - to_remove) as u64, &mut retained);
         self.head_bytes = retained.len();
         for other in self.pack().iter() {
@@ -146,7 +147,8 @@ impl PackedList {
         let head_bytes = varint::len(self.len as u64);
         // Layout: count, prefix, gap, suffix. Each piece shifts by the growth of those before it.
         let from = at - self.head_bytes + head_bytes;
-        let (suffix, suffix_to) = (end..self.bytes.len(), from + gap_bytes);
+        let suffix = end..self.bytes.len();
+        let suffix_to = from + gap_bytes;
         let bytes = suffix_to + suffix.len();
         self.bytes.resize(bytes.max(self.bytes.len()), 0);
         // Move first the piece that would otherwise be overwritten.

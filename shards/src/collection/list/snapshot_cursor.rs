@@ -197,7 +197,8 @@ impl List {
         let Some(mut snapshot) = self.snapshot.take() else {
             return;
         };
-        let (mut preserved, mut emitted) = (VecDeque::new(), 0);
+        let mut preserved = VecDeque::new();
+        let mut emitted = 0;
         for (index, mut node) in std::mem::take(&mut self.nodes).into_iter().enumerate() {
             let is_ahead = index >= snapshot.at;
             if node.len() == 0 {

@@ -106,7 +106,8 @@ fn apply(list: &mut List, heap: &mut Heap, model: &mut VecDeque<Vec<u8>>, step: 
             }
         }
         Step::Trim(head, tail) => {
-            let (start, stop) = (head.min(model.len()), model.len().saturating_sub(tail));
+            let start = head.min(model.len());
+            let stop = model.len().saturating_sub(tail);
             let keep = start..stop.max(start);
             if let Some(mut cut) = list.trim(heap, keep.clone()) {
                 cut.check(heap);
@@ -126,7 +127,9 @@ proptest! {
         steps in prop::collection::vec(step(), 1..50),
         probes in prop::collection::vec(any::<usize>(), 8)
     ) {
-        let (mut heap, mut list, mut model) = (Heap::new(), List::default(), VecDeque::new());
+        let mut heap = Heap::new();
+        let mut list = List::default();
+        let mut model = VecDeque::new();
         for step in steps {
             apply(&mut list, &mut heap, &mut model, step);
             list.check(&heap);
@@ -161,7 +164,8 @@ proptest! {
 
 /// The memory of a list that `make` fills with `count` elements of `bytes` each.
 fn bytes_of(count: usize, bytes: usize, make: impl Fn(&mut List, &mut Heap, &[u8])) -> usize {
-    let (mut heap, mut list) = (Heap::new(), List::default());
+    let mut heap = Heap::new();
+    let mut list = List::default();
     for _ in 0..count {
         make(&mut list, &mut heap, &vec![b'x'; bytes]);
     }
@@ -192,14 +196,16 @@ fn elements_of_any_length_waste_little() {
 #[test]
 fn middle_edits_leave_no_small_nodes() {
     let inserted = bytes_of(20_000, 10, |list, heap, element| {
-        let (index, long) = (list.len().min(2), [b'y'; NODE_BYTES]);
+        let index = list.len().min(2);
+        let long = [b'y'; NODE_BYTES];
         match list.len() {
             0 | 1 => list.push(heap, End::Tail, &long),
             _ => list.insert(heap, index - 1, element),
         }
     });
     assert!(inserted < 20_000 * 12 * 2 + 3 * NODE_BYTES, "{inserted}");
-    let (mut heap, mut list) = (Heap::new(), List::default());
+    let mut heap = Heap::new();
+    let mut list = List::default();
     for number in 0..100_000u32 {
         list.push(&mut heap, End::Tail, &[b'a' + u8::from(number % 50 > 0)]);
     }
@@ -221,7 +227,8 @@ fn push_and_pop_do_not_leak_memory() {
         (End::Tail, End::Tail),
         (End::Head, End::Head),
     ] {
-        let (mut heap, mut list) = (Heap::new(), List::default());
+        let mut heap = Heap::new();
+        let mut list = List::default();
         for number in 0..50_000u32 {
             list.push(&mut heap, push, &number.to_le_bytes());
         }
@@ -272,7 +279,9 @@ proptest! {
         first in 120..130usize,
         steps in prop::collection::vec(packed_step(), 1..30)
     ) {
-        let (mut packed, mut model, mut number) = (PackedList::of(None), VecDeque::new(), 0u8);
+        let mut packed = PackedList::of(None);
+        let mut model = VecDeque::new();
+        let mut number = 0u8;
         let mut next = |length: usize| {
             number = number.wrapping_add(1);
             vec![number; length]

@@ -22,7 +22,8 @@ impl ValueType for SetType {
     }
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
-        let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.set);
+        let pack = Pack::trusted(packed);
+        let (count_max, bytes_max) = limits.set;
         (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max))
             || limits.fits_int_set(&pack)
     }
@@ -50,7 +51,8 @@ impl ValueType for SetType {
     }
 
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
-        let (view, mut members) = (value.view(), 0);
+        let view = value.view();
+        let mut members = 0;
         view.visit(&mut |member| members ^= RecordDigest::of_element(&[member], None));
         RecordDigest::of_unordered(name, view.len(), members)
     }

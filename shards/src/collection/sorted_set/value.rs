@@ -30,7 +30,8 @@ impl ValueType for SortedSetType {
     }
 
     fn fits(packed: &[u8], limits: &PackLimits) -> bool {
-        let (pack, (count_max, bytes_max)) = (Pack::trusted(packed), limits.sorted_set);
+        let pack = Pack::trusted(packed);
+        let (count_max, bytes_max) = limits.sorted_set;
         pack.len() <= count_max && pack.scored().all(|(member, _)| member.len() <= bytes_max)
     }
 
@@ -54,7 +55,8 @@ impl ValueType for SortedSetType {
     }
 
     fn digest(value: Stored<'_>, name: &[u8]) -> RecordDigest {
-        let (view, mut members) = (value.view(), 0);
+        let view = value.view();
+        let mut members = 0;
         view.visit_scored(&mut |member, score| {
             members ^= RecordDigest::of_element(&[member, &score.to_le_bytes()], None)
         });

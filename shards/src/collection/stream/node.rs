@@ -95,7 +95,8 @@ impl Node {
     /// A node whose first entry will be this one.
     pub(super) fn new<'f>(id: EntryId, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Node {
         let mut bytes = Vec::with_capacity(BUFFER_BYTES_MIN);
-        let (mut names_count, mut redis_bytes) = (0, 0);
+        let mut names_count = 0;
+        let mut redis_bytes = 0;
         for (name, _) in fields {
             put_element(name, &mut bytes);
             redis_bytes += text_bytes(name);
@@ -229,7 +230,8 @@ impl Node {
 
     /// Removes an entry. Returns whether it existed.
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
-        let (mut at, mut before) = (self.first_at as usize, self.first_at as usize);
+        let mut at = self.first_at as usize;
+        let mut before = self.first_at as usize;
         while at < self.bytes.len() {
             let (entry, after) = self.entry_at(at);
             if entry.id >= id {
@@ -239,7 +241,8 @@ impl Node {
                 self.cut(at, before, after);
                 return true;
             }
-            (before, at) = (at, after);
+            before = at;
+            at = after;
         }
         false
     }
@@ -278,9 +281,12 @@ impl Node {
     /// A copy without the entries after `last`. At least one entry must remain.
     pub(super) fn until(&self, last: EntryId) -> Node {
         let first_at = self.first_at as usize;
-        let (mut at, mut last_at, mut len) = (first_at, first_at, self.len);
+        let mut at = first_at;
+        let mut last_at = first_at;
+        let mut len = self.len;
         if self.last_id() <= last {
-            (at, last_at) = (self.bytes.len(), self.last_at as usize);
+            at = self.bytes.len();
+            last_at = self.last_at as usize;
         } else {
             len = 0;
             while at < self.bytes.len() {
@@ -288,7 +294,9 @@ impl Node {
                 if entry.id > last {
                     break;
                 }
-                (last_at, at, len) = (at, after, len + 1);
+                last_at = at;
+                at = after;
+                len += 1;
             }
         }
         // Omit the dead bytes before the first entry.
@@ -320,7 +328,8 @@ impl Node {
         let length = take_number(&mut rest) as usize;
         let after = self.bytes.len() - rest.len() + length;
         let mut rest = &rest[..length];
-        let (ms, seq) = (take_number(&mut rest), take_number(&mut rest));
+        let ms = take_number(&mut rest);
+        let seq = take_number(&mut rest);
         let id = EntryId {
             ms: self.base.ms + ms,
             seq: if ms == 0 { self.base.seq + seq } else { seq },

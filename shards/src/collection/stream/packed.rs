@@ -37,7 +37,8 @@ impl Stream {
         put_id(self.last, &mut out);
         varint::put(self.added, &mut out);
         put_id(self.last_removed, &mut out);
-        let (mut before, mut names): (EntryId, &[u8]) = (EntryId::MIN, &[]);
+        let mut before: EntryId = EntryId::MIN;
+        let mut names: &[u8] = &[];
         self.entries.visit(
             EntryId::MIN,
             EntryId::MAX,
@@ -51,7 +52,8 @@ impl Stream {
                     out.extend_from_slice(fields.names());
                 }
                 out.extend_from_slice(fields.values());
-                (before, names) = (id, fields.names());
+                before = id;
+                names = fields.names();
                 ControlFlow::Continue(())
             },
         );
@@ -76,11 +78,13 @@ impl Stream {
         let mut rest = bytes;
         let rest = &mut rest;
         let count = take_count(rest)?;
-        (self.last, self.added, self.last_removed) =
-            (take_id(rest)?, varint::take(rest)?, take_id(rest)?);
+        self.last = take_id(rest)?;
+        self.added = varint::take(rest)?;
+        self.last_removed = take_id(rest)?;
         let top = self.entries.last_id().unwrap_or_default();
-        let (mut before, mut names, mut names_count): (EntryId, &[u8], usize) =
-            (EntryId::MIN, &[], 0);
+        let mut before: EntryId = EntryId::MIN;
+        let mut names: &[u8] = &[];
+        let mut names_count: usize = 0;
         for _ in 0..count {
             let id = take_delta(before, rest)?;
             let field_count = take_count(rest)?;
@@ -89,7 +93,8 @@ impl Stream {
                 if own == names {
                     return None;
                 }
-                (names, names_count) = (own, field_count);
+                names = own;
+                names_count = field_count;
             }
             let values = take_elements(names_count, rest)?;
             if names_count == 0 || id > self.last || id <= top {
@@ -148,7 +153,8 @@ fn put_group(group: &Group, times: ConsumerTimes, out: &mut Vec<u8>) {
 
 /// Merges a packed group into `group`. Its pending entries must be new.
 fn take_group(group: &mut Group, rest: &mut &[u8]) -> Option<()> {
-    (group.last, group.read) = (take_id(rest)?, varint::take(rest)?.checked_sub(1));
+    group.last = take_id(rest)?;
+    group.read = varint::take(rest)?.checked_sub(1);
     let mut consumers: Vec<ConsumerId> = Vec::new();
     let mut name_before: Option<&[u8]> = None;
     for _ in 0..take_count(rest)? {
@@ -162,15 +168,14 @@ fn take_group(group: &mut Group, rest: &mut &[u8]) -> Option<()> {
         consumers.push(id);
         name_before = Some(name);
     }
-    let (mut before, len) = (EntryId::MIN, group.pending_len());
+    let mut before = EntryId::MIN;
+    let len = group.pending_len();
     let count = take_count(rest)?;
     for _ in 0..count {
         let entry = take_delta(before, rest)?;
         let consumer = *consumers.get(usize::try_from(varint::take(rest)?).ok()?)?;
-        let (at_ms, count) = (
-            varint::take(rest)?,
-            u32::try_from(varint::take(rest)?).ok()?,
-        );
+        let at_ms = varint::take(rest)?;
+        let count = u32::try_from(varint::take(rest)?).ok()?;
         group.give(
             entry,
             Pending {
@@ -206,7 +211,8 @@ fn put_delta(before: EntryId, id: EntryId, out: &mut Vec<u8>) {
 /// Decodes a relative ID, or `None` unless it is greater than `before`. The smallest possible
 /// result follows [`EntryId::MIN`].
 fn take_delta(before: EntryId, rest: &mut &[u8]) -> Option<EntryId> {
-    let (ms, seq) = (varint::take(rest)?, varint::take(rest)?);
+    let ms = varint::take(rest)?;
+    let seq = varint::take(rest)?;
     match (ms, seq) {
         (0, 0) => None,
         (0, seq) => Some(EntryId {

@@ -263,7 +263,9 @@ impl Row {
     /// themselves to be freed later.
     #[must_use]
     pub(super) fn trim(&mut self, trim: &Trim) -> (usize, Option<Row>) {
-        let (mut whole_nodes, mut removed, mut is_done) = (0, 0, false);
+        let mut whole_nodes = 0;
+        let mut removed = 0;
+        let mut is_done = false;
         for node in &self.nodes {
             let left = self.len - removed;
             is_done = matches!(trim.keep, Keep::Last(count) if left <= count)
@@ -311,7 +313,8 @@ impl Row {
         last: EntryId,
         is_protected: impl Fn(EntryId) -> bool,
     ) -> (Vec<EntryId>, usize) {
-        let (mut ids, mut leading) = (Vec::new(), None);
+        let mut ids = Vec::new();
+        let mut leading = None;
         let is_excess = |id: EntryId, removed_before: usize| match trim.keep {
             Keep::Last(count) => self.len - removed_before > count,
             Keep::From(first) => id < first,

@@ -185,7 +185,9 @@ impl Stream {
     /// snapshot is complete.
     pub(crate) fn emit_next(&mut self, budget: Budget) -> Option<Part> {
         let snapshot = self.snapshot.as_mut()?;
-        let (last, last_removed, added) = (snapshot.last, snapshot.last_removed, snapshot.added);
+        let last = snapshot.last;
+        let last_removed = snapshot.last_removed;
+        let added = snapshot.added;
         let mut part = Stream {
             last,
             last_removed,

@@ -203,7 +203,8 @@ proptest! {
         bytes in prop_oneof![Just(0usize), Just(4096)]
     ) {
         let limits = NodeLimits { bytes, entries };
-        let (mut stream, mut model) = (Stream::default(), Model::new());
+        let mut stream = Stream::default();
+        let mut model = Model::new();
         for step in steps {
             apply(&mut stream, &mut model, limits, step);
             stream.check();
@@ -224,7 +225,8 @@ proptest! {
             (all.len() / 2, all.len()),
         ] {
             let bound = |at: usize| all.get(at).map_or(EntryId::MAX, |(id, _)| *id);
-            let (from, to) = (bound(from), bound(to).previous().unwrap_or_default());
+            let from = bound(from);
+            let to = bound(to).previous().unwrap_or_default();
             let part: Vec<_> = if from > to {
                 vec![]
             } else {
@@ -270,14 +272,17 @@ proptest! {
             bytes: 4096,
             entries,
         };
-        let (mut stream, mut model) = (Stream::default(), Model::new());
+        let mut stream = Stream::default();
+        let mut model = Model::new();
         first
             .into_iter()
             .for_each(|step| apply(&mut stream, &mut model, limits, step));
         if stream.is_longer_than(0, 0) {
             let expected = stream.pack(ConsumerTimes::Included);
             stream.begin_snapshot();
-            let (mut left, mut rest, mut changes) = (Stream::default(), None, then.into_iter());
+            let mut left = Stream::default();
+            let mut rest = None;
+            let mut changes = then.into_iter();
             while rest.is_none_or(|rest: StreamRest| !rest.is_over()) {
                 let parts = match changes.next() {
                     Some((change, parts)) => {
@@ -333,7 +338,8 @@ proptest! {
         at: usize,
         bit in 0..8u32
     ) {
-        let (mut stream, mut model) = (Stream::default(), Model::new());
+        let mut stream = Stream::default();
+        let mut model = Model::new();
         steps
             .into_iter()
             .for_each(|step| apply(&mut stream, &mut model, NodeLimits::default(), step));
@@ -405,7 +411,8 @@ fn tiny_stream_is_small_and_removals_free_memory() {
         db_count: 1,
     });
     let before = shard.used_bytes();
-    let (db, key) = (Db(0), shard.key(b"stream"));
+    let db = Db(0);
+    let key = shard.key(b"stream");
     let found = shard.start_stream(db, &key, 1);
     for ms in 1..20_000 {
         shard.edit_stream(db, &key, found, |stream| {

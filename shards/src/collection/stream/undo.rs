@@ -36,7 +36,11 @@ impl Stream {
                     last,
                     last_removed,
                     added,
-                } => (self.last, self.last_removed, self.added) = (last, last_removed, added),
+                } => {
+                    self.last = last;
+                    self.last_removed = last_removed;
+                    self.added = added;
+                }
                 Undo::EditGroup(name, entries) => self.edit_group(&name, |group, _| {
                     entries.into_iter().for_each(|entry| group.undo(entry))
                 }),

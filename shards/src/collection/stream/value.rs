@@ -156,7 +156,8 @@ impl Larges {
         let Large::Stream(stream) = self.get_mut(id) else {
             unreachable!("the record is tagged as a stream")
         };
-        let (part, garbage) = (Stream::emit_next(stream, budget), stream.take_garbage());
+        let part = Stream::emit_next(stream, budget);
+        let garbage = stream.take_garbage();
         self.adopt_and_free_later(heap, garbage.map(Large::Stream));
         part
     }

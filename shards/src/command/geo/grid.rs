@@ -115,10 +115,8 @@ impl Cell {
     fn area(self) -> Area {
         let strips = (1u64 << self.step) as f64;
         let edge = |strip: f64, max: f64| -max + strip / strips * (max * 2.0);
-        let (latitude, longitude) = (
-            f64::from(gather(self.bits)),
-            f64::from(gather(self.bits >> 1)),
-        );
+        let latitude = f64::from(gather(self.bits));
+        let longitude = f64::from(gather(self.bits >> 1));
         Area {
             west: edge(longitude, LONGITUDE_MAX),
             east: edge(longitude + 1.0, LONGITUDE_MAX),
@@ -140,7 +138,8 @@ impl Cell {
     fn neighbour(self, east: i64, north: i64) -> Cell {
         let all = u64::MAX >> (64 - self.step * 2);
         let along = |bits: u64, own: u64, by: i64| {
-            let (own, others) = (own & all, !own & all);
+            let others = !own & all;
+            let own = own & all;
             let bits = bits & own;
             match by {
                 1 => bits.wrapping_add(others + 1) & own,
@@ -281,7 +280,8 @@ pub(super) fn distance(from: Position, to: Position) -> f64 {
     if across == 0.0 {
         return latitude_distance(from.latitude, to.latitude);
     }
-    let (latitude, other) = (radians(from.latitude), radians(to.latitude));
+    let latitude = radians(from.latitude);
+    let other = radians(to.latitude);
     let along = ((other - latitude) / 2.0).sin();
     2.0 * EARTH_RADIUS_M
         * (along * along + latitude.cos() * other.cos() * across * across)

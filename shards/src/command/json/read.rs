@@ -65,7 +65,9 @@ type Paths<'a> = Vec<(&'a [u8], Path)>;
 
 fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error> {
     const PATHS_BYTES_MAX: usize = 64 << 10;
-    let (mut format, mut texts, mut args) = (Format::default(), Vec::new(), call.args.iter_from(2));
+    let mut format = Format::default();
+    let mut texts = Vec::new();
+    let mut args = call.args.iter_from(2);
     while let Some(arg) = args.next() {
         match arg {
             _ if arg.eq_ignore_ascii_case(b"indent") => {
@@ -99,7 +101,9 @@ fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error
 fn get_any(root: Value<'_>, bytes_max: usize, call: &mut Call<'_, '_>) -> Outcome {
     let (format, paths) = get_options(call)?;
     let is_legacy = paths.iter().all(|(_, path)| path.is_legacy());
-    let (mut budget, mut selections, mut seen) = (Budget::default(), Vec::new(), BTreeSet::new());
+    let mut budget = Budget::default();
+    let mut selections = Vec::new();
+    let mut seen = BTreeSet::new();
     for (text, path) in paths
         .iter()
         .filter(|(text, _)| paths.len() == 1 || seen.insert(*text))
@@ -135,9 +139,12 @@ fn print_matches(printer: &mut Printer<'_>, matches: &[Value<'_>], is_legacy: bo
 
 /// `JSON.MGET key [key ...] path`
 pub(in crate::command) fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (last, bytes_max) = (call.args.len() - 1, shard.reply_bytes_max(call.db));
+    let last = call.args.len() - 1;
+    let bytes_max = shard.reply_bytes_max(call.db);
     let path = Path::parse(call.args.get(last))?;
-    let (mut text, mut ends, mut budget) = (Vec::new(), Vec::new(), Budget::default());
+    let mut text = Vec::new();
+    let mut ends = Vec::new();
+    let mut budget = Budget::default();
     for index in 1..last {
         let handle = shard.read_handle(call.db, &call.key_at(shard, index), call.now);
         if let Some(root) = handle.and_then(|handle| shard.json_at(handle).ok()) {
@@ -229,10 +236,8 @@ pub(in crate::command) fn len(shard: &mut Shard, call: &mut Call<'_, '_>, kind: 
 
 /// `JSON.OBJKEYS key [path]`
 pub(in crate::command) fn objkeys(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, limit) = (
-        path_at(call, 2, 3)?,
-        ReplyLimit::new(shard, call.db, &call.reply),
-    );
+    let path = path_at(call, 2, 3)?;
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     let matches = select_kind(shard, call, &path, Kind::Object, no_path_of)?.unwrap_or_default();
     reply_limited(&mut call.reply, limit, &path, matches, |reply, object| {
         reply.array(object.count());
@@ -257,8 +262,10 @@ fn reply_limited(
 
 /// `JSON.ARRINDEX key path value [start [stop]]`
 pub(in crate::command) fn arrindex(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, wanted) = (path_at(call, 2, 6)?, Document::parse(call.args.get(3))?);
-    let (start, stop) = (integer_at(call, 4, 0)?, integer_at(call, 5, 0)?);
+    let path = path_at(call, 2, 6)?;
+    let wanted = Document::parse(call.args.get(3))?;
+    let start = integer_at(call, 4, 0)?;
+    let stop = integer_at(call, 5, 0)?;
     let arrays = select_kind(shard, call, &path, Kind::Array, wrong_type)?.ok_or(NO_KEY)?;
     if path.is_legacy() && arrays.is_empty() {
         return Err(NO_PATH);
@@ -266,14 +273,12 @@ pub(in crate::command) fn arrindex(shard: &mut Shard, call: &mut Call<'_, '_>) -
     let mut budget = Budget::default();
     let mut search = |array: Value<'_>| {
         let len = array.count();
-        let (start, stop) = (
-            clamp_index(start, len, len.saturating_sub(1)),
-            if stop == 0 {
-                len
-            } else {
-                clamp_index(stop, len, len)
-            },
-        );
+        let start = clamp_index(start, len, len.saturating_sub(1));
+        let stop = if stop == 0 {
+            len
+        } else {
+            clamp_index(stop, len, len)
+        };
         for (index, element) in (start..stop).zip(array.elements_from(start)) {
             if wanted.root().equals(element, true, &mut budget)? {
                 return Ok(index as i64);
@@ -317,10 +322,8 @@ pub(in crate::command) fn type_of(shard: &mut Shard, call: &mut Call<'_, '_>) ->
 
 /// `JSON.RESP key [path]`
 pub(in crate::command) fn resp(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, limit) = (
-        path_at(call, 2, 3)?,
-        ReplyLimit::new(shard, call.db, &call.reply),
-    );
+    let path = path_at(call, 2, 3)?;
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     match read(shard, call)?
         .map(|root| select(root, &path, &mut Budget::default()))
         .transpose()?
@@ -368,11 +371,9 @@ fn reply_value(reply: &mut Reply<'_>, value: Value<'_>) {
 
 /// `JSON.DEBUG MEMORY key [path]`: the memory of a whole document, or the size of a part's data.
 pub(in crate::command) fn memory(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, whole, mut budget) = (
-        path_at(call, 3, 4)?,
-        shard.value_bytes(call.db, &call.key, call.now),
-        Budget::default(),
-    );
+    let path = path_at(call, 3, 4)?;
+    let whole = shard.value_bytes(call.db, &call.key, call.now);
+    let mut budget = Budget::default();
     let Some(root) = read(shard, call)? else {
         if path.is_legacy() {
             call.reply.integer(0)

@@ -25,7 +25,8 @@ pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
     } else {
         set_options(call)?
     };
-    let (path, value) = (call.args.get(2), Document::parse(call.args.get(3))?);
+    let path = call.args.get(2);
+    let value = Document::parse(call.args.get(3))?;
     let is_set = match open(shard, call)? {
         Some((handle, root)) if !is_root(path) => {
             let mut plan = Plan::new(root);
@@ -61,7 +62,8 @@ pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
 }
 
 fn set_options(call: &Call<'_, '_>) -> Result<Condition, Error> {
-    let (mut condition, mut at) = (Condition::Always, 4);
+    let mut condition = Condition::Always;
+    let mut at = 4;
     while at < call.args.len() {
         let names_float_type = || {
             at + 1 < call.args.len()
@@ -256,10 +258,8 @@ fn try_writes(
 
 /// `JSON.MERGE key path patch`
 pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, patch) = (
-        Path::parse(call.args.get(2))?,
-        Document::parse(call.args.get(3))?,
-    );
+    let path = Path::parse(call.args.get(2))?;
+    let patch = Document::parse(call.args.get(3))?;
     let Some((handle, root)) = open(shard, call)? else {
         if !path.is_root() {
             return Err(NOT_ROOT);
@@ -273,7 +273,8 @@ pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
         call.reply.ok();
         return Ok(());
     };
-    let (mut plan, mut budget) = (Plan::new(root), Budget::default());
+    let mut plan = Plan::new(root);
+    let mut budget = Budget::default();
     let matches = path.select_distinct(root, &mut budget)?;
     if matches.is_empty() {
         let Some((object, name)) = path.select_parent(root, &mut budget)? else {

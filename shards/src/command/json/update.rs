@@ -19,10 +19,8 @@ fn update<'v, T>(
     mut change: impl FnMut(&mut Plan<'v>, Value<'_>) -> Result<T, Error>,
 ) -> Result<Vec<Option<T>>, Error> {
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
-    let (matches, mut plan) = (
-        path.select_distinct(root, &mut Budget::default())?,
-        Plan::new(root),
-    );
+    let matches = path.select_distinct(root, &mut Budget::default())?;
+    let mut plan = Plan::new(root);
     if path.is_legacy() && matches.iter().all(|value| value.kind() != kind) {
         return Err(no_path_of(kind));
     }
@@ -90,15 +88,14 @@ pub(in crate::command) fn calculate(
     call: &mut Call<'_, '_>,
     operation: Operation,
 ) -> Outcome {
-    let (path, operand) = (path_at(call, 2, 4)?, Document::parse(call.args.get(3))?);
-    let (operand, mut budget) = (
-        operand
-            .root()
-            .as_number()
-            .ok_or(Error::new("ERR bad input number"))?
-            .to_operand(),
-        Budget::default(),
-    );
+    let path = path_at(call, 2, 4)?;
+    let operand = Document::parse(call.args.get(3))?;
+    let operand = operand
+        .root()
+        .as_number()
+        .ok_or(Error::new("ERR bad input number"))?
+        .to_operand();
+    let mut budget = Budget::default();
     let mut results = update(shard, call, (&path, Kind::Number), |plan, value| {
         let number = value.as_number().expect("the match is a number");
         budget.spend(number.parse_steps())?;
@@ -138,10 +135,8 @@ pub(in crate::command) fn calculate(
 /// `JSON.STRAPPEND key [path] string`
 pub(in crate::command) fn strappend(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let last = call.args.len() - 1;
-    let (path, suffix) = (
-        path_at(call, if last == 2 { 3 } else { 2 }, 4)?,
-        Document::parse(call.args.get(last))?,
-    );
+    let path = path_at(call, if last == 2 { 3 } else { 2 }, 4)?;
+    let suffix = Document::parse(call.args.get(last))?;
     let Some(suffix) = suffix.root().as_string() else {
         return Err(wrong_type(Kind::String));
     };
@@ -193,11 +188,9 @@ fn insert(
 
 /// `JSON.ARRPOP key [path [index]]`
 pub(in crate::command) fn arrpop(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, index, mut budget) = (
-        path_at(call, 2, 4)?,
-        integer_at(call, 3, -1)?,
-        Budget::default(),
-    );
+    let path = path_at(call, 2, 4)?;
+    let index = integer_at(call, 3, -1)?;
+    let mut budget = Budget::default();
     let popped = update(shard, call, (&path, Kind::Array), |plan, array| {
         let len = array.count();
         let Some(element) = array.at(clamp_index(index, len, len.saturating_sub(1)) as i64) else {
@@ -219,11 +212,9 @@ pub(in crate::command) fn arrpop(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
 
 /// `JSON.ARRTRIM key path start stop`
 pub(in crate::command) fn arrtrim(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
-    let (path, start, stop) = (
-        path_at(call, 2, 5)?,
-        integer_at(call, 3, 0)?,
-        integer_at(call, 4, 0)?,
-    );
+    let path = path_at(call, 2, 5)?;
+    let start = integer_at(call, 3, 0)?;
+    let stop = integer_at(call, 4, 0)?;
     let lengths = update(shard, call, (&path, Kind::Array), |plan, array| {
         let len = array.count();
         let start = clamp_index(start, len, len);

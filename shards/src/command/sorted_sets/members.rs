@@ -51,10 +51,8 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     } else {
         sample_distinct(shard, len, wanted)
     };
-    let (mut rng, limit) = (
-        shard.rng().clone(),
-        ReplyLimit::new(shard, call.db, &call.reply),
-    );
+    let mut rng = shard.rng().clone();
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     let Ok(Some(view)) = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) else {
         return call.reply.array(0);
     };
@@ -118,7 +116,8 @@ pub fn zscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     // Bulk strings are the same in RESP2 and RESP3.
     let mut reply = Reply::new(&mut bulks, Proto::Resp2);
-    let (mut seen, mut written) = (0, 0);
+    let mut seen = 0;
+    let mut written = 0;
     let mut visit = |member: &[u8], score: f64| {
         seen += 1;
         if filter.matches_pattern(member) {

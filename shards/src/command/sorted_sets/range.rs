@@ -30,7 +30,8 @@ impl<'a> Bounds<'a> {
     /// Parses the bounds at arguments `low` and `high`. Replies with an error and returns `None` if
     /// they are invalid.
     fn parse(call: &mut Call<'a, '_>, by: By, low: usize, high: usize) -> Option<Bounds<'a>> {
-        let (min, max) = (call.args.get(low), call.args.get(high));
+        let min = call.args.get(low);
+        let max = call.args.get(high);
         match by {
             By::Rank => Some(Bounds::Ranks(call.integer_at(low)?, call.integer_at(high)?)),
             By::Score => {
@@ -75,7 +76,8 @@ impl<'a> Bounds<'a> {
         // The length is bounded by memory, so it fits in an `i64`.
         let len = set.len() as i64;
         let from_end = |rank: i64| if rank < 0 { rank + len } else { rank };
-        let (start, end) = (from_end(start).max(0), from_end(end).min(len - 1));
+        let start = from_end(start).max(0);
+        let end = from_end(end).min(len - 1);
         if start > end {
             return 0..0;
         }
@@ -157,13 +159,16 @@ impl<'a> Selection<'a> {
             first,
             stores,
         } = form;
-        let (mut offset, mut limit, mut with_scores) = (0, -1, false);
+        let mut offset = 0;
+        let mut limit = -1;
+        let mut with_scores = false;
         let mut index = first + 2;
         while index < call.args.len() {
             if !stores && call.arg_is(index, "WITHSCORES") {
                 with_scores = true;
             } else if call.arg_is(index, "LIMIT") && index + 2 < call.args.len() {
-                (offset, limit) = (call.integer_at(index + 1)?, call.integer_at(index + 2)?);
+                offset = call.integer_at(index + 1)?;
+                limit = call.integer_at(index + 2)?;
                 index += 2;
             } else if direction.is_none() && call.arg_is(index, "REV") {
                 direction = Some(Direction::Down);
@@ -177,7 +182,8 @@ impl<'a> Selection<'a> {
             }
             index += 1;
         }
-        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Up));
+        let by = by.unwrap_or(By::Rank);
+        let direction = direction.unwrap_or(Direction::Up);
         if limit != -1 && by == By::Rank {
             call.reply.error(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or \
@@ -308,7 +314,8 @@ pub fn zrangestore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     ) else {
         return;
     };
-    let (target, source) = (call.key_at(shard, 1), call.key_at(shard, 2));
+    let target = call.key_at(shard, 1);
+    let source = call.key_at(shard, 2);
     call.key = source;
     let Ok(set) = call.sorted_set(shard) else {
         return;

@@ -178,11 +178,11 @@ pub fn xclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(claim) = Claim::parse(call, idle_ms_min, 5 + ids.len()) else {
         return;
     };
-    let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
-    let (mut claimed, limit) = (
-        Claimed::default(),
-        ReplyLimit::new(shard, call.db, &call.reply),
-    );
+    let group = call.args.get(2);
+    let consumer = call.args.get(3);
+    let now = call.now;
+    let mut claimed = Claimed::default();
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     let last_id_changed = shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
             let last_id_changed = claim.last > group.last;
@@ -232,7 +232,8 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(start) = start_at(call, 5) else {
         return;
     };
-    let (mut count, mut ids_only) = (100, false);
+    let mut count = 100;
+    let mut ids_only = false;
     let mut index = 6;
     while index < call.args.len() {
         if index + 1 < call.args.len() && call.arg_is(index, "COUNT") {
@@ -262,19 +263,20 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
         ids_only,
         last: EntryId::MIN,
     };
-    let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
-    let (mut claimed, limit) = (
-        Claimed::default(),
-        ReplyLimit::new(shard, call.db, &call.reply),
-    );
+    let group = call.args.get(2);
+    let consumer = call.args.get(3);
+    let now = call.now;
+    let mut claimed = Claimed::default();
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
             let (consumer, is_new_consumer) = consumer_of(group, consumer, now);
             claimed.is_new_consumer = is_new_consumer;
             let next_from =
                 |group: &Group, from: Option<EntryId>| Some(group.pending_from(from?).next()?.0);
-            let (mut next, mut taken, mut deleted) =
-                (next_from(group, Some(start)), Vec::new(), Vec::new());
+            let mut next = next_from(group, Some(start));
+            let mut taken = Vec::new();
+            let mut deleted = Vec::new();
             for _ in 0..count.saturating_mul(ATTEMPTS_PER_COUNT) {
                 let Some(id) = next.filter(|_| taken.len() + deleted.len() < count) else {
                     break;
@@ -319,7 +321,9 @@ fn propagate(
     if !(last_id_changed || claimed.is_new_consumer || !claimed.ids.is_empty()) {
         return;
     }
-    let (key, name, consumer) = (call.key.bytes, call.args.get(2), call.args.get(3));
+    let key = call.key.bytes;
+    let name = call.args.get(2);
+    let consumer = call.args.get(3);
     if claimed.is_new_consumer {
         shard.touch_key(call.db, key, Fate::Joined);
     }
@@ -328,12 +332,11 @@ fn propagate(
         .group(name)
         .map(|group| (group.last, group.read))
         .unwrap_or_default();
-    let (last, read) = (last.text(), read.map_or(Digits::of_i64(-1), Digits::of_u64));
+    let last = last.text();
+    let read = read.map_or(Digits::of_i64(-1), Digits::of_u64);
     let ids: Vec<_> = claimed.ids.iter().map(|id| id.text()).collect();
-    let (at_ms, count) = (
-        Digits::of_u64(claim.at_ms),
-        claim.count.map(|count| Digits::of_u64(count.into())),
-    );
+    let at_ms = Digits::of_u64(claim.at_ms);
+    let count = claim.count.map(|count| Digits::of_u64(count.into()));
     let mut xclaim: Vec<&[u8]> = vec![b"XCLAIM", key, name, consumer, b"0"];
     xclaim.extend(ids.iter().map(|id| id.as_bytes()));
     xclaim.extend([b"TIME", at_ms.as_bytes()]);

@@ -179,7 +179,8 @@ pub(super) fn trim(
     trim: Trim,
     policy: Option<RefPolicy>,
 ) -> Deletion {
-    let (mut deletion, policy) = (Deletion::default(), policy.unwrap_or(RefPolicy::KeepRef));
+    let mut deletion = Deletion::default();
+    let policy = policy.unwrap_or(RefPolicy::KeepRef);
     if let Some(cut) = shard.edit_stream(call.db, &call.key, found, |stream| {
         deletion.trim(stream, trim, policy)
     }) {
@@ -249,7 +250,9 @@ fn parse_options(
     call: &Call<'_, '_>,
     mut index: usize,
 ) -> Result<(RefPolicy, Range<usize>), &'static str> {
-    let (mut policy, mut ids, len) = (None, None, call.args.len());
+    let mut policy = None;
+    let mut ids = None;
+    let len = call.args.len();
     while index < len {
         if call.arg_is(index, "IDS") && index + 1 < len {
             let count = number::parse_i64(call.args.get(index + 1)).filter(|count| *count > 0);
@@ -258,7 +261,8 @@ fn parse_options(
             if end > len {
                 return Err("ERR The `numids` parameter must match the number of arguments");
             }
-            (ids, index) = (Some(index + 2..end), end);
+            ids = Some(index + 2..end);
+            index = end;
         } else {
             policy = Some(
                 RefPolicy::parse(call.args.get(index))

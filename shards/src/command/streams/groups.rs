@@ -44,7 +44,8 @@ pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// Parses `MKSTREAM` and `ENTRIESREAD`. Replies with an error and returns `None` if an option is
 /// invalid.
 fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option<u64>)> {
-    let (mut mkstream, mut read) = (false, None);
+    let mut mkstream = false;
+    let mut read = None;
     let mut index = 5;
     while index < call.args.len() {
         if creates && call.arg_is(index, "MKSTREAM") {
@@ -81,7 +82,8 @@ fn reply_key_required(call: &mut Call<'_, '_>) {
 /// Finds the stream at argument 2. If `must_exist`, it must have the group at argument 3. Replies
 /// with an error and returns `None` on failure.
 fn find_group(shard: &Shard, call: &mut Call<'_, '_>, must_exist: bool) -> Option<FoundStream> {
-    let (key, name) = (call.key_at(shard, 2), call.args.get(3));
+    let key = call.key_at(shard, 2);
+    let name = call.args.get(3);
     match shard.find_stream(call.db, &key, call.now) {
         Ok(Some(found)) if !must_exist || shard.stream(found).group(name).is_some() => {
             return Some(found);
@@ -119,9 +121,13 @@ pub fn xgroup_setid(shard: &mut Shard, call: &mut Call<'_, '_>) {
             None => return,
         },
     };
-    let (key, name) = (call.key_at(shard, 2), call.args.get(3));
+    let key = call.key_at(shard, 2);
+    let name = call.args.get(3);
     shard.edit_stream(call.db, &key, found, |stream| {
-        stream.edit_group(name, |group, _| (group.last, group.read) = (last, read))
+        stream.edit_group(name, |group, _| {
+            group.last = last;
+            group.read = read;
+        })
     });
     shard.note_stream_metadata_change(call.db, &key, found, call.now);
     call.reply.ok();
@@ -132,7 +138,8 @@ pub fn xgroup_destroy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_group(shard, call, false) else {
         return;
     };
-    let (key, name) = (call.key_at(shard, 2), call.args.get(3));
+    let key = call.key_at(shard, 2);
+    let name = call.args.get(3);
     let removed = shard.edit_stream(call.db, &key, found, |stream| stream.remove_group(name));
     call.reply.integer(i64::from(removed.is_some()));
     if let Some(removed) = removed {
@@ -146,12 +153,10 @@ pub fn xgroup_createconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_group(shard, call, true) else {
         return;
     };
-    let (key, name, consumer, now) = (
-        call.key_at(shard, 2),
-        call.args.get(3),
-        call.args.get(4),
-        call.now,
-    );
+    let key = call.key_at(shard, 2);
+    let name = call.args.get(3);
+    let consumer = call.args.get(4);
+    let now = call.now;
     let is_new = shard.edit_stream(call.db, &key, found, |stream| {
         stream.edit_group(name, |group, _| {
             group.find(consumer).is_none() && {
@@ -171,7 +176,9 @@ pub fn xgroup_delconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_group(shard, call, true) else {
         return;
     };
-    let (key, name, consumer) = (call.key_at(shard, 2), call.args.get(3), call.args.get(4));
+    let key = call.key_at(shard, 2);
+    let name = call.args.get(3);
+    let consumer = call.args.get(4);
     let removed = shard.edit_stream(call.db, &key, found, |stream| {
         stream.edit_group(name, |group, _| {
             group.find(consumer).map(|consumer| group.remove(consumer))
@@ -219,7 +226,9 @@ pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
             None => return,
         }
     };
-    let (key, name, now) = (call.key, call.args.get(2), call.now);
+    let key = call.key;
+    let name = call.args.get(2);
+    let now = call.now;
     let group = match shard.read_stream(call.db, &key, now) {
         Ok(stream) => stream.and_then(|stream: &Stream| stream.group(name)),
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
@@ -248,7 +257,8 @@ struct PendingFilter {
 
 impl PendingFilter {
     fn parse(call: &mut Call<'_, '_>) -> Option<PendingFilter> {
-        let (mut start, mut idle_ms_min) = (3, 0);
+        let mut start = 3;
+        let mut idle_ms_min = 0;
         if call.arg_is(3, "IDLE") {
             idle_ms_min = call.integer_at(4)?;
             start = 5;
@@ -258,7 +268,8 @@ impl PendingFilter {
             }
         }
         let count = usize::try_from(call.integer_at(start + 2)?).unwrap_or(0);
-        let (from, to) = (start_at(call, start)?, end_at(call, start + 1)?);
+        let from = start_at(call, start)?;
+        let to = end_at(call, start + 1)?;
         Some(PendingFilter {
             idle_ms_min,
             from,

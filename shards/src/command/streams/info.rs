@@ -46,7 +46,8 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 .or(full_count);
         }
     }
-    let (reply, entries) = (&mut call.reply, stream.entries());
+    let reply = &mut call.reply;
+    let entries = stream.entries();
     reply.map(if full_count.is_some() { 9 } else { 10 });
     reply.bulk(b"length");
     reply.integer(entries.len() as i64);
@@ -189,7 +190,9 @@ pub fn xinfo_groups(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `XINFO CONSUMERS key group`
 pub fn xinfo_consumers(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let (key, name, now) = (call.args.get(2), call.args.get(3), call.now as i64);
+    let key = call.args.get(2);
+    let name = call.args.get(3);
+    let now = call.now as i64;
     let Some(stream) = read(shard, call) else {
         return;
     };

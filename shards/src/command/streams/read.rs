@@ -106,7 +106,9 @@ pub fn pinned<'a>(shard: &Shard, db: Db, args: Args<'a>, now: u64) -> Vec<Cow<'a
 
 /// The consumer group that an `XREADGROUP` names.
 pub(crate) fn group_name(args: Args<'_>) -> Option<&[u8]> {
-    let (mut index, end, mut name) = (1, keys_at(args).start, None);
+    let mut index = 1;
+    let end = keys_at(args).start;
+    let mut name = None;
     while index + 2 < end {
         if args.get(index).eq_ignore_ascii_case(b"GROUP") {
             name = Some(args.get(index + 1));
@@ -405,7 +407,9 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
         now: call.now,
         commands: Vec::new(),
     };
-    let (args, db, now) = (call.args, call.db, call.now);
+    let args = call.args;
+    let db = call.db;
+    let now = call.now;
     let keys: Vec<_> = found
         .iter()
         .map(|(index, ..)| call.key_at(shard, *index))
@@ -696,7 +700,8 @@ struct Rewrite<'a> {
 impl Rewrite<'_> {
     fn record(&mut self, options: &ReadOptions, key: &[u8], after: After, outcome: &Outcome) {
         let (args, names_at) = self.call;
-        let (group, consumer) = (args.get(names_at), args.get(names_at + 1));
+        let group = args.get(names_at);
+        let consumer = args.get(names_at + 1);
         let count = Digits::of_u64(if after == After::LastDelivered {
             outcome.changed
         } else {

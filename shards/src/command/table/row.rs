@@ -182,11 +182,9 @@ impl Row {
     /// Declares how replicas and subscribers learn of the command's changes. Every data command
     /// that writes a key must do so.
     pub(super) const fn writes(mut self, form: Form, events: Events) -> Row {
-        (
-            self.properties.form,
-            self.properties.events,
-            self.declares_writes,
-        ) = (form, events, true);
+        self.properties.form = form;
+        self.properties.events = events;
+        self.declares_writes = true;
         self
     }
 

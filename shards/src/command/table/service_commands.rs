@@ -50,7 +50,8 @@ const LEVEL_4: &[&str] = &[
 ];
 
 const COUNT: usize = {
-    let (mut count, mut service) = (0, 0);
+    let mut count = 0;
+    let mut service = 0;
     while service < SERVICES.len() {
         count += SERVICES[service].commands.len();
         service += 1;
@@ -67,12 +68,14 @@ pub(super) const GROUP: Group = Group {
 
 const COMMANDS: &[Row] = &{
     let mut rows = [Row::new("", 0, Handler::Container); COUNT];
-    let (mut count, mut service) = (0, 0);
+    let mut count = 0;
+    let mut service = 0;
     while service < SERVICES.len() {
         let mut index = 0;
         while index < SERVICES[service].commands.len() {
             rows[count] = row(SERVICES[service].name, &SERVICES[service].commands[index]);
-            (count, index) = (count + 1, index + 1);
+            count += 1;
+            index += 1;
         }
         service += 1;
     }

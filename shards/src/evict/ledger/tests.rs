@@ -59,10 +59,12 @@ impl Cache {
 
     /// Writes a group of keys, all on one shard. Returns how many were accepted.
     fn fill(&mut self, group: usize, count: usize, bytes: usize, ttl_ms: Option<u64>) -> usize {
-        let (index, value) = (group % self.shards.len(), vec![0; bytes]);
+        let index = group % self.shards.len();
+        let value = vec![0; bytes];
         let expiry = ttl_ms.map_or(Expiry::Never, |ms| Expiry::At(Deadline(self.now + ms)));
         let accepted = (0..count).filter(|number| {
-            let (shard, name) = (&mut self.shards[index], format!("{group}:{number}"));
+            let shard = &mut self.shards[index];
+            let name = format!("{group}:{number}");
             shard.sync_ledger(self.now);
             let can_write = shard.make_room(self.now);
             if can_write {

@@ -376,7 +376,9 @@ fn listpack_of(elements: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn ziplist_of(elements: &[Vec<u8>]) -> Vec<u8> {
-    let (mut entries, mut last, mut before) = (Vec::new(), 0, 0usize);
+    let mut entries = Vec::new();
+    let mut last = 0;
+    let mut before = 0usize;
     for element in elements {
         last = entries.len();
         match before {
@@ -589,11 +591,9 @@ proptest! {
             .unwrap(),
         };
         let first = pairs.values().filter_map(|(_, at)| *at).min().unwrap_or(0);
-        let (mut since_first, mut since_epoch, mut valkey) = (
-            [&[24][..], &first.to_le_bytes()].concat(),
-            vec![22],
-            vec![22],
-        );
+        let mut since_first = [&[24][..], &first.to_le_bytes()].concat();
+        let mut since_epoch = vec![22];
+        let mut valkey = vec![22];
         [&mut since_first, &mut since_epoch, &mut valkey]
             .into_iter()
             .for_each(|body| encode_length(pairs.len(), body));
@@ -663,7 +663,8 @@ proptest! {
             .iter()
             .flat_map(|(member, score)| [member.clone(), text_of(*score)])
             .collect();
-        let (mut in_text, mut in_doubles) = (vec![3], vec![5]);
+        let mut in_text = vec![3];
+        let mut in_doubles = vec![5];
         for body in [&mut in_text, &mut in_doubles] {
             encode_length(members.len(), body);
         }

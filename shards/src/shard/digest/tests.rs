@@ -67,7 +67,8 @@ fn concurrent_changes_do_not_affect_a_digest() {
         shard.begin_digest(1, CUTOFF);
         shard.begin_digest(2, CUTOFF);
         shard.snapshot_begin(partition, NOW);
-        let (mut finished, mut now) = (Vec::new(), NOW);
+        let mut finished = Vec::new();
+        let mut now = NOW;
         while shard.digests_in_progress() > 0 {
             now += 1;
             (0..10).for_each(|_| write(&mut shard, &mut rng, WRITES, now));

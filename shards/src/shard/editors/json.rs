@@ -66,7 +66,8 @@ impl Shard {
                 let Large::Json(tree) = large else {
                     unreachable!("the plan was made for a document")
                 };
-                let (before, applied) = (tree.element_bytes(), tree.apply(edits));
+                let before = tree.element_bytes();
+                let applied = tree.apply(edits);
                 heap.note_directory(before, tree.element_bytes());
                 (applied, true)
             },

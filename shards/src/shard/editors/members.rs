@@ -170,7 +170,8 @@ impl<'s, 'k> Editor<'s, 'k> {
             Some(pack) if find(&pack, false, member).is_some() => false,
             Some(pack) => {
                 if self.shard.pack_limits.admits_member(&pack, member) {
-                    let (end, count) = (pack.elements().len(), pack.len() + 1);
+                    let end = pack.elements().len();
+                    let count = pack.len() + 1;
                     self.splice(end..end, &[member], count);
                 } else {
                     self.convert_to_large();
@@ -188,8 +189,9 @@ impl<'s, 'k> Editor<'s, 'k> {
         let is_new = match self.pack() {
             None => self.put_large(field, value),
             Some(pack) => {
-                let (found, len, end) =
-                    (find(&pack, true, field), pack.len(), pack.elements().len());
+                let found = find(&pack, true, field);
+                let len = pack.len();
+                let end = pack.elements().len();
                 let is_new = found.is_none();
                 if !self
                     .shard
@@ -217,7 +219,8 @@ impl<'s, 'k> Editor<'s, 'k> {
                 .members()
                 .is_some_and(|(members, heap)| members.remove(heap, member)),
             Some(pack) => {
-                let (found, len) = (find(&pack, self.is_paired(), member), pack.len());
+                let found = find(&pack, self.is_paired(), member);
+                let len = pack.len();
                 found.is_some_and(|span| {
                     self.splice(span.start..span.value.end, &[], len - 1);
                     true
@@ -318,7 +321,8 @@ impl<'s, 'k> Editor<'s, 'k> {
             // Most commands change one element, which is done in place. Further changes go to a
             // copy.
             State::InRecord(place, handle) if !self.has_changed && count > 0 => {
-                let (place, handle) = (*place, *handle);
+                let place = *place;
+                let handle = *handle;
                 if self.splice_in_place((place, handle), at.clone(), parts, count) {
                     return;
                 }
@@ -349,7 +353,9 @@ impl<'s, 'k> Editor<'s, 'k> {
         if varint::len(Pack::trusted(value).len() as u64) != head_bytes {
             return false;
         }
-        let (start, end, len) = (head_bytes + at.start, head_bytes + at.end, value.len());
+        let start = head_bytes + at.start;
+        let end = head_bytes + at.end;
+        let len = value.len();
         let rest = start + bytes_of(parts);
         let new_len = len - end + rest;
         if rest < end {

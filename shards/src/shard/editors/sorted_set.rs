@@ -271,7 +271,8 @@ fn cut_member(bytes: &mut Vec<u8>, member: &[u8]) -> bool {
 
 fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
     let pack = Pack::trusted(bytes);
-    let (count, start) = (pack.len(), offset_of(&pack, places.start));
+    let count = pack.len();
+    let start = offset_of(&pack, places.start);
     let length: usize = pack
         .scored()
         .skip(places.start)
@@ -286,7 +287,8 @@ fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
 fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
     let pack = Pack::trusted(bytes);
     let place = SortedSet::Packed(pack).place(&Point::At(score, member));
-    let (count, start) = (pack.len(), offset_of(&pack, place));
+    let count = pack.len();
+    let start = offset_of(&pack, place);
     let mut element = Vec::with_capacity(packed_bytes(member));
     varint::put(member.len() as u64, &mut element);
     element.extend_from_slice(member);

@@ -114,7 +114,9 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         self.has_changed = true;
         if let State::Packed(packed) = &mut self.state {
             let pack = packed.pack();
-            let (found, len, end) = (find(&pack, true, name), pack.len(), pack.elements().len());
+            let found = find(&pack, true, name);
+            let len = pack.len();
+            let end = pack.elements().len();
             if self
                 .shard
                 .pack_limits
@@ -149,7 +151,8 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
     /// Removes a field. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = if let State::Packed(packed) = &mut self.state {
-            let (found, len) = (find(&packed.pack(), true, name), packed.pack().len());
+            let found = find(&packed.pack(), true, name);
+            let len = packed.pack().len();
             if let Some(span) = &found {
                 packed.splice(span.start..span.value.end, &[], len - 1);
             }
@@ -279,7 +282,8 @@ impl Shard {
             self.expire_packed_fields(db, partition, found, now);
             return examined;
         }
-        let (id, key) = (LargeId::of(record), record.key().to_vec());
+        let id = LargeId::of(record);
+        let key = record.key().to_vec();
         if self.is_scanned(partition) {
             self.before_removal(db, found.1);
         }
@@ -368,16 +372,12 @@ impl Shard {
     ) -> Handle {
         let (place, old) = found;
         let record = self.record(old);
-        let (deadline, access, is_armed, old_first_expiry) = (
-            record.deadline(),
-            record.access(),
-            record.is_armed(),
-            record.first_expiry(),
-        );
-        let (tag, key) = (
-            Tag::TIMED_HASH.with_large(record.tag().is_large()),
-            record.key().to_vec(),
-        );
+        let deadline = record.deadline();
+        let access = record.access();
+        let is_armed = record.is_armed();
+        let old_first_expiry = record.first_expiry();
+        let tag = Tag::TIMED_HASH.with_large(record.tag().is_large());
+        let key = record.key().to_vec();
         let field_end = FieldEnds::take(value).and_then(|(ends, _)| ends.first);
         let had_field_deadlines = record.has_field_deadlines();
         self.dbs[usize::from(db.0)].note_field_deadlines(had_field_deadlines, field_end.is_some());

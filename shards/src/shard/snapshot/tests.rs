@@ -46,8 +46,9 @@ fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
 
 /// Decodes a scan's output, asserting that no record repeats.
 fn decode(items: &[u8]) -> Frozen {
-    let (mut left, mut all, mut assembly) =
-        (items, Frozen::new(), crate::snapshot::Assembly::default());
+    let mut left = items;
+    let mut all = Frozen::new();
+    let mut assembly = crate::snapshot::Assembly::default();
     while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
         if let Some((db, record, _)) = assembly.add(&item).unwrap() {
             let value = (record.value().to_vec(), record.deadline().map(|at| at.0));
@@ -177,7 +178,8 @@ fn apply(shard: &mut Shard, db: Db, change: &Change, salt: usize, now: &mut u64)
             let _ = shard.read(db, &shard.key(&key), *now);
         }
         Change::Copy { from, to } => {
-            let (from, to) = (key_bytes(from), key_bytes(to));
+            let from = key_bytes(from);
+            let to = key_bytes(to);
             if let Some(record) = shard.export(db, &shard.key(&from), *now) {
                 shard.import(db, &shard.key(&to), &record, *now).unwrap();
             }
@@ -217,7 +219,9 @@ impl CheckedScan {
     fn check(self, partition: PartitionId, count: u64, digest: u64) {
         assert_eq!(decode(&self.out), self.expected);
         assert_eq!(count, self.expected.len() as u64);
-        let (mut tally, mut left, mut loaded) = (Tally::default(), &self.out[..], shard());
+        let mut tally = Tally::default();
+        let mut left = &self.out[..];
+        let mut loaded = shard();
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
             if let Some(record) = tally.add(&item).unwrap() {
                 loaded.load_ahead(record.db, partition, count as usize);
@@ -259,7 +263,8 @@ proptest! {
         before in prop::collection::vec(change(), 0..150),
         during in prop::collection::vec(change(), 0..300)
     ) {
-        let (mut shard, mut now) = (shard(), START);
+        let mut shard = shard();
+        let mut now = START;
         shard.set_eviction(Eviction::AllKeysRandom, Lfu::default());
         let partition = PartitionId::of(Slot::of(b"w"));
         for (salt, (db, change)) in before.iter().enumerate() {
@@ -318,7 +323,8 @@ fn a_step_keeps_to_its_budget() {
     let partition = PartitionId::of(Slot::of(b"w"));
     for (records, bytes, steps) in [(64, 1 << 20, 30..60), (1_000_000, 4096, 60..90)] {
         shard.snapshot_begin(partition, START);
-        let (mut out, mut taken) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut taken = 0;
         let ended = loop {
             let before = out.len();
             let step = shard.snapshot_step(records, bytes, &mut out);

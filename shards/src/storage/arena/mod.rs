@@ -84,7 +84,8 @@ impl Arena {
                 if let Some(base) = sys::reserve(pages as usize * PAGE_BYTES, opened, size) {
                     let open = if opened { pages } else { 0 };
                     let prefaulter = Prefaulter::new(base.as_ptr(), pages);
-                    let (warm, cold) = (BinaryHeap::new(), BinaryHeap::new());
+                    let warm = BinaryHeap::new();
+                    let cold = BinaryHeap::new();
                     return Arena {
                         base,
                         reserved: pages,
@@ -394,7 +395,8 @@ mod tests {
 
     #[test]
     fn used_pages_survive_release_of_neighbours() {
-        let (mut arena, mut rng) = (Arena::reserve(1 << 10, PageSize::Huge), Rng::new(1));
+        let mut arena = Arena::reserve(1 << 10, PageSize::Huge);
+        let mut rng = Rng::new(1);
         let mut taken: Vec<u32> = Vec::new();
         let word = |arena: &Arena, page: u32| {
             arena

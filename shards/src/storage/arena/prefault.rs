@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn wakes_once_per_step_and_on_drop() {
         let mut arena = Arena::reserve(STEP_PAGES * 4, PageSize::Huge);
-        let (prefaulter, calls) = (arena.prefaulter(), Arc::new(AtomicU32::new(0)));
+        let prefaulter = arena.prefaulter();
+        let calls = Arc::new(AtomicU32::new(0));
         let counted = calls.clone();
         prefaulter.on_need(move || {
             counted.fetch_add(1, Ordering::Relaxed);

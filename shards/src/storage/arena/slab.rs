@@ -111,7 +111,8 @@ impl<T: Unit> Slab<T> {
 
     /// Frees a unit from [`Slab::take`].
     pub(crate) fn free(&mut self, index: u32) {
-        let (number, within) = (index / Self::PAGE_UNITS, index % Self::PAGE_UNITS);
+        let number = index / Self::PAGE_UNITS;
+        let within = index % Self::PAGE_UNITS;
         let Page {
             free,
             used,
@@ -122,7 +123,8 @@ impl<T: Unit> Slab<T> {
         *unit = T::BLANK;
         unit.set_link(free);
         let page = &mut self.pages[number as usize];
-        (page.free, page.used) = (within, used - 1);
+        page.free = within;
+        page.used = used - 1;
         self.units_used -= 1;
         if open_at == NONE {
             self.enter_open(number);
@@ -249,7 +251,8 @@ mod tests {
     #[test]
     fn units_keep_contents_and_empty_pages_are_freed() {
         let mut slab = Slab::<Numbered>::new(1024, PageSize::Small);
-        let (mut rng, mut held) = (Rng::new(7), Vec::new());
+        let mut rng = Rng::new(7);
+        let mut held = Vec::new();
         for number in 0..20_000 {
             let growing = number % 4000 < 2000;
             if held.is_empty() || rng.next() % 8 < if growing { 6 } else { 2 } {

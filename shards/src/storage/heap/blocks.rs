@@ -178,7 +178,9 @@ impl Blocks {
         let longest = longest_run(&self.pages[index as usize].taken).min(BLOCK_LINES_MAX);
         let next = self.by_run[longest];
         let page = &mut self.pages[index as usize];
-        (page.longest, page.previous, page.next) = (longest as u32, NONE, next);
+        page.longest = longest as u32;
+        page.previous = NONE;
+        page.next = next;
         if next != NONE {
             self.pages[next as usize].previous = index;
         }
@@ -270,13 +272,12 @@ mod tests {
 
     #[test]
     fn blocks_never_overlap_and_pages_are_freed() {
-        let (mut arena, mut blocks, mut rng) = (
-            Arena::reserve(1 << 14, PageSize::Huge),
-            Blocks::new(),
-            Rng::new(3),
-        );
+        let mut arena = Arena::reserve(1 << 14, PageSize::Huge);
+        let mut blocks = Blocks::new();
+        let mut rng = Rng::new(3);
         let mut live: BTreeMap<(u32, usize), usize> = BTreeMap::new();
-        let (mut lines_live, mut holes_worst) = (0, 0.0f64);
+        let mut lines_live = 0;
+        let mut holes_worst = 0.0f64;
         for step in 0..40_000 {
             if live.len() < 3000 || rng.below(2) == 0 {
                 let lines = 16 + rng.below(48) / 4 * 4;

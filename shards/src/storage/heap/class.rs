@@ -59,7 +59,8 @@ pub(crate) fn slots_per_page(class: u8) -> u16 {
 }
 
 static SLOTS_PER_PAGE: [u16; CLASS_COUNT] = {
-    let (mut slots, mut class) = (strides(), 0);
+    let mut slots = strides();
+    let mut class = 0;
     while class < CLASS_COUNT {
         slots[class] = (PAGE_BYTES / slots[class] as usize) as u16;
         class += 1;
@@ -80,7 +81,8 @@ const fn stride_after(stride: usize) -> usize {
 }
 
 const fn count_steps() -> usize {
-    let (mut count, mut stride) = (0, EXACT_BYTES_MAX);
+    let mut count = 0;
+    let mut stride = EXACT_BYTES_MAX;
     while stride < RECORD_BYTES_MAX {
         stride = stride_after(stride);
         count += 1;
@@ -108,7 +110,8 @@ const fn strides() -> [u16; CLASS_COUNT] {
 const fn steps() -> [u8; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8] {
     let strides = strides();
     let mut steps = [0; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8];
-    let (mut index, mut class) = (0, EXACT_COUNT);
+    let mut index = 0;
+    let mut class = EXACT_COUNT;
     while index < steps.len() {
         // Use the shortest length for this index. Strides are at least 8 apart, so the longest
         // needs at most the next class.

@@ -262,10 +262,8 @@ impl Heap {
     /// unrelated bytes.
     #[inline]
     pub(crate) fn bytes_if_allocated(&self, handle: Handle) -> Option<&[u8]> {
-        let (page, stride) = (
-            self.pages.get(handle.page())?,
-            *self.strides.get(handle.page())?,
-        );
+        let page = self.pages.get(handle.page())?;
+        let stride = *self.strides.get(handle.page())?;
         // A freed descriptor has no capacity.
         (stride != 0
             && (handle.slot() as u16) < page.fresh
@@ -338,7 +336,8 @@ impl Heap {
 
     /// Moves a large record to a new, private allocation, keeping the contents that fit.
     fn copy_body(&mut self, handle: Handle, capacity: usize) {
-        let (old, body) = (self.descriptor(handle), allocate_body(capacity));
+        let old = self.descriptor(handle);
+        let body = allocate_body(capacity);
         // SAFETY: both allocations are at least this long, and the new one overlaps nothing.
         unsafe { body.copy_from_nonoverlapping(old.body, capacity.min(old.capacity as usize)) };
         self.free_body(handle);
@@ -358,7 +357,8 @@ impl Heap {
     pub(crate) fn resize_large(&mut self, handle: Handle, bytes: usize) {
         assert!(handle.is_large() && bytes > RECORD_BYTES_MAX);
         let old = self.descriptor(handle);
-        let (old_capacity, capacity) = (old.capacity as usize, large_capacity(bytes));
+        let old_capacity = old.capacity as usize;
+        let capacity = large_capacity(bytes);
         if old.is_shared {
             return self.copy_body(handle, capacity);
         }
@@ -519,7 +519,8 @@ impl Heap {
     /// # Panics
     /// If they do not.
     pub(crate) fn check(&self) {
-        let (mut bytes, mut pages_used) = (0, self.blocks.page_count());
+        let mut bytes = 0;
+        let mut pages_used = self.blocks.page_count();
         for (index, page) in self
             .pages
             .iter()
@@ -532,7 +533,8 @@ impl Heap {
             pages_used += 1;
         }
         for (class, &first) in self.open.iter().enumerate() {
-            let (mut index, mut previous) = (first, NONE);
+            let mut index = first;
+            let mut previous = NONE;
             while index != NONE {
                 let page = self.pages[index as usize];
                 assert!(
@@ -540,7 +542,8 @@ impl Heap {
                         && page.previous == previous
                         && page.used < slots_per_page(page.class)
                 );
-                (previous, index) = (index, page.next);
+                previous = index;
+                index = page.next;
             }
         }
         assert_eq!(pages_used, self.arena.pages_used());

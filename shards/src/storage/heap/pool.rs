@@ -271,7 +271,8 @@ impl ElementStore {
 impl Pool {
     #[inline]
     fn accounted<R>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Pool) -> R) -> R {
-        let (record_bytes, slack_bytes) = (self.record_bytes, self.slack_bytes);
+        let record_bytes = self.record_bytes;
+        let slack_bytes = self.slack_bytes;
         let result = change(self);
         heap.bytes_large = heap.bytes_large + self.record_bytes - record_bytes;
         heap.bytes_pool_slack = heap.bytes_pool_slack + self.slack_bytes - slack_bytes;

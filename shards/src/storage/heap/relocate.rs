@@ -96,15 +96,14 @@ impl Heap {
         if old.is_large() && pass.reallocates(self.capacity(old)) {
             self.copy_body(old, self.capacity(old));
         }
-        let (target, stride) = (self.target_page(pass, old.page()), self.strides[old.page()]);
+        let target = self.target_page(pass, old.page());
+        let stride = self.strides[old.page()];
         pass.count(target.is_some(), usize::from(stride));
         let new = Handle(
             self.take_slot_in(target?, self.pages[old.page()].class).0 | (old.bits() & LARGE),
         );
-        let (from, to) = (
-            self.slot_address(old.page(), old.slot(), stride),
-            self.slot_address(new.page(), new.slot(), stride),
-        );
+        let from = self.slot_address(old.page(), old.slot(), stride);
+        let to = self.slot_address(new.page(), new.slot(), stride);
         // SAFETY: both are allocated slots of the same stride, in different pages.
         unsafe { to.copy_from_nonoverlapping(from, usize::from(stride)) };
         moved(self, new);
@@ -126,7 +125,8 @@ impl Heap {
     /// The page that should receive a record of page `source`, if it should move.
     fn target_page(&mut self, pass: &mut Relocation, source: usize) -> Option<u32> {
         let page = self.pages[source];
-        let (class, slots) = (usize::from(page.class), slots_per_page(page.class));
+        let class = usize::from(page.class);
+        let slots = slots_per_page(page.class);
         let Some(frontier) = pass.frontier else {
             let is_sparse = usize::from(page.used) * 100 < usize::from(slots) * DENSE_PERCENT;
             return Some(self.open[class]).filter(|first| is_sparse && *first as usize != source);

@@ -82,7 +82,8 @@ impl BufferOffer {
         value_index: usize,
     ) -> (SharedBytes, Option<BufferOffer>) {
         let range = |span: Span| span.start as usize..span.start as usize + span.len as usize;
-        let (key, value) = (range(spans[1]), range(spans[value_index]));
+        let key = range(spans[1]);
+        let value = range(spans[value_index]);
         let is_usable = (HEADER_BYTES_MAX..=FRONT_BYTES_MAX).contains(&(value.start - key.len()))
             && buffer.capacity() - value.end <= value.len() / 8;
         let from = if is_usable {
@@ -135,10 +136,8 @@ impl Heap {
     pub(crate) fn adopt(&mut self, offer: BufferOffer, header: &[u8]) -> Handle {
         assert!(header.len() <= HEADER_BYTES_MAX);
         let SharedBytes { allocation, range } = offer.key_and_value;
-        let (body, capacity) = (
-            allocation.start.wrapping_add(range.start - header.len()),
-            allocation.capacity - range.start + header.len(),
-        );
+        let body = allocation.start.wrapping_add(range.start - header.len());
+        let capacity = allocation.capacity - range.start + header.len();
         // SAFETY: `prepare` left this space before every shared range, and made only this offer for
         // it.
         unsafe { body.copy_from_nonoverlapping(header.as_ptr(), header.len()) };

@@ -41,10 +41,8 @@ impl Bucket {
                 __m128i, _mm_castsi128_ps, _mm_cmpeq_epi32, _mm_load_si128, _mm_movemask_ps,
                 _mm_set1_epi32,
             };
-            let (halves, wanted) = (
-                self.hashes.as_ptr().cast::<__m128i>(),
-                _mm_set1_epi32(hash as i32),
-            );
+            let halves = self.hashes.as_ptr().cast::<__m128i>();
+            let wanted = _mm_set1_epi32(hash as i32);
             let equal = |half| {
                 _mm_movemask_ps(_mm_castsi128_ps(_mm_cmpeq_epi32(
                     _mm_load_si128(half),

@@ -172,7 +172,8 @@ impl Table {
     ) {
         let mut first = 0;
         while let Some(&segment) = self.directory.get(first) {
-            let (mut copy, pointers) = (segment.copied(heap, is_detached), self.pointers(segment));
+            let mut copy = segment.copied(heap, is_detached);
+            let pointers = self.pointers(segment);
             for at in 0..segment.bucket_count() {
                 for (index, entry) in segment.bucket(at).entries().enumerate() {
                     copy.bucket_mut(at)
@@ -317,7 +318,8 @@ impl Table {
             .map(|_| Segment::new(heap, buckets_for(share(depth)), depth, self.is_detached))
             .collect();
         self.lens = vec![0; 1 << depth];
-        (self.shift, self.deepest) = (32 - depth, 1 << depth);
+        self.shift = 32 - depth;
+        self.deepest = 1 << depth;
     }
 
     /// Releases unused capacity from [`Table::reserve`]: all of it if the table is empty, and
@@ -328,8 +330,9 @@ impl Table {
         }
         let mut first = 0;
         while let Some(segment) = self.directory.get(first) {
-            let (segment, pointers, len) =
-                (*segment, self.pointers(*segment), self.lens[first] as usize);
+            let segment = *segment;
+            let pointers = self.pointers(segment);
+            let len = self.lens[first] as usize;
             if len < segment.bucket_count() * FILL_MIN.midpoint(FILL_MAX)
                 && buckets_for(len) < segment.bucket_count()
             {
@@ -561,7 +564,8 @@ impl Table {
             self.longer_than(segment.bucket_count()),
             self.is_detached,
         );
-        let (pointers, len) = (self.pointers(segment), self.lens[first] as usize);
+        let pointers = self.pointers(segment);
+        let len = self.lens[first] as usize;
         self.point(first, pointers, longer, len);
         segment.free(heap);
     }
@@ -603,7 +607,8 @@ impl Table {
             directory.extend([*segment, *segment]);
             lens.extend([*len, 0]);
         }
-        (self.directory, self.lens) = (directory, lens);
+        self.directory = directory;
+        self.lens = lens;
         self.shift -= 1;
         self.deepest = 0;
     }
@@ -614,7 +619,8 @@ impl Table {
             return self.clear(heap);
         }
         let segment = self.directory[first];
-        let (pointers, len) = (self.pointers(segment), self.lens[first] as usize);
+        let pointers = self.pointers(segment);
+        let len = self.lens[first] as usize;
         if segment.depth() > 0 {
             let other_first = first ^ pointers;
             let other = self.directory[other_first];
@@ -635,7 +641,8 @@ impl Table {
     }
 
     fn merge(&mut self, heap: &mut Heap, first: usize, pointers: usize, len: usize) {
-        let (lower, upper) = (self.directory[first], self.directory[first + pointers / 2]);
+        let lower = self.directory[first];
+        let upper = self.directory[first + pointers / 2];
         let mut joined = Segment::new(heap, buckets_for(len), lower.depth() - 1, self.is_detached);
         lower
             .entries()
@@ -667,7 +674,10 @@ impl Table {
     fn clear(&mut self, heap: &mut Heap) {
         debug_assert_eq!(self.len, 0);
         while self.take_segment(heap, &mut Vec::new()) {}
-        (self.directory, self.lens, self.shift, self.deepest) = (Vec::new(), Vec::new(), 32, 0);
+        self.directory = Vec::new();
+        self.lens = Vec::new();
+        self.shift = 32;
+        self.deepest = 0;
     }
 
     /// Asserts the internal invariants. For tests and `DEBUG`.
@@ -675,7 +685,9 @@ impl Table {
     /// # Panics
     /// If an invariant is violated.
     pub(crate) fn check(&self) {
-        let (mut index, mut len, mut deepest) = (0, 0, 0);
+        let mut index = 0;
+        let mut len = 0;
+        let mut deepest = 0;
         assert_eq!(
             self.directory.len(),
             if self.directory.is_empty() {

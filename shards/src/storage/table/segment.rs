@@ -181,10 +181,12 @@ impl Segment {
         }
         // Only an entry that overflowed past a full bucket can have its home at or before that
         // bucket.
-        let (mut at, mut from) = (hole, self.first_hash(hole + 1));
+        let mut at = hole;
+        let mut from = self.first_hash(hole + 1);
         while was_full {
             at = self.after(at);
-            let (bucket, end) = (self.bucket(at), self.first_hash(at + 1));
+            let bucket = self.bucket(at);
+            let end = self.first_hash(at + 1);
             was_full = bucket.is_full();
             // Its home is not among the buckets after the hole, up to this one.
             if let Some((index, entry)) =
@@ -192,7 +194,8 @@ impl Segment {
             {
                 self.bucket_mut(hole).push(entry);
                 self.bucket_mut(at).take(index);
-                (hole, from) = (at, end);
+                hole = at;
+                from = end;
             }
         }
     }

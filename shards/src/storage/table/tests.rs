@@ -50,7 +50,8 @@ impl Twin {
     }
 
     fn scan(&self) -> Vec<u32> {
-        let (mut seen, mut from) = (Vec::new(), Some(0));
+        let mut seen = Vec::new();
+        let mut from = Some(0);
         while let Some(hash) = from {
             from = self
                 .table
@@ -64,7 +65,8 @@ impl Twin {
 #[test]
 fn grows_splits_shrinks_and_merges_back_to_nothing() {
     for partition in [0, 100, 255] {
-        let (mut twin, mut rng) = (Twin::new(partition), Rng::new(1));
+        let mut twin = Twin::new(partition);
+        let mut rng = Rng::new(1);
         for handle in 1..=20_000 {
             twin.insert(rng.next() as u32, handle);
         }
@@ -104,7 +106,9 @@ fn identical_hashes_only_slow_the_table() {
 
 #[test]
 fn table_can_be_freed_by_segment() {
-    let (mut twin, mut rng, mut handles) = (Twin::new(3), Rng::new(2), Vec::new());
+    let mut twin = Twin::new(3);
+    let mut rng = Rng::new(2);
+    let mut handles = Vec::new();
     (1..=5000).for_each(|handle| twin.insert(rng.next() as u32, handle));
     while twin.table.take_segment(&mut twin.heap, &mut handles) {}
     assert_eq!(handles.len(), 5000);
@@ -154,9 +158,12 @@ proptest! {
     /// The `SCAN` guarantee: an entry that exists throughout is visited exactly once.
     #[test]
     fn scan_visits_stable_entries_once(seed: u64, stay in 0..3000u32, churn in 0..60u32) {
-        let (mut twin, mut rng) = (Twin::new(seed as u16 % 256), Rng::new(seed));
+        let mut twin = Twin::new(seed as u16 % 256);
+        let mut rng = Rng::new(seed);
         (1..=stay).for_each(|handle| twin.insert(rng.next() as u32, handle));
-        let (mut seen, mut from, mut next) = (Vec::new(), Some(0), stay);
+        let mut seen = Vec::new();
+        let mut from = Some(0);
+        let mut next = stay;
         let mut transient = Vec::new();
         while let Some(hash) = from {
             from = twin
@@ -186,8 +193,9 @@ proptest! {
 #[test]
 fn reserve_matches_growth_and_fit_releases_excess() {
     for (partition, entries) in [(0, 1), (7, 200), (100, 4_000), (255, 20_000)] {
-        let (mut grown, mut presized, mut rng) =
-            (Twin::new(partition), Twin::new(partition), Rng::new(3));
+        let mut grown = Twin::new(partition);
+        let mut presized = Twin::new(partition);
+        let mut rng = Rng::new(3);
         presized.table.reserve(&mut presized.heap, entries);
         presized.table.check();
         let reserved = presized.table.stats();
@@ -197,7 +205,8 @@ fn reserve_matches_growth_and_fit_releases_excess() {
             presized.insert(hash, handle);
         }
         presized.check();
-        let (grown, filled) = (grown.table.stats(), presized.table.stats());
+        let grown = grown.table.stats();
+        let filled = presized.table.stats();
         assert!(
             filled.buckets <= grown.buckets + grown.buckets / 8 + 1,
             "{filled:?}, versus {grown:?} when grown incrementally"

@@ -85,12 +85,10 @@ fn typed_array(tag: u64, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
             return None;
         }
         out.extend((index > 0).then_some(b','));
-        let (bits, unused) = (
-            element
-                .iter()
-                .rfold(0, |high, low| high << 8 | u64::from(*low)),
-            64 - 8 * width,
-        );
+        let bits = element
+            .iter()
+            .rfold(0, |high, low| high << 8 | u64::from(*low));
+        let unused = 64 - 8 * width;
         match tag {
             ..72 => write!(out, "{bits}").ok()?,
             72..80 => write!(out, "{}", (bits << unused) as i64 >> unused).ok()?,

@@ -105,7 +105,8 @@ impl<'v> Plan<'v> {
 
     /// Removes existing elements of an array.
     pub(crate) fn remove_range(&mut self, array: Value<'_>, range: Range<usize>) {
-        let (mut cursor, mut left) = (array.seek(range.start), range.len());
+        let mut cursor = array.seek(range.start);
+        let mut left = range.len();
         while left > 0 {
             let start = cursor.run.place;
             left -= cursor.run.skip(left);
@@ -293,7 +294,8 @@ impl<'a> Rewriter<'a> {
             .first()
             .filter(|edit| edit.place.level >= level && edit.range().start <= end)
         {
-            let (range, is_nested) = (edit.range(), edit.place.level > level);
+            let range = edit.range();
+            let is_nested = edit.place.level > level;
             if range.start < at + usize::from(is_nested) {
                 self.edits = &self.edits[1..];
             } else if is_nested {
@@ -306,7 +308,8 @@ impl<'a> Rewriter<'a> {
                     encoding::size(&self.source[range.clone()], |link| self.unlinked.push(link));
                 self.size_change += encoding::size(&edit.bytes, |_| {}) as isize - removed as isize;
                 self.has_long_value |= edit.bytes.len() > INLINE_BYTES_MAX;
-                (at, self.applied) = (range.end, self.applied + 1);
+                at = range.end;
+                self.applied += 1;
             }
         }
         self.out.extend_from_slice(&self.source[at..end]);

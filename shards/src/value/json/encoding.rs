@@ -213,7 +213,8 @@ fn take_valid<'a>(
             tag == Tag::of_string(payload) && str::from_utf8(payload).is_ok()
         }
         Tag::Array | Tag::Object if depth < DEPTH_MAX => {
-            let (mut rest, outer) = (payload, names.len());
+            let mut rest = payload;
+            let outer = names.len();
             while !rest.is_empty() {
                 if tag == Tag::Object {
                     let (_, name) = take_valid(&mut rest, DEPTH_MAX, names)

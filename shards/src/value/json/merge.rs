@@ -16,7 +16,8 @@ impl Plan<'_> {
             budget.spend(1 + patch.entry.len() / 16)?;
             return self.replace(target, Cow::Owned(Document::of_patch(patch)));
         }
-        let (mut added, mut added_depth) = (Vec::new(), 0);
+        let mut added = Vec::new();
+        let mut added_depth = 0;
         for (name, change) in patch.members() {
             budget.spend_on(name.len())?;
             match (target.get(name), change.kind()) {
@@ -54,7 +55,8 @@ fn put_patched(patch: Value<'_>, out: &mut Vec<u8>) -> usize {
         patch.pack(out);
         return patch.nesting();
     }
-    let (start, mut depth) = (out.len(), 0);
+    let start = out.len();
+    let mut depth = 0;
     out.push(0);
     for (name, value) in patch
         .members()

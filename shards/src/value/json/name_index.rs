@@ -43,7 +43,8 @@ impl NameIndex {
         if self.is_full() {
             return;
         }
-        let (slot, mut at) = (block << 8 | hash & 0xFF, self.first_slot(hash));
+        let slot = block << 8 | hash & 0xFF;
+        let mut at = self.first_slot(hash);
         while self.slots[at] != EMPTY && self.slots[at] != slot {
             at = self.next_slot(at);
         }

@@ -129,7 +129,8 @@ impl<'t> Parser<'t> {
     }
 
     fn value(&mut self, depth: usize) -> Result<(), Problem> {
-        let (first, rest) = (self.peek(), &self.text[self.at..]);
+        let first = self.peek();
+        let rest = &self.text[self.at..];
         let (tag, len) = match first {
             Some(b'"') => return self.string(),
             Some(b'[') => return self.container(Tag::Array, b']', depth + 1),
@@ -151,8 +152,10 @@ impl<'t> Parser<'t> {
             return Err("more than 128 levels of nesting");
         }
         self.grow(2)?;
-        let (start, outer_names) = (self.out.len(), self.names.len());
-        (self.at, self.depth) = (self.at + 1, self.depth.max(depth));
+        let start = self.out.len();
+        let outer_names = self.names.len();
+        self.at += 1;
+        self.depth = self.depth.max(depth);
         self.out.push(0);
         let mut is_closed = self.take(closer);
         while !is_closed {
@@ -275,9 +278,8 @@ impl<'t> Parser<'t> {
 /// Whether eight bytes are all ASCII that needs no escape.
 #[inline(always)]
 fn is_plain_ascii(bytes: [u8; 8]) -> bool {
-    let (word, each) = (u64::from_le_bytes(bytes), |byte: u8| {
-        u64::from_ne_bytes([byte; 8])
-    });
+    let word = u64::from_le_bytes(bytes);
+    let each = |byte: u8| u64::from_ne_bytes([byte; 8]);
     // Subtraction sets the high bit of the first ASCII byte that is below the subtrahend.
     let is_equal = |byte: u8| (word ^ each(byte)).wrapping_sub(each(1));
     (word | word.wrapping_sub(each(b' ')) | is_equal(b'"') | is_equal(b'\\')) & each(0x80) == 0

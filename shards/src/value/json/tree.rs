@@ -140,7 +140,8 @@ impl Tree {
     /// Appends a sequence of entries, with each link replaced by its value.
     pub(super) fn pack_entries(&self, bytes: &[u8], out: &mut Vec<u8>) {
         for entry in encoding::entries(bytes) {
-            let (Header { mut tag, start, .. }, at) = (header(entry), out.len());
+            let Header { mut tag, start, .. } = header(entry);
+            let at = out.len();
             let reserved = if tag == Tag::Link { 3 } else { start };
             match tag {
                 Tag::Array | Tag::Object => {
@@ -290,10 +291,8 @@ impl Tree {
             self.blocks.len() as u32 - 1
         });
         self.set_block(id, bytes);
-        (
-            self.blocks[id as usize].node,
-            self.blocks[id as usize].count,
-        ) = (node, count);
+        self.blocks[id as usize].node = node;
+        self.blocks[id as usize].count = count;
         id
     }
 
@@ -337,7 +336,8 @@ impl Tree {
 
     /// Rebuilds an object's index if necessary.
     fn refresh_names(&mut self, id: u32) {
-        let (node, count) = (self.node(id), self.count(self.node(id)));
+        let node = self.node(id);
+        let count = self.count(self.node(id));
         if node
             .names
             .as_ref()
@@ -372,7 +372,8 @@ impl Tree {
 /// Cuts a sequence of children into the contents of blocks, each with its number of children.
 fn cut(mut bytes: &[u8], is_object: bool) -> impl Iterator<Item = (&[u8], u32)> {
     std::iter::from_fn(move || {
-        let (mut len, mut count) = (0, 0);
+        let mut len = 0;
+        let mut count = 0;
         while len < bytes.len() {
             let value = len
                 + if is_object {
@@ -384,7 +385,8 @@ fn cut(mut bytes: &[u8], is_object: bool) -> impl Iterator<Item = (&[u8], u32)> 
             if !fits_block(count + 1, end) {
                 break;
             }
-            (len, count) = (end, count + 1);
+            len = end;
+            count += 1;
         }
         Some((bytes.split_off(..len)?, count)).filter(|_| count > 0)
     })
@@ -427,7 +429,8 @@ impl LargeValue for Box<Tree> {
             self.owned_bytes,
             block_bytes + self.nodes.iter().map(Node::bytes).sum::<usize>()
         );
-        let (mut used_blocks, mut used_nodes) = (1, 0);
+        let mut used_blocks = 1;
+        let mut used_nodes = 0;
         for block in &self.blocks {
             encoding::size(&block.bytes, |link| {
                 used_nodes += usize::from(link.tag.is_container());
@@ -474,10 +477,8 @@ impl LargeValue for Box<Tree> {
     }
 
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let (before, retained_blocks) = (
-            self.element_bytes(),
-            self.blocks.len().saturating_sub(budget),
-        );
+        let before = self.element_bytes();
+        let retained_blocks = self.blocks.len().saturating_sub(budget);
         let freed = self.blocks.len() - retained_blocks;
         self.owned_bytes -= self
             .blocks

@@ -219,7 +219,8 @@ impl<'a> Value<'a> {
     }
 
     fn container_size_up_to(self, max: usize) -> usize {
-        let (mut size, mut members) = (2, self.members());
+        let mut size = 2;
+        let mut members = self.members();
         while size < max
             && let Some((name, child)) = members.next()
         {
@@ -269,15 +270,13 @@ impl<'a> Value<'a> {
     #[inline(always)]
     fn inline_run(self) -> Run<'a> {
         let Header { tag, start, end } = header(self.entry);
-        let (
-            start,
-            Place {
-                block,
-                offset,
-                depth,
-                level,
-            },
-        ) = (if tag.is_container() { start } else { end }, self.place);
+        let start = if tag.is_container() { start } else { end };
+        let Place {
+            block,
+            offset,
+            depth,
+            level,
+        } = self.place;
         let place = Place {
             block,
             offset: offset + start as u32,
@@ -317,9 +316,11 @@ impl<'a> Run<'a> {
     /// Skips up to `count` entries and returns how many there were.
     #[inline]
     pub(super) fn skip(&mut self, count: usize) -> usize {
-        let (mut at, mut skipped) = (0, 0);
+        let mut at = 0;
+        let mut skipped = 0;
         while skipped < count && at < self.rest.len() {
-            (at, skipped) = (at + header(&self.rest[at..]).end, skipped + 1);
+            at = at + header(&self.rest[at..]).end;
+            skipped += 1;
         }
         self.take(at);
         skipped
@@ -375,14 +376,12 @@ impl Cursor<'_> {
     /// Moves to the start of the container's next block.
     pub(super) fn next_block(&mut self) -> Option<()> {
         let block = *self.later_blocks.split_off_first()?;
-        (self.run.rest, self.run.place) = (
-            &self.run.tree?.block(block).bytes,
-            Place {
-                block,
-                offset: 0,
-                ..self.run.place
-            },
-        );
+        self.run.rest = &self.run.tree?.block(block).bytes;
+        self.run.place = Place {
+            block,
+            offset: 0,
+            ..self.run.place
+        };
         Some(())
     }
 }

@@ -86,7 +86,8 @@ fn with_request<T>(
     arguments: &[impl AsRef<[u8]>],
     work: impl FnOnce(&Command, Args<'_>) -> T,
 ) -> T {
-    let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut spans = Vec::new();
     for argument in arguments {
         spans.push(Span {
             start: bytes.len() as u32,
@@ -106,14 +107,12 @@ fn send(shard: &mut Shard, arguments: &[impl AsRef<[u8]>]) -> String {
         let Handler::Shard(handler) = command.handler else {
             panic!("not a shard command")
         };
-        let (key, mut reply) = (
-            shard.key(
-                keys_of(command, args)
-                    .next()
-                    .map_or(b"", |index| args.get(index)),
-            ),
-            Vec::new(),
+        let key = shard.key(
+            keys_of(command, args)
+                .next()
+                .map_or(b"", |index| args.get(index)),
         );
+        let mut reply = Vec::new();
         handler(
             shard,
             &mut Call {
@@ -138,7 +137,8 @@ fn run(shard: &mut Shard, line: &str) -> String {
 
 /// Snapshots the partition of `k`, and calls `meanwhile` before the first step.
 fn snapshot(shard: &mut Shard, meanwhile: impl FnOnce(&mut Shard)) -> Vec<u8> {
-    let (mut items, partition) = (Vec::new(), shard.key(b"k").partition());
+    let mut items = Vec::new();
+    let partition = shard.key(b"k").partition();
     shard.snapshot_begin(partition, NOW);
     meanwhile(shard);
     loop {
@@ -158,7 +158,8 @@ fn snapshot(shard: &mut Shard, meanwhile: impl FnOnce(&mut Shard)) -> Vec<u8> {
 fn every_type_has_its_own_codes() {
     let module = |value_type: &Type| crate::value::with_type!(value_type, T => T::RDB_MODULE);
     for value_type in Type::ALL {
-        let (tag, code) = (value_type.tag(), value_type.extension_code());
+        let tag = value_type.tag();
+        let code = value_type.extension_code();
         assert_eq!(Type::with_code(tag, code), Some(*value_type));
         assert_eq!(
             (code.is_some(), module(value_type).is_some()),
@@ -251,7 +252,8 @@ fn commands_of_other_types_reject_it() {
 #[test]
 fn copies_and_renames_keep_the_value() {
     for values in VALUES {
-        let (mut shard, mut other) = (shard_with(values), new_shard());
+        let mut shard = shard_with(values);
+        let mut other = new_shard();
         assert_eq!(
             ["copy k a", "rename a b", "pexpire b 5"].map(|line| run(&mut shard, line)),
             [":1", "+OK", ":1"]
@@ -284,8 +286,9 @@ fn snapshot_holds_the_value_at_its_start() {
         .into_iter()
         .flat_map(|values| [(values, false), (values, true)])
     {
-        let (mut shard, mut loaded, mut tally) =
-            (shard_with(values), new_shard(), Tally::default());
+        let mut shard = shard_with(values);
+        let mut loaded = new_shard();
+        let mut tally = Tally::default();
         let digest = shard.digest(DB, NOW);
         let items = snapshot(&mut shard, |shard| {
             if is_changed {
@@ -312,7 +315,8 @@ fn snapshot_holds_the_value_at_its_start() {
 #[test]
 fn rewritten_commands_restore_it() {
     for values in VALUES {
-        let (mut shard, mut replica) = (shard_with(values), new_shard());
+        let mut shard = shard_with(values);
+        let mut replica = new_shard();
         let key = shard.key(b"k");
         shard.set_deadline(DB, &key, Some(Deadline(5_000)), NOW);
         shard.remake(DB, &key, NOW, &mut |arguments| {
@@ -329,7 +333,9 @@ fn rewritten_commands_restore_it() {
 #[test]
 fn rdb_encoding_is_a_module_value() {
     let mut shard = shard_with(b"abc");
-    let (mut payload, mut leaf, mut file) = (Vec::new(), Leaf::default(), Vec::new());
+    let mut payload = Vec::new();
+    let mut leaf = Leaf::default();
+    let mut file = Vec::new();
     shard.encode_value(DB, &shard.key(b"k"), NOW, &mut payload);
     let body = b"\x07\x81\xB1\xA9\xA9\x95\xEB\x3E\xB4\x00\x05\x03abc\x00";
     assert!(payload.starts_with(body) && rdb::decode(&payload).is_err());
@@ -394,7 +400,9 @@ fn reader_skips_module_values_that_it_cannot_restore() {
 
 #[test]
 fn restore_obeys_the_feature_level() {
-    let (shard, mut target, mut payload) = (shard_with(b"abc"), new_shard(), Vec::new());
+    let shard = shard_with(b"abc");
+    let mut target = new_shard();
+    let mut payload = Vec::new();
     shard.encode_value(DB, &shard.key(b"k"), NOW, &mut payload);
     let request = [&b"RESTORE"[..], b"k", b"0", &payload];
     target.stores().level().set(FeatureLevel::V3);

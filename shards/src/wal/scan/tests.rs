@@ -57,7 +57,8 @@ fn stream(shape: &[(u32, usize, bool, bool)], spare: usize) -> Stream {
         files: vec![header(0).to_bytes().to_vec()],
         ..Stream::default()
     };
-    let (mut next, mut synced) = (1, 0);
+    let mut next = 1;
+    let mut synced = 0;
     for (count, bytes, is_synced, begins_segment) in shape {
         if *begins_segment {
             let seq = stream.files.len();
@@ -151,7 +152,9 @@ fn check(before: &Stream, files: &[Vec<u8>], chunk_blocks: usize, witness: u64) 
         let place = frame.at..frame.at + frame.bytes;
         files[frame.segment].get(place.clone()) == Some(&before.files[frame.segment][place])
     };
-    let (mut next, mut known, mut expected) = (1, witness, Vec::new());
+    let mut next = 1;
+    let mut known = witness;
+    let mut expected = Vec::new();
     for frame in before.frames.iter().filter(|frame| is_intact(frame)) {
         known = known.max(frame.synced);
         if frame.first == next {

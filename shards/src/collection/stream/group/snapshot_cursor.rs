@@ -167,7 +167,8 @@ impl Group {
             return Group::default();
         };
         let mut out = Group::new(saved.last, saved.read);
-        let (mut steps, bytes_max) = (budget.len.max(1), out.bytes() + budget.bytes);
+        let mut steps = budget.len.max(1);
+        let bytes_max = out.bytes() + budget.bytes;
         while steps > 0 && !saved.remaining.is_over() && out.bytes() <= bytes_max {
             steps = self.emit_consumer(&mut saved, steps, &mut out);
         }

@@ -35,7 +35,10 @@ impl Group {
 
     pub(in crate::collection::stream) fn undo(&mut self, entry: GroupUndo) {
         match entry {
-            GroupUndo::Position { last, read } => (self.last, self.read) = (last, read),
+            GroupUndo::Position { last, read } => {
+                self.last = last;
+                self.read = read;
+            }
             GroupUndo::Pending(entry, Some(pending)) => self.give(entry, pending),
             GroupUndo::Pending(entry, None) => {
                 assert!(self.acknowledge(entry), "the entry was made pending")
@@ -46,7 +49,8 @@ impl Group {
                 active_ms,
             } => {
                 let consumer = self.consumer_mut(consumer);
-                (consumer.seen_ms, consumer.active_ms) = (seen_ms, active_ms);
+                consumer.seen_ms = seen_ms;
+                consumer.active_ms = active_ms;
             }
             GroupUndo::RemoveConsumer(id) => {
                 assert_eq!(self.remove(id), 0, "its deliveries were undone first")

@@ -121,10 +121,8 @@ impl Row {
             .get(at)
             .map(Node::base)
             .filter(|base| *base <= snapshot.last);
-        let (changed, cut) = (
-            snapshot.changed.first_key_value().map(|(base, _)| *base),
-            snapshot.next_cut(),
-        );
+        let changed = snapshot.changed.first_key_value().map(|(base, _)| *base);
+        let cut = snapshot.next_cut();
         let base = [changed, cut, live]
             .into_iter()
             .flatten()

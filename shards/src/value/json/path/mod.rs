@@ -175,7 +175,8 @@ fn select<'a>(
     root: Value<'a>,
     budget: &mut Budget,
 ) -> Result<Vec<Value<'a>>, Error> {
-    let (mut current, mut next) = (vec![start], Vec::new());
+    let mut current = vec![start];
+    let mut next = Vec::new();
     for segment in segments {
         budget.spend(1)?;
         for value in current.drain(..) {

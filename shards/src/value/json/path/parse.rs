@@ -44,7 +44,8 @@ fn is_legacy(text: &[u8]) -> bool {
 #[inline]
 pub(crate) fn find_simple<'a>(text: &[u8], root: Value<'a>) -> Option<(Value<'a>, bool)> {
     static IS_SIMPLE: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0u8);
+        let mut table = [false; 256];
+        let mut byte = 0u8;
         while byte < 128 {
             table[byte as usize] =
                 byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b':');
@@ -53,11 +54,9 @@ pub(crate) fn find_simple<'a>(text: &[u8], root: Value<'a>) -> Option<(Value<'a>
         table
     };
     let is_legacy = is_legacy(text);
-    let (mut rest, mut value) = (
-        Some(&text[usize::from(!is_legacy)..])
-            .filter(|_| (1..=PATH_BYTES_MAX).contains(&text.len()))?,
-        root,
-    );
+    let mut rest = Some(&text[usize::from(!is_legacy)..])
+        .filter(|_| (1..=PATH_BYTES_MAX).contains(&text.len()))?;
+    let mut value = root;
     while let [opener, tail @ ..] = rest {
         let len = tail
             .iter()
@@ -90,7 +89,8 @@ impl Parser<'_> {
             self.at = error.valid_up_to();
             return Err("invalid UTF-8");
         }
-        let (is_legacy, mut segments) = (is_legacy(self.text), Vec::new());
+        let is_legacy = is_legacy(self.text);
+        let mut segments = Vec::new();
         if !is_legacy || self.text == b"." {
             self.at = 1;
         } else if !matches!(self.peek(), Some(b'.' | b'[')) {

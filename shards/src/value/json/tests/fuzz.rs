@@ -9,14 +9,12 @@ const SAMPLE: &str = r#" {"a": [1, -0.5e+3, true, null, {"a": "x\n\u00e9\ud83d\u
 fn mutate(rng: &mut Rng, sample: &[u8], alphabet: &[u8]) -> Vec<u8> {
     let mut bytes = sample.to_vec();
     for _ in 0..=rng.below(3) {
-        let (at, byte) = (
-            rng.below(bytes.len()),
-            if rng.below(8) == 0 {
-                rng.next() as u8
-            } else {
-                alphabet[rng.below(alphabet.len())]
-            },
-        );
+        let at = rng.below(bytes.len());
+        let byte = if rng.below(8) == 0 {
+            rng.next() as u8
+        } else {
+            alphabet[rng.below(alphabet.len())]
+        };
         match rng.below(3) {
             0 => bytes.insert(at, byte),
             1 => _ = bytes.remove(at),
@@ -28,7 +26,8 @@ fn mutate(rng: &mut Rng, sample: &[u8], alphabet: &[u8]) -> Vec<u8> {
 
 #[test]
 fn text_parser_agrees_with_serde_json() {
-    let (mut rng, mut accepted) = (Rng::new(1), 0);
+    let mut rng = Rng::new(1);
+    let mut accepted = 0;
     for _ in 0..20_000 {
         let text = mutate(&mut rng, SAMPLE.as_bytes(), b"{}[]\",:\\ \n0189-+.eEuabd");
         match (
@@ -55,11 +54,9 @@ fn text_parser_agrees_with_serde_json() {
 
 #[test]
 fn valid_packed_forms_are_canonical() {
-    let (mut rng, mut accepted, sample) = (
-        Rng::new(2),
-        0,
-        Document::parse(SAMPLE.as_bytes()).unwrap().packed,
-    );
+    let mut rng = Rng::new(2);
+    let mut accepted = 0;
+    let sample = Document::parse(SAMPLE.as_bytes()).unwrap().packed;
     for _ in 0..50_000 {
         let packed = mutate(&mut rng, &sample, &sample);
         if encoding::is_valid(&packed) {
@@ -84,11 +81,9 @@ fn paths_compile_or_name_a_position_and_agree_with_the_fast_path() {
         "$..['a',\"b\"][1:4:2].*",
         r"$.a[?(@.a =~ '^x\s' && !(@.b[0] == [] || $.b.c-d >= 2e1))]",
     ];
-    let (mut rng, document, mut counts) = (
-        Rng::new(3),
-        Document::parse(SAMPLE.as_bytes()).unwrap(),
-        [0; 2],
-    );
+    let mut rng = Rng::new(3);
+    let document = Document::parse(SAMPLE.as_bytes()).unwrap();
+    let mut counts = [0; 2];
     for round in 0..30_000 {
         let text = mutate(
             &mut rng,

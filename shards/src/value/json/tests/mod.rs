@@ -61,13 +61,11 @@ fn nested(depth: usize, inner: &str) -> String {
 #[track_caller]
 fn assert_compact(shard: &mut Shard, overhead_bytes: usize) {
     shard.check();
-    let (text, bytes) = (
-        run(shard, "JSON.GET k"),
-        shard
-            .inspect(DB, &shard.key(b"k"), NOW)
-            .unwrap()
-            .memory_bytes,
-    );
+    let text = run(shard, "JSON.GET k");
+    let bytes = shard
+        .inspect(DB, &shard.key(b"k"), NOW)
+        .unwrap()
+        .memory_bytes;
     assert!(
         bytes <= 2 * text.len() + overhead_bytes,
         "{bytes} bytes for the {} of {text:.60}",
@@ -170,7 +168,8 @@ fn a_refused_write_changes_nothing() {
         r#"{{"a":{large},"b":{large},"n":[1,1e308],"deep":{}}}"#,
         nested(127, "")
     ));
-    let (before, changes) = (run(&mut shard, "JSON.GET k"), shard.changes());
+    let before = run(&mut shard, "JSON.GET k");
+    let changes = shard.changes();
     for (line, error) in [
         (format!("JSON.SET k $.c {large}"), "would be larger"),
         (

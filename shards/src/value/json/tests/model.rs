@@ -95,14 +95,16 @@ impl Model {
     /// A path with at least one match, and the locations of the matches with descendants and later
     /// siblings first.
     fn random_path(&mut self, rng: &mut Rng) -> (String, Vec<Vec<usize>>) {
-        let (mut path, mut locations) = ("$".to_owned(), vec![vec![]]);
+        let mut path = "$".to_owned();
+        let mut locations = vec![vec![]];
         while rng.below(3) > 0 {
             let parent = self.at(&locations[rng.below(locations.len())]);
             let Some(last) = parent.children.len().checked_sub(1) else {
                 break;
             };
-            let (index, is_recursive, form) =
-                (rng.below(last + 1), rng.below(8) == 0, rng.below(8));
+            let index = rng.below(last + 1);
+            let is_recursive = rng.below(8) == 0;
+            let form = rng.below(8);
             let wanted = parent.children[index].0.clone();
             path += if is_recursive { ".." } else { "." };
             path += &match form {
@@ -131,15 +133,12 @@ impl Model {
     fn change(&mut self, rng: &mut Rng) -> String {
         let (path, locations) = self.random_path(rng);
         let bytes = [0, 10, 300, 2500][rng.below(4)] / locations.len();
-        let (value, name, (start, len)) = (
-            Model::random(rng, bytes),
-            format!("k{}", rng.below(60)),
-            (rng.below(20), rng.below(600)),
-        );
-        let (json, is_singular) = (
-            value.json(),
-            Path::parse(path.as_bytes()).unwrap().is_singular(),
-        );
+        let value = Model::random(rng, bytes);
+        let name = format!("k{}", rng.below(60));
+        let start = rng.below(20);
+        let len = rng.below(600);
+        let json = value.json();
+        let is_singular = Path::parse(path.as_bytes()).unwrap().is_singular();
         let has_index = |model: &mut Model| {
             locations
                 .iter()

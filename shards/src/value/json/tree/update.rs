@@ -30,7 +30,9 @@ impl Tree {
     }
 
     fn rewrite(&mut self, edits: &[Edit<'_>]) -> usize {
-        let (mut unlinked, mut pending, mut applied) = (Vec::new(), Vec::new(), 0);
+        let mut unlinked = Vec::new();
+        let mut pending = Vec::new();
+        let mut applied = 0;
         for block_edits in edits.chunk_by(|left, right| left.place.block == right.place.block) {
             match self.rewrite_block(block_edits, &mut unlinked) {
                 Rewritten {
@@ -67,7 +69,9 @@ impl Tree {
     fn rewrite_block(&mut self, edits: &[Edit<'_>], unlinked: &mut Vec<Link>) -> Rewritten {
         let id = edits[0].place.block;
         let block = &self.blocks[id as usize];
-        let (node, old_len, mut count) = (block.node, block.bytes.len(), block.count);
+        let node = block.node;
+        let old_len = block.bytes.len();
+        let mut count = block.count;
         let Rewriter {
             mut out,
             applied,
@@ -136,7 +140,8 @@ impl Tree {
                 .blocks
                 .len()
                 .min(self.position(node, last as usize) + 2);
-        let (old, is_object) = (node.blocks[range.clone()].to_vec(), node.names.is_some());
+        let old = node.blocks[range.clone()].to_vec();
+        let is_object = node.names.is_some();
         let mut new: Vec<u32> = Vec::with_capacity(old.len() + 1);
         for &block in &old {
             match new.last() {
@@ -157,7 +162,8 @@ impl Tree {
     }
 
     fn can_merge(&self, left: u32, right: u32) -> bool {
-        let (left, right) = (self.block(left), self.block(right));
+        let left = self.block(left);
+        let right = self.block(right);
         left.count == 0
             || right.count == 0
             || fits_block(
@@ -170,10 +176,8 @@ impl Tree {
         if self.block(right).count == 0 {
             return self.free_block(right);
         }
-        let (left_len, merged) = (
-            self.block(left).bytes.len(),
-            [&*self.block(left).bytes, &self.block(right).bytes].concat(),
-        );
+        let left_len = self.block(left).bytes.len();
+        let merged = [&*self.block(left).bytes, &self.block(right).bytes].concat();
         self.index(self.block(left).node, &merged[left_len..], left);
         self.blocks[left as usize].count += self.block(right).count;
         self.set_block(left, merged.into());
@@ -188,7 +192,8 @@ impl Tree {
         else {
             return;
         };
-        let (bytes, node) = (self.block(id).bytes.clone(), self.block(id).node);
+        let bytes = self.block(id).bytes.clone();
+        let node = self.block(id).node;
         for (nth, (part, count)) in cut(&bytes, is_object).enumerate() {
             if nth == 0 {
                 self.set_block(id, part.into());
