@@ -182,7 +182,7 @@ impl Selector {
 
     fn put_category(&mut self, name: &[u8], allow: bool) -> Result<(), BadRule> {
         let category = categories::find(name).ok_or(UNKNOWN_COMMAND)?;
-        self.record_rule(&format!("@{category}"), allow);
+        self.record_rule(&format!("@{}", category.name()), allow);
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
             if categories::contains(category, command) {
                 self.put(number as u16, allow);

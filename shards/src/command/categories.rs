@@ -1,35 +1,74 @@
-//! ACL categories by name. Unstable: this module may change in any release.
-//!
-//! The public enum [`Category`] cannot grow, so a newer category is the set of commands in the
-//! group of the same name.
+//! ACL categories, including those that the released [`Category`] lacks. Unstable: this module may
+//! change in any release.
 
+use super::properties::Attribute;
 use super::{Category, Command};
 
-const GROUP_CATEGORIES: [&str; 1] = ["json"];
-
-/// The names of all categories, without `@`.
-pub fn names() -> impl Iterator<Item = &'static str> + Clone {
-    Category::ALL
-        .into_iter()
-        .map(Category::name)
-        .chain(GROUP_CATEGORIES)
+/// A set of commands that an ACL rule names with `@`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclCategory {
+    /// One of Redis' own.
+    Core(Category),
+    /// The commands with [`Attribute::Json`].
+    Json,
 }
 
-/// Looks up a category's name, ignoring case.
-pub fn find(name: &[u8]) -> Option<&'static str> {
-    names().find(|known| known.as_bytes().eq_ignore_ascii_case(name))
+impl AclCategory {
+    fn all() -> impl Iterator<Item = AclCategory> + Clone {
+        Category::ALL
+            .into_iter()
+            .map(AclCategory::Core)
+            .chain([AclCategory::Json])
+    }
+
+    /// In lowercase, without `@`.
+    pub fn name(self) -> &'static str {
+        match self {
+            AclCategory::Core(category) => category.name(),
+            AclCategory::Json => "json",
+        }
+    }
+}
+
+/// The names of all categories.
+pub fn names() -> impl Iterator<Item = &'static str> + Clone {
+    AclCategory::all().map(AclCategory::name)
+}
+
+/// Looks up a category by name, ignoring case.
+pub fn find(name: &[u8]) -> Option<AclCategory> {
+    AclCategory::all().find(|known| known.name().as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// The names of a command's categories.
 pub fn of(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
-    command.categories_all().iter().map(Category::name).chain(
-        GROUP_CATEGORIES
-            .into_iter()
-            .filter(|name| *name == command.group),
-    )
+    let json = contains(AclCategory::Json, command).then_some(AclCategory::Json.name());
+    command
+        .categories_all()
+        .iter()
+        .map(Category::name)
+        .chain(json)
 }
 
-/// Whether a command is in the category with this lowercase name.
-pub fn contains(name: &str, command: &Command) -> bool {
-    of(command).any(|category| category == name)
+/// Whether a command is in a category.
+pub fn contains(category: AclCategory, command: &Command) -> bool {
+    match category {
+        AclCategory::Core(category) => command.categories_all().has(category),
+        AclCategory::Json => command.properties().has(Attribute::Json),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::COMMANDS_BY_NUMBER;
+
+    #[test]
+    fn the_json_category_has_exactly_the_json_commands() {
+        let json = find(b"JSON").unwrap();
+        for command in COMMANDS_BY_NUMBER {
+            let name = command.full_name;
+            assert_eq!(contains(json, command), name.starts_with("json."), "{name}");
+        }
+    }
 }

@@ -183,6 +183,8 @@ pub enum Attribute {
     DropsIndex,
     /// Allowed on a counter that regions share.
     ForCounters,
+    /// In the ACL category `@json`.
+    Json,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or

@@ -3,7 +3,7 @@
 use super::presets::{DELETE, INSERT, READ, READ_DELETE, READ_UPDATE, UPDATE};
 use super::row::{Group, Row};
 use crate::command::json::{copies, read, run, set, update};
-use crate::command::properties::Form;
+use crate::command::properties::{Attribute, Form};
 use crate::command::spec::{Flags, Handler, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 use crate::value::json::{Kind, Operation};
@@ -94,7 +94,9 @@ const COMMANDS: &[Row] = &[
         "key [path]",
         "Empties the JSON arrays and objects at a path, and sets numbers to zero.",
     ),
-    Row::container("json.debug", "8.0.0", DEBUG).docs("", "Inspects JSON documents."),
+    Row::container("json.debug", "8.0.0", DEBUG)
+        .attributes(&[Attribute::Json])
+        .docs("", "Inspects JSON documents."),
     delete("json.del").docs(
         "key [path]",
         "Deletes the JSON values at a path, or the whole document.",
@@ -111,6 +113,7 @@ const COMMANDS: &[Row] = &[
             "Applies a JSON Merge Patch to the values at a path.",
         ),
     Row::new("json.mget", -3, handler!(read::mget))
+        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(&[Flags::READONLY])
         .keys(1, -2, 1, READ)
@@ -120,6 +123,7 @@ const COMMANDS: &[Row] = &[
             "Returns the values at a path in several JSON documents.",
         ),
     Row::new("json.mset", -4, handler!(set::mset))
+        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(GROWS)
         .keys(1, -1, 3, UPDATE)
@@ -220,6 +224,7 @@ const DEBUG: &[Row] = &[
 
 const fn reads(name: &'static str, arity: i16, handler: Handler) -> Row {
     Row::new(name, arity, handler)
+        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(&[Flags::READONLY])
         .key(1, READ)
@@ -235,6 +240,7 @@ const fn writes(
     access: &[KeyAccess],
 ) -> Row {
     Row::new(name, arity, handler)
+        .attributes(&[Attribute::Json])
         .about("8.0.0", PER_VALUE)
         .flags(flags)
         .key(1, access)
