@@ -4,8 +4,8 @@
 //! [`Shard::make_room`]), so nothing can fail after the first change. No operation reads a clock.
 //! `now` is the WAL entry's timestamp, so replay produces the same bytes.
 //!
-//! [`Shard`] composes subsystems that keep their state private and know nothing of it. Only the
-//! modules below this one see its fields. Start with `read`, `put` and `write`; `short` has their
+//! [`Shard`] composes subsystems that keep their state private and know nothing of it. Only its
+//! own submodules see its fields. Start with `read`, `put` and `write`; `short` has their
 //! fast paths. `eviction`, `expiry`, `residency`, `change_index` and `savepoint` each lend one
 //! subsystem the fields that it needs, and carry out what it decides.
 

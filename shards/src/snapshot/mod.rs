@@ -36,7 +36,7 @@ pub enum SnapshotItem<'a> {
         /// The entry clock at that point. Records that had expired by then are omitted.
         clock_ms: u64,
     },
-    /// A record, in the form of [`Shard::export`].
+    /// A record, in the form of [`crate::Shard::export`].
     Record {
         /// Its database.
         db: Db,
@@ -239,7 +239,7 @@ impl<'a> SnapshotItem<'a> {
         Ok(Some(item))
     }
 
-    /// The key of a whole record, for prefetching ahead of [`Shard::load`].
+    /// The key of a whole record, for prefetching ahead of [`crate::Shard::load`].
     pub fn key(&self) -> Option<&'a [u8]> {
         let SnapshotItem::Record { bytes, .. } = *self else {
             return None;

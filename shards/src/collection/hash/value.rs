@@ -140,7 +140,7 @@ impl ValueType for TimedHashType {
         HashType::digest(value, name)
     }
 
-    /// Omits the field TTLs; see [`Shard::remake_deadlines`].
+    /// Omits the field TTLs; see [`crate::Shard::remake_deadlines`].
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
         HashType::rewrite(value, emit);
     }
