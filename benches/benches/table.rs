@@ -55,7 +55,7 @@ fn reads(c: &mut Criterion) {
                     step += 1;
                     let name = key(scattered(step, keys));
                     let hashed = shard.key(&name);
-                    assert!(black_box(shard.read(Db(0), &hashed, 0)).is_some());
+                    assert!(black_box(shard.read_key(Db(0), &hashed, 0)).is_some());
                 }
             });
         });
@@ -79,7 +79,7 @@ fn reads(c: &mut Criterion) {
                         hash: *hash,
                         slot: *slot,
                     };
-                    assert!(black_box(shard.read(Db(0), &hashed, 0)).is_some());
+                    assert!(black_box(shard.read_key(Db(0), &hashed, 0)).is_some());
                 }
             });
         });

@@ -225,7 +225,7 @@ fn read(shard: &mut Shard, keys: u64, prefetch: bool) {
             for key in &batch {
                 hits += u64::from(
                     shard
-                        .read(Db(0), key, START_MS)
+                        .read_key(Db(0), key, START_MS)
                         .is_some_and(|found| found.value == key.bytes),
                 );
             }

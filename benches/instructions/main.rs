@@ -53,7 +53,7 @@ fn wire_reply(out: &mut Vec<u8>) {
 #[inline(never)]
 fn table_read(shard: &mut Shard) {
     let key = shard.key(black_box(b"key:000000012345"));
-    assert!(shard.read(Db(0), &key, 0).is_some());
+    assert!(shard.read_key(Db(0), &key, 0).is_some());
 }
 
 #[inline(never)]

@@ -403,7 +403,7 @@ impl CrashWorld {
     fn has_counted_damage(&self) -> bool {
         let mut shards = self.cores.iter().map(Core::shard);
         self.has_evicted_damaged_key
-            || shards.any(|shard| shard.spills() && shard.damage_evictions() > 0)
+            || shards.any(|shard| shard.spills() && shard.residency().damage_evictions() > 0)
     }
 
     /// Runs one life, from startup to the crash.
@@ -583,8 +583,12 @@ impl CrashWorld {
             for db in 0..self.settings.db_count {
                 let mut cursor = Cursor::default();
                 loop {
-                    cursor =
-                        shard.scan(Db(db), cursor, usize::MAX, core.clock_ms(), &mut |found| {
+                    cursor = shard.scan_keys(
+                        Db(db),
+                        cursor,
+                        usize::MAX,
+                        core.clock_ms(),
+                        &mut |found| {
                             let key = String::from_utf8_lossy(found.key).into_owned();
                             if placement.core_of(Slot::of(found.key)) != id {
                                 misplaced = Some(format!(
@@ -592,11 +596,11 @@ impl CrashWorld {
                                     id.0
                                 ));
                             }
-                            let value = match found.kind {
+                            let value = match found.kind() {
                                 // A scan does not read cold values.
-                                Kind::String => {
+                                Some(Kind::String) => {
                                     let whole = shard
-                                        .peek(Db(db), &shard.key(found.key), core.clock_ms())
+                                        .peek_key(Db(db), &shard.key(found.key), core.clock_ms())
                                         .expect("the scan found it");
                                     String::from_utf8_lossy(whole.value).into_owned()
                                 }
@@ -609,7 +613,8 @@ impl CrashWorld {
                                     deadline: found.deadline.map(|deadline| deadline.0),
                                 },
                             );
-                        });
+                        },
+                    );
                     if cursor == Cursor::default() {
                         break;
                     }

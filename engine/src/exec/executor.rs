@@ -386,14 +386,14 @@ impl Executor {
     /// one.
     #[inline(never)]
     fn evict_unreadable_keys(&mut self, job: &Job<'_>) {
-        let evictions = self.shard.damage_evictions();
+        let evictions = self.shard.residency().damage_evictions();
         self.shard.evict_unreadable_keys(
             COMMANDS_BY_NUMBER[usize::from(job.command)],
             job.args,
             job.db,
             job.now,
         );
-        if self.shard.damage_evictions() != evictions {
+        if self.shard.residency().damage_evictions() != evictions {
             self.report_removals(job.now);
         }
     }

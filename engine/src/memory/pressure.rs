@@ -317,7 +317,7 @@ fn measure(shard: &Shard, overhead_bytes: usize, settings: &Settings) -> BTreeMa
     let server = usage.entry(None).or_default();
     server.charged_bytes = charged_bytes;
     server.can_evict = shard.can_evict(None);
-    server.can_spill = shard.has_relief();
+    server.can_spill = shard.residency().has_relief();
     usage
 }
 

@@ -5,7 +5,7 @@ pub use crate::compat::messages::Erased;
 use base::slot_map::CoreId;
 use config::namespaces::ttl::Before;
 use config::settings::Settings;
-use shards::shard::Cursor;
+use shards::shard::{Cursor, Type};
 use shards::{Db, Deadline, Kind, Shard};
 
 /// Keys scanned per step. At about 100 ns each, a step takes 50 microseconds.
@@ -38,11 +38,11 @@ impl KeysErased {
         prefix: &[u8],
         from: Cursor,
         now: u64,
-    ) -> (KeysErased, Vec<(Vec<u8>, Kind)>) {
+    ) -> (KeysErased, Vec<(Vec<u8>, Type)>) {
         let mut found = Vec::new();
-        let next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
+        let next = shard.scan_keys(db, from, KEYS_PER_STEP, now, &mut |record| {
             if record.key.starts_with(prefix) {
-                found.push((record.key.to_vec(), record.kind));
+                found.push((record.key.to_vec(), record.value_type()));
             }
         });
         (
@@ -59,18 +59,21 @@ impl KeysErased {
     }
 
     /// Counts a key that is about to be deleted.
-    pub(crate) fn count(&mut self, shard: &Shard, (db, key): (Db, &[u8]), kind: Kind, now: u64) {
+    pub(crate) fn count(
+        &mut self,
+        shard: &Shard,
+        (db, key): (Db, &[u8]),
+        value_type: Type,
+        now: u64,
+    ) {
         self.bytes += shard
             .inspect(db, &shard.key(key), now)
             .map_or(0, |seen| seen.memory_bytes as u64);
-        match kind {
-            Kind::Stream if shard.json_view(db, key, now).is_some() => self.documents += 1,
-            _ => {
-                self.keys[Kind::ALL
-                    .iter()
-                    .position(|other| *other == kind)
-                    .expect("Kind::ALL lists every kind")] += 1
-            }
+        if let Some(kind) = value_type.kind() {
+            let index = Kind::ALL.iter().position(|other| *other == kind);
+            self.keys[index.expect("Kind::ALL lists every kind")] += 1;
+        } else if value_type == Type::Json {
+            self.documents += 1;
         }
     }
 }
@@ -127,7 +130,7 @@ impl RetentionScan {
         } else {
             Cursor::default()
         };
-        self.next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
+        self.next = shard.scan_keys(db, from, KEYS_PER_STEP, now, &mut |record| {
             // The key was not just written, so the default TTL does not apply.
             let deadline =
                 namespace.new_expiry(record.key, Before::Persistent, record.deadline, true, now);

@@ -356,7 +356,7 @@ impl Member {
 /// next.
 fn as_leader<R>(state: &mut ShardState<'_>, change: impl FnOnce(&mut ShardState<'_>) -> R) -> R {
     state.shard.set_passive(false);
-    state.shard.heed_retold(false);
+    state.shard.record_propagation(false);
     let result = change(state);
     state.shard.set_passive(true);
     state.shard.drain_expired(&mut |_, _| {});

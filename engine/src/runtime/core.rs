@@ -286,7 +286,7 @@ impl<K: Kernel> Core<K> {
 
     /// The handle for prefaulting this shard's memory.
     pub fn ground(&self) -> Prefaulter {
-        self.executor.shard.ground()
+        self.executor.shard.prefaulter()
     }
 
     /// This core's shard.

@@ -367,7 +367,7 @@ impl<K: Kernel> Core<K> {
 fn keys_in_slot(shard: &mut Shard, slot: Slot, count_max: usize, now: u64) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     if count_max > 0 {
-        shard.visit_slot(slot, now, &mut |found| {
+        shard.scan_slot(slot, now, &mut |found| {
             keys.push(found.key.to_vec());
             keys.len() < count_max
         });

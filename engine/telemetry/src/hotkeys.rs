@@ -214,7 +214,7 @@ impl KeyStats {
         // appears empty, and may have any size.
         let least = self.big_bytes_min;
         let mut found: Vec<Box<[u8]>> = Vec::new();
-        let next = shard.scan(db, from, KEYS_PER_SCAN, now, &mut |record| {
+        let next = shard.scan_keys(db, from, KEYS_PER_SCAN, now, &mut |record| {
             let is_candidate = record.value.is_empty() || record.value.len() > least;
             if is_candidate && record.key.len() <= NAME_BYTES_MAX {
                 found.push(record.key.into());

@@ -265,7 +265,7 @@ fn write_racing_an_endless_script_stays_atomic() {
                 let shard =
                     world.cores[usize::from(SlotMap::new(3).core_of(Slot::of(b"b")).0)].shard();
                 applied = shard
-                    .peek(Db(0), &shard.key(b"b"), 0)
+                    .peek_key(Db(0), &shard.key(b"b"), 0)
                     .and_then(|found| number::parse_i64(found.value));
                 operator.send(end);
             }

@@ -124,7 +124,7 @@ fn replay_skewed(corrects: bool, setup: &str, last: &str) -> (Option<Resolution>
     assert_eq!(apply("INCR {k}count", 1020, Some(part)), None);
     (
         apply(last, 1020, None),
-        shard.peek(Db(0), &key, 9000).is_some(),
+        shard.peek_key(Db(0), &key, 9000).is_some(),
     )
 }
 

@@ -72,7 +72,9 @@ impl DamageSearch {
 }
 
 impl Residency {
-    pub(crate) fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>, is_recovering: bool) {
+    /// Starts or stops tolerating damaged values. Pass `None` unless this server decides which keys
+    /// exist. While it `is_recovering`, evictions wait for [`crate::Shard::end_recovery`].
+    pub fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>, is_recovering: bool) {
         let tier = self.tier_mut();
         tier.is_recovering = is_recovering && log.is_some();
         tier.damage_log = log;
@@ -85,7 +87,7 @@ impl Residency {
 
     /// Whether a key is evicted as soon as its value turns out to be unreadable.
     #[inline]
-    pub(crate) fn evicts_damaged(&self) -> bool {
+    pub fn evicts_damaged(&self) -> bool {
         self.tier
             .as_ref()
             .is_some_and(|tier| tier.damage_log.is_some() && !tier.is_recovering)
@@ -95,6 +97,11 @@ impl Residency {
     #[inline]
     pub(crate) fn is_recovering(&self) -> bool {
         self.tier.as_ref().is_some_and(|tier| tier.is_recovering)
+    }
+
+    /// Whether replay has lost keys that are not evicted yet.
+    pub fn has_lost_keys(&self) -> bool {
+        self.lost_keys().is_some()
     }
 
     /// `None` if there are none.
@@ -117,7 +124,8 @@ impl Residency {
         std::mem::take(&mut tier.lost)
     }
 
-    pub(crate) fn damage_evictions(&self) -> u64 {
+    /// The number of keys that were evicted because their value was unreadable.
+    pub fn damage_evictions(&self) -> u64 {
         self.tier().damage_evictions
     }
 

@@ -108,8 +108,9 @@ impl Residency {
         }
     }
 
-    /// Forgets what the laps have shown, but not the hand's position.
-    pub(crate) fn interrupt_laps(&mut self) {
+    /// Call when there is enough free memory. What the laps have shown may be outdated by the time
+    /// the hand moves again.
+    pub fn interrupt_laps(&mut self) {
         let hand = &mut self.tier_mut().hand;
         hand.values = Lap::default();
         hand.leaves = Lap::default();

@@ -70,7 +70,7 @@ pub struct SpillPlan {
 /// A shard's state for cold values. Without a spill log there are no stubs, and every value is
 /// resident.
 #[derive(Default)]
-pub(crate) struct Residency {
+pub struct Residency {
     tier: Option<Box<DiskTier>>,
 }
 
@@ -103,7 +103,8 @@ pub(crate) struct Context<'a> {
 }
 
 impl Residency {
-    pub(crate) fn attach(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
+    /// Lets the shard move data to `log`.
+    pub fn attach(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
         self.tier = Some(Box::new(DiskTier {
             log,
             options,
@@ -133,7 +134,7 @@ impl Residency {
     }
 
     #[inline]
-    pub(crate) fn log(&self) -> Option<&Arc<dyn Spill>> {
+    pub fn log(&self) -> Option<&Arc<dyn Spill>> {
         self.tier.as_ref().map(|tier| &tier.log)
     }
 
@@ -146,7 +147,7 @@ impl Residency {
 
     /// Whether spilling makes eviction unnecessary.
     #[inline(always)]
-    pub(crate) fn has_relief(&self) -> bool {
+    pub fn has_relief(&self) -> bool {
         self.tier.as_ref().is_some_and(|tier| tier.plan.has_relief)
     }
 
@@ -168,7 +169,7 @@ impl Residency {
 
     /// The number of values that have returned to memory.
     #[inline]
-    pub(crate) fn promotions(&self) -> u64 {
+    pub fn promotions(&self) -> u64 {
         self.tier.as_ref().map_or(0, |tier| tier.promotions)
     }
 

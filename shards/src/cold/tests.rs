@@ -32,7 +32,7 @@ fn shards() -> (Shard, Shard, Arc<MemorySpill>) {
         })
     });
     let log = Arc::new(MemorySpill::default());
-    cold.attach_spill(
+    cold.residency_mut().attach(
         log.clone(),
         SpillOptions {
             spills_all: true,
@@ -107,7 +107,7 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
                 _ => _ = [&mut cold, &mut hot].map(|shard| shard.tick(now, 100)),
             }
         }
-        assert!(log.reads() > 500 && cold.promotions() > 50);
+        assert!(log.reads() > 500 && cold.residency().promotions() > 50);
         cold.snapshot_abort();
         cold.clear(Db(0));
         cold.clear_stores();

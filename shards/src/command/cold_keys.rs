@@ -34,7 +34,7 @@ impl Shard {
     /// Reads the cold values that a command uses, and evicts the keys of those that are unreadable.
     pub fn evict_unreadable_keys(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
         // A gathering read evicts as it goes, so that it never holds all of its values.
-        if !self.evicts_damaged()
+        if !self.residency().evicts_damaged()
             || command.spread == Spread::Gather
             || !(command.properties().uses_value)(args)
         {

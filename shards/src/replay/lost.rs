@@ -75,7 +75,7 @@ pub(super) fn loses_command(
 
 /// Call when replay replaces or deletes a key.
 pub(super) fn forget(shard: &mut Shard, db: Db, name: &[u8]) {
-    if let Some(lost) = shard.lost_keys_mut() {
+    if let Some(lost) = shard.residency_mut().lost_keys_mut() {
         lost.remove(db, name);
     }
 }
@@ -92,6 +92,7 @@ fn lose_if_unreadable(shard: &mut Shard, db: Db, name: &[u8], now: u64) {
 fn lose(shard: &mut Shard, db: Db, name: &[u8], ttl_until: Option<u64>, now: u64) {
     shard.delete(db, &shard.key(name), now);
     let lost = shard
+        .residency_mut()
         .lost_keys_mut()
         .expect("only a shard with a spill log loses keys");
     lost.insert(db, name, ttl_until);

@@ -89,7 +89,7 @@ impl<'a> ServerOperation<'a> {
                 shard.change_partition(partition, change)?
             }
             ServerOperation::Erasure => {
-                if let Some(log) = shard.spill_log() {
+                if let Some(log) = shard.residency().log() {
                     log.request_erasure();
                 }
             }

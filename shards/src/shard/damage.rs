@@ -6,35 +6,18 @@
 //! and a search then evicts it.
 
 use super::Shard;
-use crate::cold::{DamageLog, DamageSearch, LostKeys};
+use crate::cold::DamageSearch;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::storage::heap::Handle;
 use crate::storage::record::Record;
 use std::borrow::Cow;
-use std::sync::Arc;
 
 /// Table entries visited per step of a search. Each is a cache miss, so a step takes about 0.1 ms.
 const VISITS_PER_STEP: usize = 1024;
 
 #[doc(hidden)]
 impl Shard {
-    /// Starts or stops tolerating damaged values. Pass `None` unless this server decides which keys
-    /// exist. While it `is_recovering`, evictions wait for [`Shard::end_recovery`].
-    pub fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>, is_recovering: bool) {
-        self.residency.set_damage_log(log, is_recovering);
-    }
-
-    /// Whether it evicts a key as soon as its value turns out to be unreadable.
-    pub fn evicts_damaged(&self) -> bool {
-        self.residency.evicts_damaged()
-    }
-
-    /// The number of keys that were evicted because their value was unreadable.
-    pub fn damage_evictions(&self) -> u64 {
-        self.residency.damage_evictions()
-    }
-
     /// Does a step of a search, and evicts the keys that it finds. Returns whether the search has
     /// ended. An entry that was damaged at its start and still exists then belongs to data that
     /// must not be evicted.
@@ -58,11 +41,6 @@ impl Shard {
         false
     }
 
-    /// Whether replay has lost keys that are not evicted yet.
-    pub fn has_lost_keys(&self) -> bool {
-        self.residency.lost_keys().is_some()
-    }
-
     /// Whether the policies allow evicting every lost key, and no link or sink needs one.
     pub fn may_evict_lost_keys(&self) -> bool {
         self.residency.lost_keys().is_none_or(|lost| {
@@ -83,12 +61,6 @@ impl Shard {
 }
 
 impl Shard {
-    /// For replay. `None` without a spill log.
-    #[inline]
-    pub(crate) fn lost_keys_mut(&mut self) -> Option<&mut LostKeys> {
-        self.residency.lost_keys_mut()
-    }
-
     /// Reads a key's value if it is cold, and evicts the key if that fails. Returns whether it did.
     pub(crate) fn evict_unreadable_key(&mut self, db: Db, name: &[u8], now: u64) -> bool {
         if !self.residency.evicts_damaged() {

@@ -103,7 +103,7 @@ impl Shard {
                     db: db.0,
                     name: name.into(),
                 };
-                let log = self.spill_log().cloned();
+                let log = self.residency().log().cloned();
                 return self
                     .change_stores(|stores| stores.load_cold(&id, chunk, contents, log))
                     .map_err(|_| malformed());
@@ -116,7 +116,8 @@ impl Shard {
         if loaded.is_err()
             && let Contents::Entry(id) = contents
         {
-            self.spill_log()
+            self.residency()
+                .log()
                 .expect("an entry is in a spill log")
                 .release(id);
         }

@@ -15,22 +15,28 @@
 //! Steps 1 and 2 only save time. Without them, the read blocks the core.
 
 use super::Shard;
-use crate::cold::{Context, Reader, Residency, Source, Spill, SpillOptions, SpillPlan, SpillStep};
+use crate::cold::{Context, Reader, Residency, Source, SpillPlan, SpillStep};
 use crate::key::{Db, Key, PartitionId};
 use crate::storage::heap::Handle;
 use crate::storage::record::Record;
 use crate::storage::table::Place;
-use std::sync::Arc;
 
 /// A read did not happen, because it must wait for the disk.
 pub(crate) struct Deferred;
 
 // Reading.
 impl Shard {
-    /// For the code above the shard that prefetches or tests cold values.
+    /// The state of the disk tier.
+    #[doc(hidden)]
     #[inline(always)]
-    pub(crate) fn residency(&self) -> &Residency {
+    pub fn residency(&self) -> &Residency {
         &self.residency
+    }
+
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn residency_mut(&mut self) -> &mut Residency {
+        &mut self.residency
     }
 
     /// Starts to read a key's value if it is cold. Returns whether there is nothing to wait for.
@@ -132,42 +138,21 @@ impl Shard {
     pub fn limit_cold_copies(&mut self) {
         self.residency.limit_copies();
     }
-
-    /// The number of values that have returned to memory.
-    #[doc(hidden)]
-    pub fn promotions(&self) -> u64 {
-        self.residency.promotions()
-    }
 }
 
 // Spilling.
 #[doc(hidden)]
 impl Shard {
-    /// Lets this shard move data to `log`.
-    pub fn attach_spill(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
-        self.residency.attach(log, options);
-    }
-
     /// Whether it has a spill log.
     #[inline(always)]
     pub fn spills(&self) -> bool {
         self.residency.is_attached()
     }
 
-    pub fn spill_log(&self) -> Option<&Arc<dyn Spill>> {
-        self.residency.log()
-    }
-
     pub fn set_spill_plan(&mut self, plan: SpillPlan) {
         self.residency.set_plan(plan);
         let may_keep_leaves = self.residency.may_keep_leaves(self.used_bytes());
         self.store_host.stores.keep_loaded_leaves(may_keep_leaves);
-    }
-
-    /// Whether spilling makes eviction unnecessary.
-    #[inline]
-    pub fn has_relief(&self) -> bool {
-        self.residency.has_relief()
     }
 
     /// Whether memory is over its limit until spilling catches up. Work that adds data must wait
@@ -207,12 +192,6 @@ impl Shard {
         let store_bytes = self.stores().resident_bytes();
         self.residency.hand().is_exhausted(used_bytes, store_bytes)
             && self.partitions.spillable_import(used_bytes).is_none()
-    }
-
-    /// Call when there is enough free memory. What the hand has seen may be outdated by the time it
-    /// moves again.
-    pub fn pause_spilling(&mut self) {
-        self.residency.interrupt_laps();
     }
 
     fn spill_visible(&mut self, bytes: usize, now: u64) -> SpillStep {

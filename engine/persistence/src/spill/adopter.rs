@@ -254,7 +254,7 @@ fn attach_dry_run_log(shard: &mut Shard) {
         spills_all: false,
         copies_bytes_max: DRY_RUN_BUFFER_BYTES,
     };
-    shard.attach_spill(Arc::new(log), options);
+    shard.residency_mut().attach(Arc::new(log), options);
 }
 
 /// The end of an entry whose location has not been validated.

@@ -79,7 +79,9 @@ impl DamageHandler {
                 DamageResponse::Evict | DamageResponse::Postpone => Some(log.clone()),
                 DamageResponse::Stop => None,
             };
-            shard.set_damage_log(damage_log, response == DamageResponse::Postpone);
+            shard
+                .residency_mut()
+                .set_damage_log(damage_log, response == DamageResponse::Postpone);
         }
         let Some(search) = &mut self.search else {
             return Ok(());

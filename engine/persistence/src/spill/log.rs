@@ -38,7 +38,7 @@ impl SpillLog {
 
     /// The log that is attached to a shard.
     pub(crate) fn of(shard: &Shard) -> Option<Arc<SpillLog>> {
-        let log: Arc<dyn Any + Send + Sync> = shard.spill_log()?.clone();
+        let log: Arc<dyn Any + Send + Sync> = shard.residency().log()?.clone();
         log.downcast().ok()
     }
 

@@ -128,7 +128,7 @@ impl Spiller {
             budget_bytes.clamp(READ_BUDGET_BYTES_MIN, READ_BUDGET_BYTES_MAX) as usize;
         let accounts = shared.open(limit_bytes, core_count, budget_bytes);
         let log = accounts.cores[usize::from(core.0)].log.clone();
-        shard.attach_spill(
+        shard.residency_mut().attach(
             log.clone(),
             SpillOptions {
                 spills_all,
@@ -245,7 +245,9 @@ impl Spiller {
             self.damage.review(self.driver.log());
         }
         if self.damage.is_searching() {
-            let can_continue = shard.as_ref().is_some_and(|shard| shard.evicts_damaged());
+            let can_continue = shard
+                .as_ref()
+                .is_some_and(|shard| shard.residency().evicts_damaged());
             let delay_ns = if can_continue { 0 } else { POLL_NS };
             self.poll_by(now_ns + delay_ns);
         }
@@ -276,7 +278,7 @@ impl Spiller {
             self.spill_all(shard, cx.now);
         }
         if total_bytes <= cx.limit_bytes - cx.margin_bytes() {
-            shard.pause_spilling();
+            shard.residency_mut().interrupt_laps();
             return false;
         }
         // The largest shards spill first, so that one busy core does not lose its hot values to an
@@ -309,7 +311,7 @@ impl Spiller {
     fn spill_all(&mut self, shard: &mut Shard, now: Now) {
         /// The hand may be in the middle of a lap, so only the second one is sure to be whole.
         const LAPS: u8 = 2;
-        let activity = shard.changes() + shard.promotions();
+        let activity = shard.changes() + shard.residency().promotions();
         if self.activity != activity {
             self.activity = activity;
             self.laps_left = LAPS;
@@ -346,10 +348,12 @@ impl Spiller {
         let account = self.account();
         account.can_spill.store(can_spill, Relaxed);
         let is_disk_full = !has_capacity && !is_exhausted && !self.driver.is_failing();
-        account.promotions.store(shard.promotions(), Relaxed);
+        account
+            .promotions
+            .store(shard.residency().promotions(), Relaxed);
         account
             .damage_evictions
-            .store(shard.damage_evictions(), Relaxed);
+            .store(shard.residency().damage_evictions(), Relaxed);
         let can_any_core_spill = self.accounts.can_spill();
 
         self.publish_usage(shard, cx);

@@ -21,7 +21,7 @@ impl Executor {
     ) {
         let changes_before = self.shard.changes();
         self.shard
-            .heed_retold(self.journal.is_on() || self.effects.is_on());
+            .record_propagation(self.journal.is_on() || self.effects.is_on());
         let mut call = Call {
             args: job.args,
             key: job.key,

@@ -158,7 +158,7 @@ impl Executor {
             }
             let changes_before = self.shard.changes();
             if has_consumers {
-                self.shard.heed_retold(is_logged);
+                self.shard.record_propagation(is_logged);
             }
             let mut call = Call {
                 args: job.args,

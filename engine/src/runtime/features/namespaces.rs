@@ -24,7 +24,7 @@ fn erase_cold_data(
     is_member: bool,
     now: u64,
 ) {
-    shard.spill_log().inspect(|log| log.request_erasure());
+    shard.residency().log().inspect(|log| log.request_erasure());
     if (is_member || shard.spills())
         && shard.feature_level() >= FeatureLevel::V5
         && !journal.refuses_all()
@@ -91,12 +91,12 @@ impl<K: Kernel> Core<K> {
 
         let (mut erased, found) =
             KeysErased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
-        for (key, kind) in found {
+        for (key, value_type) in found {
             if self.executor.holds.is_held(db, &key) {
                 erased.locked += 1;
                 continue;
             }
-            erased.count(&self.executor.shard, (db, &key), kind, now);
+            erased.count(&self.executor.shard, (db, &key), value_type, now);
             self.executor.run_internal(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();

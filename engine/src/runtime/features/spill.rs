@@ -144,7 +144,7 @@ impl<K: Kernel> Core<K> {
     /// serve.
     pub(crate) fn has_lost_protected_keys(&self) -> bool {
         let shard = &self.executor.shard;
-        shard.has_lost_keys()
+        shard.residency().has_lost_keys()
             && (self.damage_response() == DamageResponse::Stop || !shard.may_evict_lost_keys())
     }
 

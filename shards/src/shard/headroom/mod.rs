@@ -270,7 +270,8 @@ impl Shard {
             return Ok(());
         }
         let is_small = write_bytes <= SMALL_WRITE_BYTES_MAX;
-        let will_spill = self.has_relief() && growth.new_bytes <= SPILLED_WRITE_BYTES_MAX;
+        let will_spill =
+            self.residency().has_relief() && growth.new_bytes <= SPILLED_WRITE_BYTES_MAX;
         let mut claims = Vec::new();
         for &scope in scopes {
             // The shards share `maxmemory` exactly, but each has only a part of a quota, which it

@@ -69,7 +69,7 @@ impl Reference {
         let mut keys = Vec::new();
         let mut cursor = Cursor(0);
         while let Some(db) = self.db(db) {
-            cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| {
+            cursor = self.shard.scan_keys(db, cursor, 1000, 0, &mut |found| {
                 keys.push(found.key.to_vec())
             });
             if cursor == Cursor(0) {
@@ -81,7 +81,7 @@ impl Reference {
 
     pub(super) fn contains(&self, db: u32, key: &[u8]) -> bool {
         self.db(db)
-            .is_some_and(|db| self.shard.peek(db, &self.shard.key(key), 0).is_some())
+            .is_some_and(|db| self.shard.peek_key(db, &self.shard.key(key), 0).is_some())
     }
 
     /// The expected state of a key, if it is known.
@@ -89,7 +89,7 @@ impl Reference {
         if !self.knows(key) {
             return None;
         }
-        let Some(found) = self.shard.peek(self.db(db)?, &self.shard.key(key), 0) else {
+        let Some(found) = self.shard.peek_key(self.db(db)?, &self.shard.key(key), 0) else {
             return Some(KeyState::Absent);
         };
         let expires_at_ms = found.deadline.map(|at| at.0);

@@ -279,7 +279,7 @@ impl Cluster {
     fn has_prices(&self, prices: [&str; 3]) -> bool {
         let has = |shard: &Shard, price: &str| {
             shard
-                .peek(Db(DB), &shard.key(b"price"), 0)
+                .peek_key(Db(DB), &shard.key(b"price"), 0)
                 .is_some_and(|found| found.value == price.as_bytes())
         };
         REGIONS
@@ -360,7 +360,7 @@ impl Cluster {
             let read = |shard: &Shard| {
                 Some(
                     shard
-                        .peek(Db(db), &shard.key(key.as_bytes()), later_ms)?
+                        .peek_key(Db(db), &shard.key(key.as_bytes()), later_ms)?
                         .value
                         .escape_ascii()
                         .to_string(),

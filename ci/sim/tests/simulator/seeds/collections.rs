@@ -28,7 +28,7 @@ fn model_matches_the_server() {
         for ((_, key), value) in &state {
             let shard = core.shard();
             if shard
-                .peek(shards::Db(0), &shard.key(key.as_bytes()), 0)
+                .peek_key(shards::Db(0), &shard.key(key.as_bytes()), 0)
                 .is_some()
             {
                 assert_eq!(render(shard, shards::Db(0), key.as_bytes(), 0), *value);

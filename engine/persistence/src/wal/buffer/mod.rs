@@ -21,10 +21,10 @@ use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
 use parts::Cuts;
+use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect, other_db};
 use shards::command::properties::{Action, KeyspaceAction, Transfer};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
-use shards::propagation::key_of;
 use shards::wal::{
     Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled,
     gap_of,
