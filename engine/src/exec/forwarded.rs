@@ -244,7 +244,7 @@ impl<K: Kernel> Core<K> {
             self.retry_waiters();
             self.follow_request_order();
             // A commit may need a barrier, and placing one needs requests to run on every core.
-            if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
+            if self.has_wal_backpressure() && !self.shared.barrier.is_being_placed() {
                 return;
             }
             let Some((from, batch)) = self.mesh.next_requests() else {
@@ -430,7 +430,7 @@ impl<K: Kernel> Core<K> {
         );
 
         // The streak has stopped at a request that awaits the disk. The replies before it are
-        // complete, and it joins the lock queue.
+        // complete, and it joins the wait queue.
         if end.is_deferred {
             let request = cursor.request;
             let left = cursor.following.len();

@@ -360,7 +360,9 @@ impl<K: Kernel> Core<K> {
         if self.clients.large_buffers.has_waiting() {
             self.sessions().resume_next_upload();
         }
-        if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk()
+        if self.clients.has_backpressured()
+            && !self.mesh.any_congested()
+            && !self.has_wal_backpressure()
         {
             self.clients.resume_backpressured();
         }

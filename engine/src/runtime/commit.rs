@@ -46,7 +46,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether WAL backpressure should stop execution.
-    pub(crate) fn waits_for_disk(&self) -> bool {
+    pub(crate) fn has_wal_backpressure(&self) -> bool {
         self.commit_queue.is_full() || self.executor.journal.is_backlogged()
     }
 

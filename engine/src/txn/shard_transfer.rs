@@ -288,7 +288,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Answers the deferred queries with `BUSY`, except those whose state change must not be lost.
-    /// The tasks in the lock queue fail at their retry.
+    /// The tasks in the wait queue fail at their retry.
     fn fail_waiters(&mut self) {
         let (refused, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut self.transfer.queries)
             .into_iter()

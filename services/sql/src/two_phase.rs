@@ -18,8 +18,8 @@
 //! and so after step 1. In each store it finds the writes either applied or [pending], and waits
 //! for the latter.
 //!
-//! The transaction has committed exactly if P has logged the decision. If the coordinator
-//! disappears, any client asks P and sends `FINISH` in its place; see [`crate::recovery`].
+//! The commit point is when P's decision becomes durable. If the coordinator disappears, any client
+//! asks P and sends `FINISH` in its place; see [`crate::recovery`].
 //!
 //! No step waits for another transaction, so waiting for a prepared one cannot deadlock.
 //! `docs/internals/distributed-sql.md` says what breaks without each rule.

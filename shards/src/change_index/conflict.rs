@@ -13,7 +13,7 @@
 //! | 1 | `SET k a` gets version (100, A). | `SET k b` gets version (105, B). |
 //! | 2 | Sends `k = a`, and acknowledges 90. | Sends `k = b`, and acknowledges 90. |
 //! | 3 | (105, B) is higher: stores `k = b`. | (100, A) is lower: keeps `k = b`. |
-//! | 4 | Acknowledges 105, with no more to send. | Removes its change of `k`. |
+//! | 4 | Acknowledges 105, with no more to send. | Its change is stable: removes it. |
 //!
 //! In step 3, each region has a change of `k` that the page does not acknowledge. The sender wrote
 //! without knowing of it, so both count a conflict. A drops its own change, and records (105, B)
@@ -21,8 +21,10 @@
 //! wins.
 //!
 //! B needs its change until step 4, to reject `k = a`. After that, A can only repeat that page,
-//! which [`super::receive`] skips by its position. Had B deleted `k` in step 1, everything would be
-//! the same, so a delete needs no tombstone.
+//! which [`super::receive`] skips by its position.
+//!
+//! A delete is a change like any other, which serves as its tombstone until it is stable. Had B
+//! deleted `k` in step 1, both regions would end without it. Had A, B's write would recreate it.
 //!
 //! # Other cases
 //!
@@ -167,7 +169,9 @@ impl Partition<'_> {
                 return None;
             }
         }
-        // Time zero loses to every write. The hash makes all regions choose the same of two copies.
+        // The rule above compares two neighbors. With a third region, the winner travels on as a
+        // change, and may meet another copy that does. Time zero loses to every write, and the hash
+        // makes all regions choose the same of two such copies.
         Some(Version {
             time: 0,
             origin: seahash::hash(copied.bytes()),

@@ -12,7 +12,8 @@
 //! 1. This one captures its key, and `partition` records it as a change with a `version`.
 //! 2. `send` puts it in a `page` for the other region.
 //! 3. There, `receive` checks the page, and `conflict` decides whether the write wins.
-//! 4. `receive` gets the acknowledgement back, and `partition` removes the change.
+//! 4. `receive` gets the acknowledgement back. The change is *stable* once it is acknowledged in a
+//!    page after which the other region had nothing left to send. Then `partition` removes it.
 
 mod codec;
 mod conflict;

@@ -1,7 +1,7 @@
 //! The open index of one partition: its clock, its changes, and its consumers' progress.
 //!
 //! A key has at most one change. Changes are ordered by their sequences, which only rise, and are
-//! removed from the front once every consumer that needs them has passed them.
+//! removed from the front once they are stable for every consumer that needs them.
 
 use super::codec::{put_numbers, take_numbers};
 use super::history::{History, NO_HISTORY};

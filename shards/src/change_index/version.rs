@@ -18,10 +18,10 @@ pub(super) fn unix_ms_of(sequence: u64) -> u64 {
 pub(super) struct Version {
     /// The sequence of the write in the region that made it. Zero for a value from an initial copy.
     pub(super) time: u64,
-    /// The origin of that region, which breaks ties.
+    /// That region's ID, its `Definition::origin`, which breaks ties. For a copy, the value's hash.
     pub(super) origin: u64,
-    /// A region that has evicted a value passes its version on without it. The value supersedes
-    /// that.
+    /// Orders only the copies of one write. A region that has evicted a value passes its version on
+    /// without it, and the value supersedes that. A delete has it set only where it was made.
     pub(super) has_value: bool,
 }
 

@@ -47,7 +47,9 @@ pub fn get_or_share(
 
 #[inline(never)]
 fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<Unfinished> {
-    let Ok(found) = shard.read_or_defer(call.db, &call.key, call.now, may_share) else {
+    // A caller that can finish a shared value later can also retry the request later.
+    let may_defer = may_share;
+    let Ok(found) = shard.read_or_defer(call.db, &call.key, call.now, may_defer) else {
         return Some(Unfinished::Deferred);
     };
     match found {

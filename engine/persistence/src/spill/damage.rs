@@ -4,7 +4,7 @@
 //! The shard searches its keys for the owner and evicts it if the policy allows. An entry that
 //! outlives a whole search belongs to data that must not be lost.
 //!
-//! For example, a `GET` waits for entry 7, whose checksum is wrong. Under `allkeys-lru`, the search
+//! For example, a `GET` waits for entry 7, which fails to decrypt. Under `allkeys-lru`, the search
 //! finds its key and evicts it. That is logged, releases the entry and cancels the read, and the
 //! `GET` then finds no key. Under `noeviction`, entry 7 remains, and the server stops.
 

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | Below 30 GiB | Values that are read may return to memory without displacing others. |
 //! | Above 31 GiB | The largest shards spill, in small steps. |
-//! | Above 32 GiB | They spill in large steps, and writes wait in the lock queue. |
+//! | Above 32 GiB | They spill in large steps, and writes wait in the wait queue. |
 //!
 //! Requests do not read these shared figures. Each poll turns them into a [`SpillPlan`], with
 //! thresholds on the shard's own size.

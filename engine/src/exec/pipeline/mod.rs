@@ -113,7 +113,7 @@ struct ParsedRequest {
 pub(crate) enum Route {
     /// To this core's shard.
     Own,
-    /// To one other core.
+    /// Through the mesh to one core, which may be this one.
     Hop(CoreId),
     /// To a cross-shard operation, see [`crate::txn`].
     CrossShard,

@@ -302,7 +302,7 @@ impl Requests {
                 let mut until = Lsn(0);
                 if is_deferred {
                     // The request awaits the disk, and its reads have started. It goes through this
-                    // core's queue to itself into the lock queue. The connection's later requests
+                    // core's queue to itself into the wait queue. The connection's later requests
                     // follow it there, which keeps their order and starts their reads too.
                     cursor.may_queue = true;
                     cursor.conn.has_queued_locally = true;

@@ -3,24 +3,32 @@
 //! # A cold read
 //!
 //! A client sends `GET k`. The record of `k` is a *stub*, which holds the ID of an entry in this
-//! core's spill log. The core never blocks for it:
+//! core's spill log. The core goes on with other requests while it is read:
 //!
 //! 1. The request is admitted and routed like any other. On the owner's shard, the fused `GET`
 //!    finds the stub in its one lookup; any other command asks [`Executor::awaits_disk`] first.
 //!    Either way, `Spill::prefetch` queues a read of the entry, and the request does not run.
-//! 2. [`Core::schedule`] puts the request in the lock queue. There it reserves `k` and its
+//! 2. [`Core::schedule`] puts the request in the lock table's wait queue. It reserves `k` and its
 //!    connection, so that a later `SET k`, or a later request of that connection, waits behind it.
 //!    A request of one of this core's connections gets there through the core's queue to itself.
 //! 3. At the end of the iteration, [`Core::poll_spill`] has the log's driver submit the read.
 //! 4. In a later iteration, [`Core::on_spill_file_done`] passes the completion to the driver, which
-//!    decrypts and verifies the entry and keeps the value. The lock queue is marked for a retry.
+//!    decrypts and verifies the entry and keeps the value. The wait queue is marked for a retry.
 //! 5. [`Core::retry_waiters`] schedules all waiters again, in order. The value is now in memory, so
 //!    the request runs. `Shard::record` resolves the stub, and the handler sees an ordinary record.
 //! 6. The reply fills the slot that the connection has reserved. The value replaces its stub only
 //!    if the shard decides to promote it.
 //!
-//! If the read fails, step 4 marks the entry as damaged and the request keeps waiting.
-//! [`Core::handle_cold_damage`] then evicts `k`, so that the `GET` finds no key, or stops the node.
+//! An earlier write in the wait queue, or expiry, can still replace or remove `k` meanwhile. That
+//! releases the entry and cancels its read, and step 5 looks `k` up again.
+//!
+//! If the read fails, even once, step 4 marks the entry as damaged and the request keeps waiting.
+//! [`Core::handle_cold_damage`] then evicts `k`, so that the `GET` finds no key. It stops the node
+//! instead if that is a replica or follower, if the policy forbids evicting `k`, or if a region
+//! link or sink still needs the value.
+//!
+//! The core blocks for a read only if finished reads, which nothing has taken yet, fill the read
+//! budget. No completion would wake the request then.
 //!
 //! A write that finds memory over its limit waits in the same queue, until step 3 has spilled
 //! enough.

@@ -2,8 +2,8 @@
 //!
 //! Everything that can still write comes first: deferred checks and triggers, cursors `WITH HOLD`,
 //! the `ON COMMIT` actions of temporary tables, and notifications. Then
-//! [`sql_storage::Transaction::commit`] sends all writes to their stores. A failure at any step
-//! rolls the transaction back.
+//! [`sql_storage::Transaction::commit_unless`] sends all writes to their stores. A failure at any
+//! step rolls the transaction back, except SQLSTATE 08007, after which it may have committed.
 
 use sql_types::Result;
 

@@ -9,9 +9,9 @@
 //! | One store | [`one_phase`]: one request validates and writes |
 //! | Several stores | [`two_phase`]: prepare, take a timestamp, validate, decide, apply |
 //!
-//! Neither depends on a clock. The request that commits also checks that the transaction is still
-//! in its store's lock table. So a transaction that has lost its locks, to a failover or an expired
-//! lease, is aborted.
+//! Neither needs synchronized wall clocks. The request that commits also checks that the
+//! transaction is still in its store's lock table. So a transaction that has lost its locks, to a
+//! failover or an expired lease, is aborted.
 
 mod one_phase;
 mod staging;

@@ -1,8 +1,8 @@
 //! The coordinator of a two-phase commit. The stores' side is `services/sql/src/two_phase.rs`.
 //!
-//! One written store is the *primary*. The transaction is committed exactly if the primary has
-//! logged a *decision* for it. The coordinator logs nothing, so any process can
-//! [finish](crate::database::resolution) what it has begun.
+//! One written store is the *primary*. The commit point is when its *decision* becomes durable:
+//! on a quorum, or by fsync in a standalone server. The coordinator logs nothing, so any process
+//! can [finish](crate::database::resolution) what it has begun.
 //!
 //! | Step | Request | Effect |
 //! | --- | --- | --- |
@@ -12,10 +12,14 @@
 //! | 3. Validate | `SQL.VALIDATE` | Stores confirm their locks and serializable reads |
 //! | 4. Decide | `SQL.PREPARE DECIDE` | The primary logs its writes and the decision |
 //! | 5. Finish | `SQL.FINISH` | All written stores apply the writes and release their locks |
+//! | 6. Sweep | `SQL.SWEEP` | The primary deletes the decision, once step 5 is durable everywhere |
 //!
-//! The client gets its reply after step 4. From step 1 until step 5, a read of a prepared key
-//! waits, unless its snapshot is known to be older than the commit. A snapshot that is newer than
-//! the timestamp was taken after step 1, so it waits in every store and sees all the writes.
+//! Step 4 is the commit point, after which the client gets its reply. A large commit also waits
+//! until its staged parts are applied.
+//!
+//! From step 1 until step 5, a read of a prepared key waits, unless its snapshot is known to be
+//! older than the commit. A snapshot that is newer than the timestamp was taken after step 1, so it
+//! waits in every store and sees all the writes.
 //!
 //! # Example
 //!
@@ -139,7 +143,8 @@ impl Transaction {
             Err(error) => error,
         };
         if !is_reply_lost(&error) {
-            // The primary refused, or the request was never sent.
+            // The primary refused, or the request was never sent. A leader that is deposed after it
+            // has logged the request closes the connection instead of replying.
             return Decision::Aborted(error);
         }
 
