@@ -6,13 +6,9 @@
 use super::rows::Progress;
 use super::{ChangeIndex, Partition};
 use crate::key::Db;
+use wire::error::EXPELLED;
 
 const RELINKED: &str = "the link was removed or made anew";
-pub const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, \
-    unlink, empty the namespace and link again";
-pub const ROLLED_BACK: &str = "this data lacks writes that the other region has received from it, \
-    as after a restore from a volume snapshot or from older files; unlink, empty the namespace and \
-    link again";
 
 /// One side's view of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

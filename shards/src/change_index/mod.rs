@@ -39,7 +39,7 @@ mod tests;
 mod version;
 
 pub use definition::{Definition, Definitions, Link, Sink};
-pub use link::{Counts, EXPELLED, Peer, ROLLED_BACK};
+pub use link::{Counts, Peer};
 pub use log::Logged;
 pub use maintenance::Backlog;
 pub use page::{Page, Position};

@@ -14,7 +14,7 @@ use super::{Counts, Keys, Page, Partition, Peer, Position};
 /// How far another region's timestamps may be ahead of this one's clock.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
-/// The other region's view of [`super::ROLLED_BACK`].
+/// The other region's view of [`wire::error::ROLLED_BACK`].
 const PEER_ROLLED_BACK: &str =
     "its data lacks writes that it has already sent; see `corewheel region status` there";
 const MISSING: &str = "changes are missing after a failover; if this lasts, a region was restored, \

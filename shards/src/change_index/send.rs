@@ -9,11 +9,11 @@ use super::history::Verdict;
 use super::page::{EntryWriter, SentChange};
 use super::rows::Progress;
 use super::{
-    ChangeIndex, Counts, Keys, PARTITIONS, Page, Partition, Peer, Position, ROLLED_BACK,
-    partitions_from,
+    ChangeIndex, Counts, Keys, PARTITIONS, Page, Partition, Peer, Position, partitions_from,
 };
 use crate::key::{Key, PartitionId};
 use crate::storage::record::Record;
+use wire::error::ROLLED_BACK;
 
 /// The work for one batch and for one of its pages, in bytes. A single value may exceed them.
 const BATCH_BYTES: usize = if cfg!(test) { 4096 } else { 1 << 20 };

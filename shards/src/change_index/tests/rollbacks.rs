@@ -2,6 +2,7 @@
 
 use super::*;
 use store::FeatureLevel;
+use wire::error::ROLLED_BACK;
 
 impl Region {
     /// Another member takes over, after it has followed.
