@@ -43,7 +43,7 @@ pub use api::profile::{Capacity, LargerVoter, Profile};
 #[doc(hidden)]
 pub use api::providers::{FoundPeers, PeerProvider};
 #[doc(hidden)]
-pub use api::region::{REGION_TAG, STALENESS_KEY, check_region};
+pub use api::region::{REGION_TAG, STALENESS_KEY, check_name, check_region};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
 #[doc(hidden)]
 pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};

@@ -6,7 +6,7 @@
 
 mod renamed;
 
-use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
+use crate::settings::extended::{ADAPTIVE, ExtendedSettings, KeyspaceScope};
 use crate::settings::{INERT, Settings};
 
 use std::str::FromStr;
@@ -36,6 +36,16 @@ impl Settings {
             }
         }
         extended
+    }
+
+    /// One field of [`Settings::extended`]. Each keyspace notification reads it, so this does not
+    /// convert the others.
+    pub fn keyspace_scope(&self) -> KeyspaceScope {
+        let mut entries = self.inert.iter().skip(INERT.len());
+        match entries.find(|(name, _)| *name == "notify-keyspace-scope") {
+            Some((name, text)) => parse(name, text),
+            None => ExtendedSettings::default().keyspace_scope,
+        }
     }
 
     /// Replaces the settings that have no field in this type.

@@ -1,6 +1,6 @@
 //! The changes that `REGION` and `SINK` commands make to a namespace's definition.
 
-use replication::{check_region, parse_peers};
+use replication::{check_name, check_region, parse_peers};
 use shards::change_index::{Definition, Link, Sink};
 use wire::number::parse_u64;
 
@@ -121,8 +121,7 @@ pub fn clear_counters(definition: &mut Definition) -> Result<(), String> {
 
 /// Adds a sink, unless it exists with the same prefix.
 pub fn create_sink(definition: &mut Definition, name: &[u8], prefix: &[u8]) -> Result<(), String> {
-    // Sinks and regions have the same rules for names.
-    check_region(&text(name)).map_err(|why| why.replace("region", "sink"))?;
+    check_name("sink", &text(name))?;
     match definition.sink(name) {
         Some(sink) if sink.prefix != prefix => {
             return Err(format!(

@@ -186,6 +186,6 @@ impl Publication {
             b"event@" => self.message(),
             _ => return None,
         };
-        (settings.extended().keyspace_scope == KeyspaceScope::Primary).then(|| Slot::of(key))
+        (settings.keyspace_scope() == KeyspaceScope::Primary).then(|| Slot::of(key))
     }
 }

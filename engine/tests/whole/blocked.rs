@@ -390,6 +390,20 @@ fn blmove_wakes_a_chain_of_blocked_clients() {
 }
 
 #[test]
+fn a_json_document_does_not_unblock_a_stream_reader() {
+    let mut world = World::new(Recipe::new(1, 2));
+    let mut reader = world.client();
+    let mut writer = world.client();
+    reader.send("XREAD BLOCK 0 STREAMS k $");
+    until_blocked(&mut world, 1);
+    assert_eq!(world.ask(&mut writer, "JSON.SET k $ 1").text(), "OK");
+    assert_eq!(reply_when_idle(&mut world, &mut reader), "");
+    world.ask(&mut writer, "DEL k");
+    world.ask(&mut writer, "XADD k 1-1 field value");
+    assert!(world.reply(&mut reader).to_string().contains("1-1"));
+}
+
+#[test]
 fn only_the_matching_type_unblocks() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 2)] {
         let mut world = World::new(Recipe::new(seed, cores));

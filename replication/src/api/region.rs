@@ -12,6 +12,12 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// Validates a region's name.
 pub fn check_region(name: &str) -> Result<(), String> {
+    check_name("region", name)
+}
+
+/// Applies the rules for a region's name to that of `what`.
+#[doc(hidden)]
+pub fn check_name(what: &str, name: &str) -> Result<(), String> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
         && name
             .bytes()
@@ -20,7 +26,7 @@ pub fn check_region(name: &str) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "a region's name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
+            "a {what}'s name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
         ))
     }
 }

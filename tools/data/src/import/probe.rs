@@ -2,7 +2,7 @@
 
 use crate::ToolError;
 use upstream::{Answer, Peer};
-use wire::{ServerError, put_request};
+use wire::{Code, ServerError, put_request};
 
 /// Request bytes sent before replies are read. Small enough for the socket buffers, so neither side
 /// blocks the other.
@@ -109,10 +109,13 @@ impl ExpiryRules {
         for probe in [[&b"SCAN"[..], b"0"], [b"PEXPIRETIME", b""]] {
             // An error about the key only means that the user is limited to other keys.
             if let Answer::Error(error) = peer.call(&probe)? {
-                rules.denies_scan |= matches!(
+                let is_denied = matches!(
                     ServerError::parse(&error),
-                    ServerError::CommandDenied { .. } | ServerError::UnknownCommand { .. }
+                    ServerError::CommandDenied { .. }
                 );
+                // Servers and proxies have various words for a command that they lack.
+                let is_unsupported = Code::of(&error) == Code::Generic;
+                rules.denies_scan |= is_denied || is_unsupported;
             }
         }
         let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else {
