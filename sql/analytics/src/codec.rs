@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use sql_executor::Estimate;
 use sql_planner::binder::type_by_oid;
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{
     AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind,
     SortKey, TableScan, WindowCall,
 };
-use sql_types::encoding::{decode_value, encode_value};
+use sql_types::codec::{decode_value, encode_value};
 use sql_types::{
     Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind,
     Volatility, sqlstate,

@@ -30,7 +30,7 @@ use sql_executor::{
     Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream,
 };
 pub use sql_planner::STACK_SIZE;
-use sql_planner::schema::{Oid, Table, TableKind};
+use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_planner::{OutputColumn, Query};
 use sql_types::{Datum, MemoryPool, Result};
 use tokio::sync::Semaphore;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sql_types::{Error, Function};
 
-use crate::schema::Table;
+use crate::metadata::Table;
 use crate::{Assignment, Bound, Expr};
 
 /// A bound statement with its further effects.

@@ -235,7 +235,7 @@ impl PartialEq for Expr {
     fn eq(&self, other: &Self) -> bool {
         let encoded = |value| {
             let mut bytes = Vec::new();
-            sql_types::encoding::encode_value(value, &mut bytes);
+            sql_types::codec::encode_value(value, &mut bytes);
             bytes
         };
         let same_args = || match self.kind {

@@ -6,6 +6,7 @@
 
 #[doc(hidden)]
 pub mod binder;
+mod compat;
 #[doc(hidden)]
 pub mod ctid;
 #[doc(hidden)]
@@ -16,12 +17,12 @@ mod eval;
 mod expr;
 #[doc(hidden)]
 pub mod locking;
+#[doc(hidden)]
+pub mod metadata;
 mod missing;
 #[doc(hidden)]
 pub mod objects;
 mod plan;
-mod released;
-pub mod schema;
 #[doc(hidden)]
 pub mod side_effects;
 mod simple;
@@ -29,12 +30,13 @@ mod statement;
 mod subquery;
 
 pub use binder::Catalog;
+pub use compat::*;
 #[doc(hidden)]
 pub use eval::RowVisitor;
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
+pub use metadata as schema;
 pub use plan::*;
-pub use released::*;
 pub use simple::SimpleSelect;
 pub use sql_types::{Budget, Memory};
 pub use statement::*;

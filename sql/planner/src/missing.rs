@@ -4,9 +4,9 @@
 //! between NULs, which no comment has. Code that shows or changes a comment must use these methods.
 //! The stored record of a table has the two apart.
 
-use sql_types::{Datum, encoding};
+use sql_types::{Datum, codec};
 
-use crate::schema::Column;
+use crate::metadata::Column;
 
 #[doc(hidden)]
 impl Column {
@@ -53,8 +53,7 @@ impl Column {
     /// `None` if the column has none, or if it cannot be decoded.
     pub fn missing_value(&self) -> Option<Datum> {
         let value =
-            encoding::decode_value(&mut &hex::decode(self.encoded_missing_value()?).ok()?[..])
-                .ok()?;
+            codec::decode_value(&mut &hex::decode(self.encoded_missing_value()?).ok()?[..]).ok()?;
         Some(if self.ty.user_type().is_some() {
             self.ty.restore(&value)
         } else {
@@ -65,7 +64,7 @@ impl Column {
     /// NULL removes it.
     pub fn set_missing_value(&mut self, value: &Datum) {
         let mut bytes = Vec::new();
-        encoding::encode_value(&self.ty.to_stored(value), &mut bytes);
+        codec::encode_value(&self.ty.to_stored(value), &mut bytes);
         self.set_encoded_missing_value((!value.is_null()).then(|| hex::encode(bytes)).as_deref());
     }
 }

@@ -10,12 +10,12 @@ mod set;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sql_types::{Datum, Result, Type, Volatility, encoding};
+use sql_types::{Datum, Result, Type, Volatility, codec};
 
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
 use crate::AccessKind;
-use crate::schema::{Grants, IndexKey, Oid, Privilege, Table};
+use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
 
 /// The privileges that stand for these two on a database.
 pub const CONNECT: Privilege = Privilege::Usage;
@@ -287,14 +287,14 @@ pub struct Constant(pub Datum);
 impl Serialize for Constant {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut bytes = Vec::new();
-        encoding::encode_value(&self.0, &mut bytes);
+        codec::encode_value(&self.0, &mut bytes);
         bytes.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Constant {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        encoding::decode_value(&mut &Vec::deserialize(deserializer)?[..])
+        codec::decode_value(&mut &Vec::deserialize(deserializer)?[..])
             .map(Self)
             .map_err(serde::de::Error::custom)
     }

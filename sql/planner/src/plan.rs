@@ -7,7 +7,7 @@ use sql_types::{Datum, Function, Type};
 pub use sqlparser::ast::WindowFrameUnits as FrameUnits;
 
 use crate::expr::{ColumnId, Expr};
-use crate::schema::Table;
+use crate::metadata::Table;
 
 /// A plan and the columns that it returns, in order.
 #[derive(Clone, Debug)]

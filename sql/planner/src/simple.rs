@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::schema::{Table, TableKind};
+use crate::metadata::{Table, TableKind};
 use crate::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, RowLock, SortKey};
 
 /// A query over at most one stored table. Its expressions read the table's row.

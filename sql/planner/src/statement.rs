@@ -8,8 +8,8 @@ use std::sync::Arc;
 use sql_types::Type;
 
 use crate::expr::{Expr, Subquery};
+use crate::metadata::Table;
 use crate::plan::{OutputColumn, Query};
-use crate::schema::Table;
 
 /// The result of binding. It stays valid until the catalog or the search path changes.
 #[derive(Clone, Debug)]

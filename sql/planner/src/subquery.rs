@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use sql_types::encoding::encode_row;
+use sql_types::codec::encode_row;
 use sql_types::{Datum, Error, Result, row_size, sqlstate};
 
 use crate::eval::any;

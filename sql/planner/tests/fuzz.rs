@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rand::prelude::*;
 use sql_planner::binder::{bind, bind_view, define_view};
-use sql_planner::schema::{Column, Oid, Table, TableKind, View};
+use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
 use sql_planner::{BoundStatement, Catalog};
 use sql_syntax::ast::Node;
 use sql_types::{DefaultEnv, Result, Type};

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::encoding::encode_key;
+use crate::codec::encode_key;
 use crate::limits::check_size;
 use crate::{Interval, Json, Numeric, Result, Type};
 

@@ -6,7 +6,7 @@
 //! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
 
 use crate::Datum;
-use crate::encoding::encode_key;
+use crate::codec::encode_key;
 
 const PARTITION_SEED: u64 = 0x7A5B_2236_7996_DCFD;
 

@@ -8,9 +8,10 @@ mod array;
 mod binary;
 mod bits;
 mod cast;
+#[doc(hidden)]
+pub mod codec;
 mod datetime;
 mod datum;
-pub mod encoding;
 mod env;
 mod error;
 mod functions;
@@ -35,6 +36,7 @@ mod types;
 mod user;
 
 pub use cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
+pub use codec as encoding;
 pub use datetime::{Interval, TimeZone, now};
 pub use datum::{Datum, Field};
 pub use env::{DefaultEnv, Env};

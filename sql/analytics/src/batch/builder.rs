@@ -8,7 +8,7 @@ use arrow::array::{
     StringViewBuilder,
 };
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
-use sql_types::encoding::{Borrowed, decode_value, encode_value, take_borrowed};
+use sql_types::codec::{Borrowed, decode_value, encode_value, take_borrowed};
 use sql_types::{Datum, Numeric, Type};
 
 use super::decimal::{self, Scaled};

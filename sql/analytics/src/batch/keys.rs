@@ -7,7 +7,7 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_types::Type;
-use sql_types::encoding::{encode_key, encode_scaled_key};
+use sql_types::codec::{encode_key, encode_scaled_key};
 
 use super::{data_type, decimal, value};
 use crate::error::Result;

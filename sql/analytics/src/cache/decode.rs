@@ -1,8 +1,8 @@
 //! Turns stored rows into arrays.
 
 use sql_executor::Context;
-use sql_planner::schema::Table;
-use sql_types::encoding::{decode_value, skip_value};
+use sql_planner::metadata::Table;
+use sql_types::codec::{decode_value, skip_value};
 use sql_types::{Datum, Type};
 
 use super::column_type;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sql_executor::{Context, StoredRows};
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::{Budget, Memory};
 use sql_storage::{Database, Isolation, KeyRange, RangeVersion};
 use sql_types::Type;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_executor::{Context, StoredRows};
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_storage::{KeyRange, ScanOptions};
 
 use super::decode::Decoder;

@@ -1,7 +1,7 @@
 //! Catalogs of objects that cannot be created here. They are empty, but clients join them when they
 //! describe or dump a database.
 
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 
 /// The OID, name and columns of each.
 pub(super) const TABLES: &[(Oid, &str, &str)] = &[

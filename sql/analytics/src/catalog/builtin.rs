@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use sql_executor::Row;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_syntax::KeywordKind;
 use sql_types::index::hash_term;
 use sql_types::{Datum, Type};

@@ -1,8 +1,8 @@
 //! The catalog of the constraints of tables and domains.
 
 use sql_executor::{Context, Row};
+use sql_planner::metadata::{Constraint, ConstraintKind, Oid, Table};
 use sql_planner::objects::Object;
-use sql_planner::schema::{Constraint, ConstraintKind, Oid, Table};
 
 use super::names::schema_oid;
 use super::{Declaration, Selection, Source, definitions, optional_array, ordinal, partitions};

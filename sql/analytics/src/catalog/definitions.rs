@@ -3,11 +3,11 @@
 use sql_executor::Context;
 use sql_planner::binder::bind_stored;
 use sql_planner::definition::{self, Style};
-use sql_planner::objects::{Deferral, IndexOptions};
-use sql_planner::schema::{
+use sql_planner::metadata::{
     Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction,
     Table,
 };
+use sql_planner::objects::{Deferral, IndexOptions};
 use sql_planner::{Expr, ExprKind};
 use sql_types::quote_ident;
 

@@ -4,8 +4,8 @@
 use sql_executor::{Context, Row, object_references};
 use sql_planner::binder::grouped_tables;
 use sql_planner::definition;
+use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{ConstraintKind, IndexValue, Oid, Table};
 use sql_types::Type;
 
 use super::builtin::{PG_PROC, PG_TYPE};

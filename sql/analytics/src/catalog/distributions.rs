@@ -1,7 +1,7 @@
 //! `pg_stats`: what the optimizer's samples show about the columns that the user may read.
 
 use sql_executor::{Context, Row};
-use sql_planner::schema::{Privilege, Table, TableKind};
+use sql_planner::metadata::{Privilege, Table, TableKind};
 use sql_types::{Datum, Result};
 
 use super::search::Selection;

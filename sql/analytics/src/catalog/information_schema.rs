@@ -2,10 +2,10 @@
 
 use sql_executor::{Context, Property, Row};
 use sql_planner::binder::is_updatable;
-use sql_planner::objects::{Event, Language, Object, RoutineKind};
-use sql_planner::schema::{
+use sql_planner::metadata::{
     Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind,
 };
+use sql_planner::objects::{Event, Language, Object, RoutineKind};
 use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};

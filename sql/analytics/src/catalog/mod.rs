@@ -44,8 +44,8 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use futures::future::BoxFuture;
 use sql_executor::{Context, Row};
 use sql_planner::Expr;
+use sql_planner::metadata::{Column, Oid, Table, TableKind};
 use sql_planner::objects::Object;
-use sql_planner::schema::{Column, Oid, Table, TableKind};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type};
 
 pub(crate) use self::functions::call;

@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use sql_executor::Context;
 use sql_planner::Catalog as _;
 use sql_planner::binder::bind_type;
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object, Routine};
-use sql_planner::schema::{Oid, Table};
 use sql_syntax::ast::{Names, Node, TypeName};
 use sql_types::{
     ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate,

@@ -2,8 +2,8 @@
 
 use sql_executor::{Context, Row, inherited_constraint, inherited_index};
 use sql_planner::definition::{Purpose, of_partition_bounds};
+use sql_planner::metadata::{Constraint, Index, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_planner::schema::{Constraint, Index, Oid, Table};
 use sql_types::{Datum, Result, Type};
 
 use super::builtin::{self, BTREE};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use sql_executor::{Context, Property, Row};
-use sql_planner::schema::{
+use sql_planner::metadata::{
     Column, ConstraintKind, Identity, Index, IndexKey, IndexValue, Oid, Table, TableKind,
 };
 use sql_types::Type;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use sql_executor::{Context, Property, Row};
+use sql_planner::metadata::{Oid, Schema, Table};
 use sql_planner::objects::Object;
-use sql_planner::schema::{Oid, Schema, Table};
 use sql_planner::{Comparison, Expr, ExprKind};
 use sql_types::{ARRAY_OID_OFFSET, Datum, Type};
 

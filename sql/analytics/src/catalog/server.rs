@@ -2,8 +2,8 @@
 
 use sql_executor::{Context, Row};
 
-use sql_planner::schema::Oid;
-use sql_planner::schema::Privilege::{Create, Usage};
+use sql_planner::metadata::Oid;
+use sql_planner::metadata::Privilege::{Create, Usage};
 use sql_types::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};

@@ -2,7 +2,7 @@
 //! views to list tables and indexes.
 
 use sql_executor::{Context, Row};
-use sql_planner::schema::{Table, TableKind};
+use sql_planner::metadata::{Table, TableKind};
 use sql_types::{Interval, Result};
 
 use super::{Declaration, Source};

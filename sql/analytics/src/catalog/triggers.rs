@@ -1,8 +1,8 @@
 //! Catalogs of triggers and row security policies.
 
 use sql_executor::{Context, Row};
+use sql_planner::metadata::Table;
 use sql_planner::objects::{Callee, Event, Object, Timing};
-use sql_planner::schema::Table;
 use sql_types::{Datum, quote_ident};
 
 use super::names::{self, user_oid};

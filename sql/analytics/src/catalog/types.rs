@@ -2,8 +2,8 @@
 
 use sql_executor::{Context, Row};
 use sql_planner::binder::type_by_oid;
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, row_type};
-use sql_planner::schema::{Oid, Table};
 use sql_types::{Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};

@@ -1,7 +1,7 @@
 //! The views of `pg_catalog` that list relations by name.
 
 use sql_executor::{Context, Row};
-use sql_planner::schema::{Index, Privilege, Table, TableKind};
+use sql_planner::metadata::{Index, Privilege, Table, TableKind};
 use sql_types::Result;
 
 use super::relations::has_triggers;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use sql_executor::{Scan, selectivity};
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{ColumnId, Expr, ExprKind, Node, Plan, Subquery, TableScan};
 use sql_storage::Isolation;
 use sql_types::Datum;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use sql_executor::{Context, Estimate, Scan, TableStatistics, selectivity};
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{Comparison, Expr, ExprKind, Node, Plan, TableScan};
 use sql_types::Error;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, TryStreamExt};
 use sql_executor::Context;
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{Expr, ExprKind, JoinKind};
 use sql_types::Datum;
 

@@ -100,7 +100,7 @@ fn single(value: &Datum, ty: Type) -> ArrayRef {
 #[cfg(test)]
 mod tests {
     use sql_planner::Context;
-    use sql_types::encoding::encode_value;
+    use sql_types::codec::encode_value;
     use sql_types::{DefaultEnv, resolve_operator};
 
     use super::*;

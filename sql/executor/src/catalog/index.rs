@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use rpds::HashTrieMapSync;
+use sql_planner::metadata::{Oid, Schema, Table};
 use sql_planner::objects::{Groups, Object, counted};
-use sql_planner::schema::{Oid, Schema, Table};
 
 use super::Catalog;
 use super::stored::{object_references, references, type_reference};

@@ -5,8 +5,8 @@
 //! first definition that equals the parent's counts as attached.
 
 use sql_planner::definition::move_columns;
+use sql_planner::metadata::{Constraint, ConstraintKind, Index, IndexKey, IndexValue, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Constraint, ConstraintKind, Index, IndexKey, IndexValue, Oid, Table};
 
 use super::Catalog;
 use super::partitions::position_in;

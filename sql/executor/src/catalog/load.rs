@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::counted;
-use sql_planner::schema::{Oid, Table};
 use sql_storage::{Transaction, View};
 use sql_types::Result;
 

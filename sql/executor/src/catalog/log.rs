@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rpds::RedBlackTreeMapSync;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::{LockMode, LockWait, Transaction, View};
 use sql_types::Result;
 

@@ -17,8 +17,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use sql_planner::metadata::{
+    Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table,
+};
 use sql_planner::objects::{Object, Objects, Routine, counted};
-use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table};
 use sql_types::{ARRAY_OID_OFFSET, Result, Type};
 
 use self::index::Properties;

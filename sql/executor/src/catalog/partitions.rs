@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_planner::schema::{Oid, Table};
 use sql_planner::{Comparison, Expr};
 use sql_types::{Datum, Result, partition_hash};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::Place;
 
 use super::Catalog;

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_planner::binder::{Place, define_scalar, define_view};
 use sql_planner::definition::{self, Style};
+use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
 use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
-use sql_planner::schema::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
 use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
 
 use super::Catalog;

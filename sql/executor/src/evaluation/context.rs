@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::binder::Variables;
+use sql_planner::metadata::{Database, Oid, Privilege, Table};
 use sql_planner::objects::{Object, Objects};
-use sql_planner::schema::{Database, Oid, Privilege, Table};
 use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_storage::{Transaction, User};
 use sql_types::{Datum, Function, Result};

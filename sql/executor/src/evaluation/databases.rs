@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sql_planner::schema::{Database, Oid};
+use sql_planner::metadata::{Database, Oid};
 use sql_storage::{
     Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User, View,
 };

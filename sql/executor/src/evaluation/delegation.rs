@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use sql_planner::metadata::{Database, Oid, Table};
 use sql_planner::objects::PartitionBound;
-use sql_planner::schema::{Database, Oid, Table};
 use sql_storage::{Isolation, Place, Storage, User};
 use sql_types::{Result, Type};
 

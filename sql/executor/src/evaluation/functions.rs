@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
-use sql_planner::schema::{Oid, Privilege};
+use sql_planner::metadata::{Oid, Privilege};
 use sql_planner::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_storage::SequenceOptions;
 use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use sql_planner::schema::{Database, Oid, Table};
+use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
 use sql_types::{MemoryPool, Result};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use sql_planner::schema::{Privilege, Table, TableKind};
+use sql_planner::metadata::{Privilege, Table, TableKind};
 use sql_storage::Place;
 use sql_types::{Datum, Result, quote_ident};
 

@@ -1,7 +1,7 @@
 //! Privilege checks. Superusers hold every privilege, and owners all that they have not revoked
 //! from themselves.
 
-use sql_planner::schema::{Grants, Oid, Privilege, Schema, Table};
+use sql_planner::metadata::{Grants, Oid, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
 

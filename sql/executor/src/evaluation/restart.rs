@@ -17,7 +17,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::is_stale_catalog;
 use sql_types::{Error, sqlstate};
 

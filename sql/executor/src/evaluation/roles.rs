@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_types::Result;
 
 use super::Context;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sql_planner::schema::{Oid, Privilege, Sequence, Table};
+use sql_planner::metadata::{Oid, Privilege, Sequence, Table};
 use sql_storage::SequenceOptions;
 use sql_types::Result;
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use sql_planner::Budget;
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Object};
-use sql_planner::schema::{Oid, Table};
 use sql_types::Datum;
 
 use super::Context;

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use plugins::{Flow, Instance, MetricKind, Module, Scalar, Val, ValType};
 use sql_planner::Memory;
+use sql_planner::metadata::Oid;
 use sql_planner::objects::{Object, Routine, RoutineKind};
-use sql_planner::schema::Oid;
 use sql_types::{Datum, Error, Result, Type};
 
 use super::Context;

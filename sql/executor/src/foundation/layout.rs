@@ -24,9 +24,9 @@
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::KeyRange;
-use sql_types::{Datum, Error, Result, encoding};
+use sql_types::{Datum, Error, Result, codec};
 
 use super::Row;
 
@@ -121,7 +121,7 @@ pub(crate) fn key<'a>(storage: u32, values: impl IntoIterator<Item = &'a Datum>)
 }
 
 pub(crate) fn push_key(key: &mut Vec<u8>, value: &Datum) {
-    encoding::encode_key(value, false, false, key);
+    codec::encode_key(value, false, false, key);
 }
 
 /// The key of the row that an index entry's value points to.
@@ -171,9 +171,9 @@ pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> 
     buffer.clear();
     for (column, value) in table.columns.iter().zip(row) {
         match column.ty.user_type() {
-            _ if column.dropped => encoding::encode_value(&Datum::Null, buffer),
-            Some(_) => encoding::encode_value(&column.ty.to_stored(value), buffer),
-            None => encoding::encode_value(value, buffer),
+            _ if column.dropped => codec::encode_value(&Datum::Null, buffer),
+            Some(_) => codec::encode_value(&column.ty.to_stored(value), buffer),
+            None => codec::encode_value(value, buffer),
         }
     }
     Bytes::copy_from_slice(buffer)
@@ -196,14 +196,14 @@ pub(crate) fn decode_columns(
     let mut next = 0;
     for &position in positions {
         while next < position && !value.is_empty() {
-            encoding::skip_value(&mut value)?;
+            codec::skip_value(&mut value)?;
             next += 1;
         }
         next += 1;
         row[position] = match table.columns[position].ty {
             _ if value.is_empty() => missing_value(table, position),
-            ty if ty.user_type().is_some() => ty.restore(&encoding::decode_value(&mut value)?),
-            _ => encoding::decode_value(&mut value)?,
+            ty if ty.user_type().is_some() => ty.restore(&codec::decode_value(&mut value)?),
+            _ => codec::decode_value(&mut value)?,
         };
     }
     Ok(())
@@ -220,9 +220,9 @@ pub(crate) fn decode_row(
     while !value.is_empty() {
         let is_wanted = wanted(row.len());
         row.push(if is_wanted {
-            encoding::decode_value(&mut value)?
+            codec::decode_value(&mut value)?
         } else {
-            encoding::skip_value(&mut value).map(|()| Datum::Null)?
+            codec::skip_value(&mut value).map(|()| Datum::Null)?
         });
     }
     let stored = row.len();

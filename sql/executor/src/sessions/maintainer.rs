@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sql_planner::schema::{Database, Oid};
+use sql_planner::metadata::{Database, Oid};
 use sql_storage::{Isolation, LockMode, LockWait, Transaction, User, View};
 use sql_types::{Error, Result};
 use tokio::task::JoinHandle;

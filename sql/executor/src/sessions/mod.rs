@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sql_planner::schema::Database;
+use sql_planner::metadata::Database;
 use sql_storage::{Isolation, Split, User};
 use sql_types::{Datum, Result, Type};
 

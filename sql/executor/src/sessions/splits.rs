@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_planner::schema::TableKind;
+use sql_planner::metadata::TableKind;
 use sql_storage::{Place, Split};
 use sql_types::{Error, quote_ident};
 

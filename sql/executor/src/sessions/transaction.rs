@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_types::Result;
 
 use super::{Session, Source};

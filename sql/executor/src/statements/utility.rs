@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_planner::schema::{ConstraintKind, Oid};
+use sql_planner::metadata::{ConstraintKind, Oid};
 use sql_types::{Result, Type};
 
 use super::dml::verify_deferred;

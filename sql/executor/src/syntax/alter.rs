@@ -1,7 +1,7 @@
 //! The actions of `ALTER TABLE`.
 
+use sql_planner::metadata::Identity;
 use sql_planner::objects::Deferral;
-use sql_planner::schema::Identity;
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 

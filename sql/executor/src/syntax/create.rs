@@ -1,8 +1,8 @@
 //! The definitions of tables, views and indexes.
 
 use sql_planner::binder::check_collation;
+use sql_planner::metadata::{Identity, ReferentialAction};
 use sql_planner::objects::{Deferral, OnCommit};
-use sql_planner::schema::{Identity, ReferentialAction};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
 

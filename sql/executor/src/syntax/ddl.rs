@@ -1,6 +1,6 @@
 //! Statements that change the catalog.
 
-use sql_planner::schema::Privilege;
+use sql_planner::metadata::Privilege;
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use sql_planner::metadata::{Identity, Oid, Privilege, ReferentialAction, Table, TableKind};
 use sql_planner::objects::{Deferral, OnCommit};
-use sql_planner::schema::{Identity, Oid, Privilege, ReferentialAction, Table, TableKind};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
 use sql_types::Type;

@@ -10,7 +10,7 @@ use super::scope::{Clause, Item, Scope, as_wildcard};
 use super::target::Destination;
 use super::{Binder, check_collation};
 use crate::effects::Subject;
-use crate::schema::Identity;
+use crate::metadata::Identity;
 use crate::{
     AccessKind, Assignment, BoundStatement, ConflictTarget, ConflictUpdate, Delete, Expr, Insert,
     InsertSource, JoinKind, Node, OnConflict, OutputColumn, Plan, Query, Target, Update,

@@ -12,7 +12,7 @@ use super::notes::{Qualifier, TableUse, join_key};
 use super::scope::{Item, Relation, RelationKind, Scope, find_item};
 use super::{Binder, MAX_JOINED_RELATIONS};
 use crate::definition::{self, OID_SCHEMA};
-use crate::schema::{Table, TableKind};
+use crate::metadata::{Table, TableKind};
 use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan, too_complex};
 
 /// Applies the column names of an alias.
@@ -282,7 +282,7 @@ impl Binder<'_> {
         ))
     }
 
-    pub(super) fn is_barrier(&self, view: crate::schema::Oid) -> bool {
+    pub(super) fn is_barrier(&self, view: crate::metadata::Oid) -> bool {
         self.catalog
             .objects()
             .options(view)

@@ -16,7 +16,7 @@ use super::ordered_set::direct_arguments;
 use super::query::check_width;
 use super::scope::{Clause, Relation, RelationKind, bare_name};
 use super::select::Targets;
-use crate::schema::{Index, Oid};
+use crate::metadata::{Index, Oid};
 use crate::{
     AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation,
     TableScan, too_complex,

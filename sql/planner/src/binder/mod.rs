@@ -40,8 +40,8 @@ use self::scope::{Clause, Level};
 pub use self::types::{bind_type, type_by_oid};
 use self::with::Cte;
 use crate::effects::{Program, RowCheck};
+use crate::metadata::{Oid, Table};
 use crate::objects::{Object, Objects};
-use crate::schema::{Oid, Table};
 use crate::{
     Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
     definition, too_complex,

@@ -10,7 +10,7 @@ use sql_types::Type;
 
 use super::Binder;
 use super::scope::{Item, Scope};
-use crate::schema::Oid;
+use crate::metadata::Oid;
 
 #[derive(Default)]
 pub(crate) struct Notes {

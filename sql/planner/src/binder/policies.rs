@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sql_types::{Error, Result, Type, sqlstate};
 
 use super::Binder;
-use crate::schema::Table;
+use crate::metadata::Table;
 use crate::{AccessKind, Expr, TableScan, definition};
 
 impl Binder<'_> {

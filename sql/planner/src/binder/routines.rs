@@ -14,8 +14,8 @@ use super::query::Selection;
 use super::scope::{Clause, Item};
 use super::{Binder, bind_stored};
 use crate::definition::OID_SCHEMA;
+use crate::metadata::Table;
 use crate::objects::{Language, Mode, Object, Parameter, Routine, RoutineKind};
-use crate::schema::Table;
 use crate::{Expr, Plan, Query};
 
 /// A routine that the arguments of a call fit, apart from their types.

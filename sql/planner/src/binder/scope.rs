@@ -9,8 +9,8 @@ use sql_types::{Datum, Error, Result, Type, sqlstate};
 use super::fields::{field, fields_of, typed_call};
 use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
+use crate::metadata::{Table, TableKind};
 use crate::objects::row_type;
-use crate::schema::{Table, TableKind};
 use crate::{
     AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall, ctid,
 };

@@ -13,8 +13,8 @@ use super::policies::without_join;
 use super::scope::{Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo};
 use crate::effects::{RowCheck, Subject};
+use crate::metadata::{Table, TableKind};
 use crate::objects::{Event, Timing};
-use crate::schema::{Table, TableKind};
 use crate::{Access, AccessKind, Expr, Node, Plan, TableScan};
 
 /// Two rows of the widest table, each with its key.

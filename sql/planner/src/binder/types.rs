@@ -6,7 +6,7 @@ use sql_types::{Error, NO_TYPMOD, Result, Type, sqlstate};
 use super::notes::type_key;
 use super::{Binder, Catalog};
 use crate::definition::OID_SCHEMA;
-use crate::schema::Oid;
+use crate::metadata::Oid;
 
 /// The domains of `information_schema`, without their constraints.
 const STANDARD_DOMAINS: [(&str, Type); 4] = [

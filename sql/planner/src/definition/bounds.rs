@@ -7,8 +7,8 @@ use super::{Piece, Printer, pieces};
 use crate::Catalog;
 use crate::binder::bind_stored;
 use crate::binder::notes::Notes;
+use crate::metadata::{IndexKey, IndexValue, Oid, Table};
 use crate::objects::{Constant, PartitionBound, RangeLimit};
-use crate::schema::{IndexKey, IndexValue, Oid, Table};
 
 /// What the condition is for.
 #[derive(Clone, Copy, PartialEq)]

@@ -19,8 +19,8 @@ use sql_types::{DefaultEnv, Env, Error, Result, quote_ident};
 #[doc(hidden)]
 pub use self::bounds::{Purpose, of_partition_bounds};
 use crate::binder::notes::{Notes, Qualifier};
+use crate::metadata::{Oid, Table};
 use crate::objects::Constant;
-use crate::schema::{Oid, Table};
 use crate::{Access, Catalog};
 
 /// The schema under which text for the binder names an object by its OID.

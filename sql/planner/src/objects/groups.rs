@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rpds::{HashTrieMapSync, RedBlackTreeSetSync};
 
-use crate::schema::Oid;
+use crate::metadata::Oid;
 
 static VISITED: AtomicU64 = AtomicU64::new(0);
 

@@ -7,7 +7,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
 
 use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
-use crate::schema::{Column, Grants, Oid, Privilege, Table};
+use crate::metadata::{Column, Grants, Oid, Privilege, Table};
 
 /// A clone shares its memory with the original.
 #[derive(Clone, Default)]

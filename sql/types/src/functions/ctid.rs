@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Call;
 use super::registry::Registry;
-use crate::encoding::encode_row;
+use crate::codec::encode_row;
 use crate::{Datum, Result};
 
 /// Clients compare `ctid` with constants such as `'(0,0)'`, which are read as `bytea`. Every row

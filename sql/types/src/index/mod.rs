@@ -11,7 +11,7 @@ mod text;
 use std::collections::BTreeSet;
 
 pub use self::cells::lock_cells;
-use crate::encoding::encode_key;
+use crate::codec::encode_key;
 use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
 use crate::{Datum, Env, Result, Type};

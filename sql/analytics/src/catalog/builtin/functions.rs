@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sql_executor::Row;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_types::{FunctionKind, Signature, Type, Volatility, signatures};
 
 use super::super::array;

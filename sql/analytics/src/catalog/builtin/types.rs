@@ -2,7 +2,7 @@
 //! those that PostgreSQL's types have.
 
 use sql_executor::Row;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_types::{CastContext, Type, can_cast, cast_is_noop, type_category};
 
 use super::{BTREE, C_COLLATION, DEFAULT_COLLATION, function, numbered, operator_class};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use sql_executor::{Context, Scheme};
 use sql_planner::TableScan;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::{Place, Worker};
 
 use super::partitioning::Partitioning;

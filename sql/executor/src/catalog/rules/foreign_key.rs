@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use sql_planner::metadata::{Constraint, ConstraintKind, ForeignKey, Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, Oid, Table};
 use sql_types::{Error, Result};
 
 use crate::catalog::Catalog;

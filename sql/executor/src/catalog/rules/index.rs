@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sql_planner::binder::bind_stored;
+use sql_planner::metadata::{Index, IndexKey, IndexValue, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Index, IndexKey, IndexValue, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::index::OperatorClass;
-use sql_types::{Datum, Result, encoding};
+use sql_types::{Datum, Result, codec};
 
 use super::CONDITION;
 use crate::catalog::Catalog;
@@ -147,7 +147,7 @@ impl BoundIndex {
 
     pub(crate) fn push_key(&self, key: &mut Vec<u8>, part: usize, value: &Datum) {
         let (descending, nulls_first) = self.stored_order(part);
-        encoding::encode_key(value, descending, nulls_first, key);
+        codec::encode_key(value, descending, nulls_first, key);
     }
 
     /// Encodes the key parts from `first` on.
@@ -221,7 +221,7 @@ pub(crate) fn index_key<'a>(
     let mut key = layout::key(index.storage, []);
     for (part, value) in values.into_iter().enumerate() {
         let (descending, nulls_first) = stored_order(index, options, part);
-        encoding::encode_key(value, descending, nulls_first, &mut key);
+        codec::encode_key(value, descending, nulls_first, &mut key);
     }
     key
 }

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::binder::bind_stored;
-use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
+use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::{Datum, NO_TYPMOD, Result, Type};
 

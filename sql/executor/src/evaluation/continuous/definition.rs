@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use sql_planner::binder::bind_view;
-use sql_planner::schema::{Oid, Table, TableKind};
+use sql_planner::metadata::{Oid, Table, TableKind};
 use sql_planner::{
     Access, AggregateCall, BoundStatement, ColumnId, Expr, ExprKind, Node, OutputColumn, Plan,
     TableScan,

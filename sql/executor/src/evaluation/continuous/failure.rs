@@ -1,7 +1,7 @@
 //! Keeps queries from reading the old rows of a view that can no longer follow its table.
 
 use sql_planner::Access;
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_storage::View;
 use sql_types::Result;
 

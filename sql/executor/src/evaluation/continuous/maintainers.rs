@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sql_planner::schema::{Database, Oid};
+use sql_planner::metadata::{Database, Oid};
 use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::{Error, sqlstate};
 

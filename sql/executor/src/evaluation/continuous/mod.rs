@@ -18,7 +18,7 @@ mod status;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::{KeyRange, ScanOptions, Transaction, View};
 use sql_types::Result;
 

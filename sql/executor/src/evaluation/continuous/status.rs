@@ -1,6 +1,6 @@
 //! What `pg_stat_continuous_views` shows.
 
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::View;
 use sql_types::Result;
 

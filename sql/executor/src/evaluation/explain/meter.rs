@@ -18,7 +18,7 @@ pub type PlanReport = Box<dyn FnOnce() -> Result<PlanNode> + Send>;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
     Scan,
-    Partition(sql_planner::schema::Oid),
+    Partition(sql_planner::metadata::Oid),
     /// A sort or an aggregate.
     Blocking,
     Lock,

@@ -12,7 +12,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use sql_planner::schema::{Database, Oid};
+use sql_planner::metadata::{Database, Oid};
 use sql_storage::{LockMode, LockWait, Transaction};
 use sql_types::{Result, sqlstate};
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_planner::locking::{LockStrength, TableLock};
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{Expr, RowLock};
 use sql_storage::{Isolation, LockMode, LockWait, LockedRow};
 use sql_types::{Datum, Error, Result};

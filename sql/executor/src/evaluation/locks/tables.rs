@@ -8,7 +8,7 @@
 //! locks the table in the home store and in those of all its partitions, and so meets every guard.
 
 use bytes::Bytes;
-use sql_planner::schema::{Oid, Privilege, Table};
+use sql_planner::metadata::{Oid, Privilege, Table};
 use sql_storage::{LockMode, LockWait, Place};
 use sql_types::Result;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use sql_planner::Query;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_types::{Datum, Result};
 
 use crate::evaluation::Context;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sql_planner::schema::TableKind;
+use sql_planner::metadata::TableKind;
 use sql_planner::{
     Comparison, Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, Query, TableScan, row_count,
 };

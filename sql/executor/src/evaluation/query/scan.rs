@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::TableKind;
+use sql_planner::metadata::TableKind;
 use sql_planner::{Budget, Expr};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};

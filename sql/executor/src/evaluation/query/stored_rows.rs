@@ -1,7 +1,7 @@
 //! The encoded rows of a table, for the columnar cache.
 
 use sql_planner::Memory;
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_storage::{Database, KeyRange, Transaction};
 use sql_types::Datum;
 

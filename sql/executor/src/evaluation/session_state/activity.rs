@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_types::{Error, Result};
 use tokio::sync::Notify;
 

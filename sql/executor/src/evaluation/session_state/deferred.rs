@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_planner::metadata::Oid;
 use sql_planner::objects::Deferral;
-use sql_planner::schema::Oid;
 
 use crate::evaluation::statement_state::TriggerCall;
 use crate::foundation::Row;

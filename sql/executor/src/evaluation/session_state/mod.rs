@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use sql_planner::Memory;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::{Transaction, User};
 use sql_types::Error;
 

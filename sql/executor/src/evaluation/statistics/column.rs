@@ -33,7 +33,7 @@ impl ColumnSummary {
         let mut encoded = Vec::new();
         values
             .iter()
-            .for_each(|value| sql_types::encoding::encode_value(value, &mut encoded));
+            .for_each(|value| sql_types::codec::encode_value(value, &mut encoded));
         values.retain(|value| value.memory_size() <= VALUE_BYTES_MAX);
         values.sort_unstable();
         let mut runs: Vec<_> = values.chunk_by(|a, b| a == b).collect();

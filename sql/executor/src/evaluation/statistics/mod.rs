@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_types::{Datum, Result};
 
 pub use self::column::ColumnSummary;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 
 pub use self::advice::IndexAdvice;
 pub(crate) use self::advice::{Advisor, ScanReport};

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use futures::{StreamExt, stream};
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::{KeyCounts, Transaction};
 use sql_types::Result;
 

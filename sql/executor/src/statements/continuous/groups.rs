@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use sql_planner::Budget;
 use sql_storage::{KeyRange, ScanOptions, View};
-use sql_types::encoding::{decode_value, encode_value};
+use sql_types::codec::{decode_value, encode_value};
 use sql_types::{Datum, Error, Result, Tally};
 
 use crate::evaluation::Context;

@@ -3,7 +3,7 @@
 mod groups;
 
 use bytes::Bytes;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::{KeyRange, View};
 use sql_types::{Result, sqlstate};
 

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
+use sql_planner::metadata::{Oid, Schema, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Oid, Schema, Table};
 use sql_types::{Error, Result};
 
 use super::columns::require_unused_column_name;

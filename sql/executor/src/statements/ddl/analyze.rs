@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use sql_planner::schema::{ColumnStatistics, Statistics, Table};
+use sql_planner::metadata::{ColumnStatistics, Statistics, Table};
 use sql_storage::{LockMode, ScanOptions};
 use sql_types::{Datum, Result};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sql_planner::definition::move_columns;
-use sql_planner::schema::{Constraint, ConstraintKind, Index, Oid, Table};
+use sql_planner::metadata::{Constraint, ConstraintKind, Index, Oid, Table};
 use sql_types::Result;
 
 use super::constraints::require_unused_constraint_name;

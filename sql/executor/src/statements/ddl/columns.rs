@@ -1,7 +1,7 @@
 //! Adding and changing columns.
 
 use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
-use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
+use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
 use sql_types::{Datum, Result, Type};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{Place, define_scalar};
-use sql_planner::objects::{Deferral, IndexOptions};
-use sql_planner::schema::{
+use sql_planner::metadata::{
     Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege,
     ReferentialAction, Table,
 };
+use sql_planner::objects::{Deferral, IndexOptions};
 use sql_planner::{Expr, ExprKind};
 use sql_syntax::ast::Node;
 use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};

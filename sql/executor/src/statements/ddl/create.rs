@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{bind_query, bind_view, define_view, is_updatable};
-use sql_planner::schema::{Column, Oid, Privilege, Schema, Table, TableKind, View};
+use sql_planner::metadata::{Column, Oid, Privilege, Schema, Table, TableKind, View};
 use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
 use sql_types::{Error, Result};
 
@@ -57,7 +57,7 @@ impl Editor {
 
     pub(super) fn require_new_schema_name(&self, name: &str) -> Result<()> {
         self.context
-            .require_database_privilege(sql_planner::schema::Privilege::Create)?;
+            .require_database_privilege(sql_planner::metadata::Privilege::Create)?;
         ensure!(
             self.catalog().schema(name).is_none() && !is_system_schema(name),
             DUPLICATE_SCHEMA,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::metadata::{Grants, Oid, Privilege};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Grants, Oid, Privilege};
 use sql_syntax::ast::{self, Node};
 use sql_types::Result;
 

@@ -1,8 +1,8 @@
 //! Finds the uses of an object that is being dropped, and removes them under `CASCADE`.
 
 use sql_planner::definition;
+use sql_planner::metadata::{Column, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Column, ConstraintKind, IndexValue, Oid, Table};
 use sql_types::{Result, Type};
 
 use super::Editor;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use sql_planner::binder::{bind_type, check_collation};
+use sql_planner::metadata::{Column, Constraint, ConstraintKind, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Column, Constraint, ConstraintKind, Table};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 

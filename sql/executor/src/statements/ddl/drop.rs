@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use sql_planner::binder::grouped_tables;
 use sql_planner::definition;
+use sql_planner::metadata::{Column, Constraint, Oid, Schema};
 use sql_planner::objects::Definition;
-use sql_planner::schema::{Column, Constraint, Oid, Schema};
 use sql_types::{Result, Type, sqlstate};
 
 use super::Editor;

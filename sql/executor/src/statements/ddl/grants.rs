@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::metadata::{Grants, Oid, Privilege};
 use sql_planner::objects::{CONNECT, Object, TEMPORARY};
-use sql_planner::schema::{Grants, Oid, Privilege};
 use sql_syntax::ast;
 use sql_types::{Error, Result};
 

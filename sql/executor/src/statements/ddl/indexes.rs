@@ -8,8 +8,8 @@ mod reindex;
 use std::sync::Arc;
 
 use sql_planner::binder::{Place, column_name, define_scalar};
+use sql_planner::metadata::{Index, IndexKey, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, IndexOptions};
-use sql_planner::schema::{Index, IndexKey, IndexValue, Oid, Table};
 use sql_types::index::{OperatorClass, names_default_class};
 use sql_types::{Result, Type};
 

@@ -1,8 +1,8 @@
 //! `CREATE TABLE ... (LIKE source)`.
 
 use sql_planner::definition::move_columns;
+use sql_planner::metadata::{Column, Constraint, ConstraintKind, Index, Oid, Privilege, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Column, Constraint, ConstraintKind, Index, Oid, Privilege, Table};
 use sql_types::Result;
 
 use super::Editor;

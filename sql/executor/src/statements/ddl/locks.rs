@@ -13,8 +13,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Oid, Table};
 use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 

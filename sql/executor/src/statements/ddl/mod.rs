@@ -35,8 +35,8 @@ mod types;
 
 use std::sync::Arc;
 
+use sql_planner::metadata::{Constraint, Oid, Privilege, Schema, Table};
 use sql_planner::objects::{Definition, Object, RelationOptions};
-use sql_planner::schema::{Constraint, Oid, Privilege, Schema, Table};
 use sql_storage::Transaction;
 use sql_types::{Error, Result, Type, sqlstate};
 

@@ -360,7 +360,7 @@ impl Editor {
             .with_hint(format!("The available extensions are {available}.")));
         };
         self.context
-            .require_database_privilege(sql_planner::schema::Privilege::Create)?;
+            .require_database_privilege(sql_planner::metadata::Privilege::Create)?;
         let mut schema = None;
         for option in &create.options {
             match option.defname.as_str() {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sql_planner::binder::{bind_scalar, bind_stored, check_collation};
 use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_columns};
+use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_planner::schema::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_syntax::ast::{self, Node};
 use sql_types::{NO_TYPMOD, Result};
 

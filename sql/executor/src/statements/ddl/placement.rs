@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::PartitionBound;
-use sql_planner::schema::{Oid, Table};
 use sql_storage::{LockMode, LockWait, Place, SequenceOptions, View};
 use sql_types::Result;
 

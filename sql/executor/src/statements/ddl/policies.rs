@@ -1,8 +1,8 @@
 //! Row-level security policies.
 
 use sql_planner::binder::{Place, define_scalar};
+use sql_planner::metadata::Table;
 use sql_planner::objects::{Definition, Policy};
-use sql_planner::schema::Table;
 use sql_syntax::ast::{self, Node};
 use sql_types::Result;
 

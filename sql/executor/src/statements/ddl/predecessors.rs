@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::metadata::Grants;
 use sql_planner::objects::{Definition, Object, Role};
-use sql_planner::schema::Grants;
 use sql_types::Result;
 
 use super::Editor;

@@ -2,7 +2,7 @@
 //! condition, so that they need not be read.
 
 use sql_planner::binder::bind_stored;
-use sql_planner::schema::{ConstraintKind, IndexValue, Table};
+use sql_planner::metadata::{ConstraintKind, IndexValue, Table};
 use sql_planner::{Comparison, Expr, ExprKind, definition};
 use sql_types::{Datum, Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
 

@@ -2,10 +2,10 @@
 
 use sql_planner::Catalog as _;
 use sql_planner::binder::{Place, bind_type, define_scalar};
+use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
-use sql_planner::schema::{Privilege, Table};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call};
 

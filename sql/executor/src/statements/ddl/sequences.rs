@@ -1,7 +1,7 @@
 //! Creating and altering sequences.
 
 use sql_planner::definition;
-use sql_planner::schema::{Column, Identity, Oid, Sequence, Table, TableKind};
+use sql_planner::metadata::{Column, Identity, Oid, Sequence, Table, TableKind};
 use sql_types::{Result, Type};
 
 use super::{Editor, column_position};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::PartitionBound;
-use sql_planner::schema::{Oid, Table};
 use sql_storage::{LockMode, Place};
 use sql_syntax::ast;
 use sql_types::Result;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use sql_planner::Expr;
+use sql_planner::metadata::{Oid, Privilege, Table};
 use sql_planner::objects::Event;
-use sql_planner::schema::{Oid, Privilege, Table};
 use sql_storage::{Isolation, Place};
 use sql_types::{Datum, Result, sqlstate};
 

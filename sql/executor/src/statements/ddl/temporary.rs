@@ -1,6 +1,6 @@
 //! The schema that holds a session's temporary objects.
 
-use sql_planner::schema::{Grants, Schema};
+use sql_planner::metadata::{Grants, Schema};
 use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 

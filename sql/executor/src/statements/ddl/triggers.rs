@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{Place, define_scalar};
+use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::{Callee, Deferral, Definition, Event, Object, Timing, Trigger};
-use sql_planner::schema::{Privilege, Table};
 use sql_syntax::ast;
 use sql_types::{Result, Type};
 

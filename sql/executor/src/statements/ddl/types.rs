@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use sql_planner::binder::bind_type;
+use sql_planner::metadata::{Column, Oid, Table};
 use sql_planner::objects::{Definition, Object};
-use sql_planner::schema::{Column, Oid, Table};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
 

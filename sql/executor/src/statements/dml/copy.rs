@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::Event;
-use sql_planner::schema::{Privilege, Table};
 use sql_types::{Datum, NO_TYPMOD, Result};
 
 use super::insert::complete_rows;

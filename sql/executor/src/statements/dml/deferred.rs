@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::Oid;
+use sql_planner::metadata::Oid;
 use sql_storage::{KeyRange, LockMode, LockWait, ScanOptions, View};
 use sql_types::Result;
 

@@ -12,10 +12,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sql_planner::Expr;
+use sql_planner::metadata::{Index, Privilege, ReferentialAction, Table};
 use sql_planner::objects::{self, Deferral, IndexOptions};
-use sql_planner::schema::{Index, Privilege, ReferentialAction, Table};
 use sql_storage::{Isolation, LockMode, LockWait, View};
-use sql_types::encoding::encode_row;
+use sql_types::codec::encode_row;
 use sql_types::{Datum, Error, Result};
 
 use super::deferred::verify_written;

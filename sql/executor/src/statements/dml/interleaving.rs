@@ -6,8 +6,8 @@
 
 use std::collections::HashSet;
 
+use sql_planner::metadata::Oid;
 use sql_planner::objects::Timing;
-use sql_planner::schema::Oid;
 use sql_planner::side_effects::SideEffects;
 use sql_planner::{BoundStatement, ModifyingCte};
 use sql_types::Result;

@@ -1,6 +1,6 @@
 //! Computes the generated columns of a row, and checks the constraints that concern only that row.
 
-use sql_planner::schema::{Column, Table};
+use sql_planner::metadata::{Column, Table};
 use sql_types::{Datum, Error, Result, Type};
 
 use crate::catalog::rules::Rules;
@@ -120,7 +120,7 @@ impl Context {
         detail: String,
     ) -> Error {
         let error = error.with_schema(&table.schema).with_table(&table.name);
-        if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select)
+        if self.has_privilege(self.user(), table, sql_planner::metadata::Privilege::Select)
             && !self.is_restricted(self.user(), table)
         {
             error.with_detail(detail)

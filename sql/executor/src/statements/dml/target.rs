@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use sql_planner::Budget;
 use sql_planner::effects::{RowCheck, Subject};
+use sql_planner::metadata::Oid;
 use sql_planner::objects::{Event, row_type};
-use sql_planner::schema::Oid;
 use sql_storage::{LockMode, LockWait};
 use sql_types::{Datum, Result};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Timing, Trigger};
-use sql_planner::schema::{Oid, Table};
 use sql_types::{Datum, Result};
 
 use crate::catalog::rules::{BoundTrigger, Rules};

@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::{Privilege, Table};
+use sql_planner::metadata::{Privilege, Table};
 use sql_storage::{LockMode, LockWait, Locked};
 use sql_types::{Datum, Result, Type};
 

@@ -20,8 +20,8 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use sql_planner::metadata::{Oid, Privilege};
 use sql_planner::objects::{Language, Object, Routine, RoutineKind};
-use sql_planner::schema::{Oid, Privilege};
 use sql_types::{Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call};
 
 use self::frame::Frame;

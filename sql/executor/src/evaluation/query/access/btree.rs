@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
 use sql_types::{Datum, Result};

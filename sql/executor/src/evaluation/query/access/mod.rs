@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::{KeyRange, View};
 use sql_types::{Datum, Result, Type};

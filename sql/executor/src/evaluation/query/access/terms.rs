@@ -1,7 +1,7 @@
 //! Searches an index whose entries are terms: every method except B-tree. All conditions are
 //! checked again on the rows.
 
-use sql_planner::schema::Table;
+use sql_planner::metadata::Table;
 use sql_planner::{Expr, ExprKind};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::index::{Search, Term};

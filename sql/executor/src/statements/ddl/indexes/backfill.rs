@@ -6,7 +6,7 @@
 //! row. Writers therefore wait for one batch at most.
 
 use bytes::Bytes;
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::{KeyRange, LockMode, LockWait, ScanOptions, View};
 use sql_types::Result;
 

@@ -3,8 +3,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Index, Oid, Table};
 use sql_storage::{Isolation, ScanOptions, SortedRows, View};
 use sql_types::{Datum, Error, Result};
 

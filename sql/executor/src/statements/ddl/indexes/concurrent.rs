@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sql_planner::schema::{Oid, Table};
+use sql_planner::metadata::{Oid, Table};
 use sql_storage::Isolation;
 use sql_types::{Result, sqlstate};
 

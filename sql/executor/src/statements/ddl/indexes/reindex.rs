@@ -1,7 +1,7 @@
 //! `REINDEX`, and the steps of concurrent builds that change the catalog.
 
+use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Index, Oid, Table};
 use sql_storage::LockMode;
 use sql_types::Result;
 

@@ -10,7 +10,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use crate::schema::Table;
+use crate::metadata::Table;
 use crate::{Bound, Catalog, Expr, binder, too_complex};
 
 const MAX_NESTING: usize = 200;

@@ -1,0 +1,5 @@
+//! The released API.
+
+mod syntax;
+
+pub use self::syntax::*;
