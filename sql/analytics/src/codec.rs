@@ -9,15 +9,15 @@
 
 use std::sync::Arc;
 
-use sql_executor::Estimate;
+use sql_executor::internal::Estimate;
 use sql_planner::binder::type_by_oid;
-use sql_planner::metadata::Table;
-use sql_planner::{
+use sql_planner::internal::{
     AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind,
     SortKey, TableScan, WindowCall,
 };
+use sql_planner::metadata::Table;
 use sql_types::codec::{decode_value, encode_value};
-use sql_types::{
+use sql_types::internal::{
     Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind,
     Volatility, sqlstate,
 };
@@ -481,7 +481,7 @@ impl Wire for Function {
 
 #[cfg(test)]
 mod tests {
-    use sql_types::resolve_function;
+    use sql_types::internal::resolve_function;
 
     use super::*;
 

@@ -189,7 +189,7 @@ impl Run {
 mod tests {
     use futures::TryStreamExt;
     use futures::executor::block_on;
-    use sql_types::{Datum, Type};
+    use sql_types::internal::{Datum, Type};
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sql_types::{Error, Function};
+use sql_types::internal::{Error, Function};
 
+use crate::internal::{Assignment, Bound, Expr};
 use crate::metadata::Table;
-use crate::{Assignment, Bound, Expr};
 
 /// A bound statement with its further effects.
 pub struct Program {

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_types::{
+use sql_types::internal::{
     Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility,
 };
 use sqlparser::tokenizer::Location;
@@ -499,7 +499,7 @@ impl Expr {
     }
 }
 
-/// Whether a function is evaluated by [`crate::Runtime::call`].
+/// Whether a function is evaluated by [`crate::internal::Runtime::call`].
 pub(crate) fn performs_io(function: &Function) -> bool {
     function.volatility == Volatility::Volatile
         && matches!(function.name, "nextval" | "setval" | "pg_sleep")

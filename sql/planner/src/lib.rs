@@ -42,6 +42,21 @@ pub use sql_types::{Budget, Memory};
 pub use statement::*;
 pub use subquery::{SubqueryCache, SubqueryRows};
 
+/// The expressions, plans and statements that the SQL server uses. They hold more than the released
+/// ones.
+#[doc(hidden)]
+pub mod internal {
+    pub use sql_types::internal::{Budget, Memory};
+
+    pub use crate::binder::Catalog;
+    pub use crate::eval::{Context, RowVisitor, Runtime, row_count};
+    pub use crate::expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
+    pub use crate::plan::*;
+    pub use crate::simple::SimpleSelect;
+    pub use crate::statement::*;
+    pub use crate::subquery::{SubqueryCache, SubqueryRows};
+}
+
 /// The stack size of threads that parse, bind or run statements. The nesting limits keep an
 /// unoptimized build within it.
 pub const STACK_SIZE: usize = 256 << 20;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 pub use sql_syntax::ast::LockStrength;
-use sql_types::{Datum, Type};
+use sql_types::internal::{Datum, Type};
 
-use crate::{
+use crate::internal::{
     ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, RowLock, SubqueryKind,
     TableScan,
 };

@@ -4,7 +4,8 @@
 //! between NULs, which no comment has. Code that shows or changes a comment must use these methods.
 //! The stored record of a table has the two apart.
 
-use sql_types::{Datum, codec};
+use sql_types::codec;
+use sql_types::internal::Datum;
 
 use crate::metadata::Column;
 

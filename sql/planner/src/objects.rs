@@ -10,7 +10,8 @@ mod set;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sql_types::{Datum, Result, Type, Volatility, codec};
+use sql_types::codec;
+use sql_types::internal::{Datum, Result, Type, Volatility};
 
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sql_types::{Datum, Function, Type};
+use sql_types::internal::{Datum, Function, Type};
 pub use sqlparser::ast::WindowFrameUnits as FrameUnits;
 
 use crate::expr::{ColumnId, Expr};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::internal::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, RowLock, SortKey};
 use crate::metadata::{Table, TableKind};
-use crate::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, RowLock, SortKey};
 
 /// A query over at most one stored table. Its expressions read the table's row.
 #[derive(Clone, Debug, Default)]
@@ -21,9 +21,9 @@ pub struct SimpleSelect {
     pub distinct: bool,
     /// The locking clause.
     pub lock: Option<RowLock>,
-    /// A constant for [`crate::row_count`].
+    /// A constant for [`crate::internal::row_count`].
     pub limit: Option<Expr>,
-    /// A constant for [`crate::row_count`].
+    /// A constant for [`crate::internal::row_count`].
     pub offset: Option<Expr>,
     /// The select list.
     pub output: Vec<Expr>,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use rand::prelude::*;
 use sql_planner::binder::{bind, bind_view, define_view};
+use sql_planner::internal::{BoundStatement, Catalog};
 use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
-use sql_planner::{BoundStatement, Catalog};
 use sql_syntax::ast::Node;
 use sql_types::{DefaultEnv, Result, Type};
 

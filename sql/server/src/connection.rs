@@ -14,7 +14,7 @@ use pgwire::messages::response::{
 };
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
-use sql_executor::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
+use sql_executor::internal::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
 use sql_types::{Budget, Error, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

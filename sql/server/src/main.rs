@@ -173,7 +173,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
             .set_nodelay(true)
             .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
         let server = server.clone();
-        tokio::spawn(sql_executor::with_offloading(async move {
+        tokio::spawn(sql_executor::internal::with_offloading(async move {
             let session = startup::handshake(stream, peer, &server).await;
             drop(handshake);
             if let Some((wire, client)) = session {

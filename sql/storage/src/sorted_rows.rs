@@ -3,7 +3,7 @@
 use crate::KeyRange;
 use crate::resp::{pack, take_packed};
 use crate::write_buffer::check_sizes;
-use sql_types::{Env, Result, sort_interruptibly};
+use sql_types::internal::{Env, Result, sort_interruptibly};
 
 /// All keys share the identifier of their table or index.
 const SHARED_BYTES: usize = 4;

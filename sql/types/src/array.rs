@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use crate::error::{ensure, error};
+use crate::internal::{Datum, Env, Error, Field, Result, Type};
 use crate::limits::check_size;
 use crate::text::needs_quotes;
-use crate::{Datum, Env, Error, Field, Result, Type};
 
 pub(crate) const DIMENSIONS_MAX: usize = 6;
 

@@ -7,10 +7,11 @@ use crate::array::{self, Dimension};
 use crate::datetime::{DAY, check_date, check_timestamp};
 use crate::error::{ensure, error};
 use crate::geometry::{Point, Rectangle, coordinates, point};
+use crate::internal::{Datum, DefaultEnv, Interval, Numeric, Result, Type, utf8};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
-use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, bits, hstore, utf8};
+use crate::{bits, hstore};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;

@@ -15,8 +15,8 @@ use bigdecimal::num_bigint::{BigInt, Sign};
 #[doc(hidden)]
 pub use self::borrowed::{Borrowed, encode_scaled_key, take_borrowed};
 use crate::error::error;
+use crate::internal::{Datum, Error, Field, Interval, Json, Numeric, Result, Type};
 use crate::limits::check_depth;
-use crate::{Datum, Error, Field, Interval, Json, Numeric, Result, Type};
 
 mod tag {
     // No payload.

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use crate::{Datum, Error, Function, Result, TimeZone, now};
+use crate::internal::{Datum, Error, Function, Result, TimeZone, now};
 
 /// The session in which an expression is evaluated.
 pub trait Env: Send + Sync {

@@ -5,8 +5,8 @@
 //!
 //! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
 
-use crate::Datum;
 use crate::codec::encode_key;
+use crate::internal::Datum;
 
 const PARTITION_SEED: u64 = 0x7A5B_2236_7996_DCFD;
 

@@ -2,7 +2,7 @@
 //! the same order.
 
 use crate::error::error;
-use crate::{Datum, Json, Result};
+use crate::internal::{Datum, Json, Result};
 
 /// Of several pairs with one key, the first counts.
 pub(crate) fn build(pairs: impl IntoIterator<Item = (String, Option<String>)>) -> Datum {

@@ -66,3 +66,30 @@ pub use text::{number_literal, utf8};
 pub use types::{NO_TYPMOD, Type};
 #[doc(hidden)]
 pub use user::{ARRAY_OID_OFFSET, Attribute, UserKind, UserType};
+
+/// What the SQL server uses. Its values have more variants than the released ones.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cast::{
+        CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
+    };
+    pub use crate::datetime::{Interval, TimeZone, now};
+    pub use crate::datum::{Datum, Field};
+    pub use crate::env::{DefaultEnv, Env, IntervalStyle, OutputStyle, sort_interruptibly};
+    pub use crate::error::{Error, ErrorFields, Result};
+    pub use crate::functions::{
+        Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution, Rows,
+        Signature, Volatility, function_kind, resolve_call, resolve_function, resolve_operator,
+        resolve_symbol, signatures, type_category,
+    };
+    pub use crate::hash::partition_hash;
+    pub use crate::json::Json;
+    pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
+    pub use crate::numeric::Numeric;
+    pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
+    pub use crate::sqlstate;
+    pub use crate::tally::Tally;
+    pub use crate::text::{number_literal, utf8};
+    pub use crate::types::{NO_TYPMOD, Type};
+    pub use crate::user::{ARRAY_OID_OFFSET, Attribute, UserKind, UserType};
+}

@@ -6,13 +6,13 @@ use std::str::FromStr;
 
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
+use crate::internal::{
+    Datum, Env, Error, Interval, IntervalStyle, Json, Numeric, Result, TimeZone, Type,
+};
 use crate::limits::truncate_name;
 use crate::network::Network;
 use crate::search::{Configuration, Query, Vector};
-use crate::{
-    Datum, Env, Error, Interval, IntervalStyle, Json, Numeric, Result, TimeZone, Type, array,
-    datetime, json, range,
-};
+use crate::{array, datetime, json, range};
 
 pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
     error!(

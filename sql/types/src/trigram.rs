@@ -1,7 +1,7 @@
 //! The trigrams of `pg_trgm`. As in the C locale, words consist of ASCII letters and digits.
 
+use crate::internal::{Datum, Env, Result, Type};
 use crate::limits::check_size;
-use crate::{Datum, Env, Result, Type};
 
 pub(crate) type Trigram = [u8; 3];
 
@@ -11,7 +11,8 @@ pub(crate) fn threshold(env: &dyn Env, measure: &str) -> Result<f64> {
         &[format!("pg_trgm.{measure}_threshold").into()],
     )?;
     Ok(
-        if let Datum::Float(value) = crate::cast(setting, Type::Text, Type::Float4, env)? {
+        if let Datum::Float(value) = crate::internal::cast(setting, Type::Text, Type::Float4, env)?
+        {
             value
         } else {
             0.0

@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{LazyLock, PoisonError, RwLock};
 
 use crate::error::{ensure, error};
-use crate::{Datum, Field, NO_TYPMOD, Result, Type};
+use crate::internal::{Datum, Field, NO_TYPMOD, Result, Type};
 
 /// The OID of an array type is that of its user-defined element plus this.
 pub const ARRAY_OID_OFFSET: u32 = 1 << 30;

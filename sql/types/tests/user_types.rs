@@ -1,6 +1,6 @@
 //! Stored values of enums and composite types keep their meaning when the type is altered.
 
-use sql_types::{Attribute, Datum, DefaultEnv, NO_TYPMOD, Type, UserKind};
+use sql_types::internal::{Attribute, Datum, DefaultEnv, NO_TYPMOD, Type, UserKind};
 
 fn mood(labels: &[(&str, f64)]) -> Type {
     Type::define(

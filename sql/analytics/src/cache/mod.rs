@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Once, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sql_executor::{Context, StoredRows};
+use sql_executor::internal::{Context, StoredRows};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::{Budget, Memory};
 use sql_storage::{Database, Isolation, KeyRange, RangeVersion};

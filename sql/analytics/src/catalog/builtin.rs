@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use sql_executor::Row;
+use sql_executor::internal::Row;
 use sql_planner::metadata::Oid;
 use sql_syntax::KeywordKind;
 use sql_types::index::hash_term;
-use sql_types::{Datum, Type};
+use sql_types::internal::{Datum, Type};
 
 use super::{Declaration, Source, SystemTable, array, routines};
 

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use sql_executor::{Context, Property};
+use sql_executor::internal::{Context, Property};
 use sql_planner::metadata::{IndexKey, Oid, Table, TableKind};
 use sql_planner::objects::{Event, Object, RoutineKind, Timing, entries_visited};
-use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
+use sql_types::internal::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
 use super::{

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use sql_executor::{Context, Row};
+use sql_executor::internal::{Context, Row};
 use sql_planner::metadata::Privilege::{
     self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage,
 };
 use sql_planner::metadata::{Grants, Oid};
 use sql_planner::objects::{CONNECT, Definition, Object, TEMPORARY};
-use sql_types::{Datum, Error, Result, sqlstate};
+use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use super::{array, names, object, relation};
 

@@ -1,9 +1,9 @@
 //! Catalogs of functions, procedures and aggregates, and their SQL text.
 
-use sql_executor::{Context, Row};
+use sql_executor::internal::{Context, Row};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Callee, Language, Mode, Object, Parameter, Routine, RoutineKind};
-use sql_types::{Datum, Type, quote_ident, quote_literal};
+use sql_types::internal::{Datum, Type, quote_ident, quote_literal};
 
 use super::builtin::{self, PG_PROC};
 use super::names::{qualified, schema_oid, user_oid};

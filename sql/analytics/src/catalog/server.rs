@@ -1,10 +1,10 @@
 //! Catalogs of databases, schemas, roles, extensions and settings.
 
-use sql_executor::{Context, Row};
+use sql_executor::internal::{Context, Row};
 
 use sql_planner::metadata::Oid;
 use sql_planner::metadata::Privilege::{Create, Usage};
-use sql_types::{Datum, EXTENSIONS, Result};
+use sql_types::internal::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
 use super::privileges::{AccessList, database_access_list};

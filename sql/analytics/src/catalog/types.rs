@@ -1,10 +1,10 @@
 //! Catalogs of enums, composite types, domains, row types and the types of extensions.
 
-use sql_executor::{Context, Row};
+use sql_executor::internal::{Context, Row};
 use sql_planner::binder::type_by_oid;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, row_type};
-use sql_types::{Datum, NO_TYPMOD, Type, UserKind};
+use sql_types::internal::{Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
 use super::names::{schema_oid, user_oid};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use sql_planner::{AggregateCall, Budget, Expr};
+use sql_planner::internal::{AggregateCall, Budget, Expr};
 use sql_types::Type;
 
 use super::accumulators::{Accumulators, accumulators};

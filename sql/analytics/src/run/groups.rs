@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, UInt32Array};
 use arrow::datatypes::{Field, Schema};
 use datafusion_physical_plan::aggregates::group_values::{GroupValues, new_group_values};
 use datafusion_physical_plan::aggregates::order::{GroupOrdering, GroupOrderingFull};
-use sql_executor::Row;
+use sql_executor::internal::Row;
 use sql_planner::{Budget, Memory};
 use sql_types::Type;
 

@@ -24,8 +24,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures::{StreamExt, TryStreamExt};
-use sql_executor::{Context, Measurement, Row};
-use sql_planner::{ColumnId, Expr, WindowCall, row_count};
+use sql_executor::internal::{Context, Measurement, Row};
+use sql_planner::internal::{ColumnId, Expr, WindowCall, row_count};
 
 pub(crate) use self::scan::is_listed;
 use crate::batch::{Batch, Batches, Column, produce};
@@ -187,7 +187,7 @@ impl Execution {
     /// Every loop over batches calls this. It fails if the statement was interrupted.
     async fn pause(&self) -> Result<()> {
         // A suspended portal resumes on an I/O thread.
-        sql_executor::leave_io_thread().await;
+        sql_executor::internal::leave_io_thread().await;
         if self.steps.fetch_add(1, Relaxed) % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }
@@ -203,7 +203,7 @@ impl Execution {
         let disk = self
             .resources
             .disk
-            .get_or_init(|| sql_types::MemoryPool::new(limit.saturating_mul(4)));
+            .get_or_init(|| sql_types::internal::MemoryPool::new(limit.saturating_mul(4)));
         let space = disk.memory(
             self.context.login(),
             self.tuning.spill_bytes.map_or(limit, |own| own.min(limit)),

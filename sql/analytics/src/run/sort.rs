@@ -11,7 +11,7 @@ use datafusion_physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet
 use datafusion_physical_plan::sorts::streaming_merge::StreamingMergeBuilder;
 use datafusion_physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::{Budget, Expr, SortKey};
+use sql_planner::internal::{Budget, Expr, SortKey};
 use sql_types::Type;
 
 use super::groups::Runs;

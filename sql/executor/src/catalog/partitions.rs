@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use sql_planner::internal::{Comparison, Expr};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_planner::{Comparison, Expr};
-use sql_types::{Datum, Result, partition_hash};
+use sql_types::internal::{Datum, Result, partition_hash};
 
 use super::Catalog;
 use super::rules::bind_key;

@@ -15,7 +15,7 @@ use sql_planner::binder::{Place, define_scalar, define_view};
 use sql_planner::definition::{self, Style};
 use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
 use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
-use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
+use sql_types::internal::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
 
 use super::Catalog;
 use super::rules::CONDITION;
@@ -328,7 +328,7 @@ struct PlainNames<'a> {
     owner: &'a Table,
 }
 
-impl sql_planner::Catalog for PlainNames<'_> {
+impl sql_planner::internal::Catalog for PlainNames<'_> {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         self.relations.in_view(self.owner, schema, name)
     }

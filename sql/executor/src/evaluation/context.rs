@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::binder::Variables;
+use sql_planner::internal::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_planner::metadata::{Database, Oid, Privilege, Table};
 use sql_planner::objects::{Object, Objects};
-use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_storage::{Transaction, User};
-use sql_types::{Datum, Function, Result};
+use sql_types::internal::{Datum, Function, Result};
 
 use super::Scope;
 use super::explain::Meter;
@@ -291,8 +291,8 @@ impl Context {
     }
 
     /// What the scalar evaluator needs.
-    pub fn eval(&self) -> sql_planner::Context<'_> {
-        sql_planner::Context {
+    pub fn eval(&self) -> sql_planner::internal::Context<'_> {
+        sql_planner::internal::Context {
             env: self,
             parameters: &self.parameters,
         }
@@ -340,7 +340,7 @@ impl Context {
     }
 }
 
-impl sql_planner::Catalog for Context {
+impl sql_planner::internal::Catalog for Context {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         self.resolve(schema, name)
     }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
+use sql_planner::internal::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_planner::metadata::{Oid, Privilege};
-use sql_planner::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_storage::SequenceOptions;
-use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility};
+use sql_types::internal::{
+    Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility,
+};
 
 use super::query::QueryPlan;
 use super::{Context, Rows};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
-use sql_types::{MemoryPool, Result};
+use sql_types::internal::{MemoryPool, Result};
 
 use super::callbacks::Callbacks;
 use super::databases::unknown_database;

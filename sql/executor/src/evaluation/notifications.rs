@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_storage::{Isolation, KeyRange, LockMode, LockWait, ScanOptions, View};
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 use super::Context;
 use super::instance::OpenDatabase;

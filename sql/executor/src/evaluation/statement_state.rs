@@ -11,7 +11,7 @@ use bytes::Bytes;
 use sql_planner::Budget;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Event, Object};
-use sql_types::Datum;
+use sql_types::internal::Datum;
 
 use super::Context;
 use crate::catalog::rules::Rules;

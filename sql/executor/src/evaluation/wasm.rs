@@ -11,7 +11,7 @@ use plugins::{Flow, Instance, MetricKind, Module, Scalar, Val, ValType};
 use sql_planner::Memory;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::{Object, Routine, RoutineKind};
-use sql_types::{Datum, Error, Result, Type};
+use sql_types::internal::{Datum, Error, Result, Type};
 
 use super::Context;
 use crate::foundation::lock;

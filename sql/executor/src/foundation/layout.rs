@@ -26,7 +26,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sql_planner::metadata::{Oid, Table};
 use sql_storage::KeyRange;
-use sql_types::{Datum, Error, Result, codec};
+use sql_types::codec;
+use sql_types::internal::{Datum, Error, Result};
 
 use super::Row;
 

@@ -8,7 +8,7 @@ pub(crate) mod settings;
 pub(crate) mod short;
 
 use futures::stream::BoxStream;
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 /// Locks a mutex whose data stays usable if another session panicked.
 pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_storage::{Isolation, User};
-use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
+use sql_types::internal::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";

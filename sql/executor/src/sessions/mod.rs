@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use sql_planner::metadata::Database;
 use sql_storage::{Isolation, Split, User};
-use sql_types::{Datum, Result, Type};
+use sql_types::internal::{Datum, Result, Type};
 
 use self::parsing::StatementCache;
 use self::prepared::{Arguments, Source};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use sql_types::{Datum, Error, Result, Type};
+use sql_types::internal::{Datum, Error, Result, Type};
 
 use super::parsing::{Text, parse_one};
 use crate::evaluation::usage::CachedEntry;

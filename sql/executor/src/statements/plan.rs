@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::TryStreamExt;
+use sql_planner::binder;
 use sql_planner::effects::{Program, RowCheck};
+use sql_planner::internal::{Access, BoundStatement, Subquery};
 use sql_planner::side_effects::SideEffects;
-use sql_planner::{Access, BoundStatement, Subquery, binder};
 use sql_syntax::ast::{self, Node};
-use sql_types::{Error, Function, Result, Type};
+use sql_types::internal::{Error, Function, Result, Type};
 
 use super::dml::{Handoff, Insert, Merge, Modify, copied_columns, must_interleave};
 use super::outcome::{Outcome, Tag};
@@ -184,7 +185,7 @@ impl Plan {
     }
 
     /// The only value of a query that needs neither a table nor I/O.
-    pub(crate) fn as_expression(&self) -> Option<&sql_planner::Expr> {
+    pub(crate) fn as_expression(&self) -> Option<&sql_planner::internal::Expr> {
         if let (
             Operation::Query {
                 plan: QueryPlan::Simple(select),
@@ -581,7 +582,7 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
 
 /// Where a DML statement gets its rows.
 pub(crate) enum Input<'a> {
-    Values(&'a Vec<Vec<Option<sql_planner::Expr>>>),
+    Values(&'a Vec<Vec<Option<sql_planner::internal::Expr>>>),
     Table(&'a Arc<AccessPath>),
     Query(&'a QueryPlan),
 }

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType};
-use sql_types::{Datum, Error, Result, sqlstate};
+use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use super::query::{has_tail, row_width};
 use super::scope::{Clause, Item, Scope, as_wildcard};
 use super::target::Destination;
 use super::{Binder, check_collation};
 use crate::effects::Subject;
-use crate::metadata::Identity;
-use crate::{
+use crate::internal::{
     AccessKind, Assignment, BoundStatement, ConflictTarget, ConflictUpdate, Delete, Expr, Insert,
     InsertSource, JoinKind, Node, OnConflict, OutputColumn, Plan, Query, Target, Update,
 };
+use crate::metadata::Identity;
 
 type Described = (BoundStatement, Vec<OutputColumn>);
 

@@ -12,8 +12,9 @@ use super::notes::{Qualifier, TableUse, join_key};
 use super::scope::{Item, Relation, RelationKind, Scope, find_item};
 use super::{Binder, MAX_JOINED_RELATIONS};
 use crate::definition::{self, OID_SCHEMA};
+use crate::internal::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan};
 use crate::metadata::{Table, TableKind};
-use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan, too_complex};
+use crate::too_complex;
 
 /// Applies the column names of an alias.
 pub(super) fn rename(items: &mut [Item], relation: &str, names: &[String]) -> Result<()> {

@@ -9,18 +9,18 @@ use std::collections::BTreeSet;
 use std::mem::{replace, take};
 
 use sql_syntax::ast::{self, GroupingSetKind, Node as Ast};
-use sql_types::{Datum, Error, FunctionKind, Result, Type, sqlstate};
+use sql_types::internal::{Datum, Error, FunctionKind, Result, Type, sqlstate};
 
 use super::Binder;
 use super::ordered_set::direct_arguments;
 use super::query::check_width;
 use super::scope::{Clause, Relation, RelationKind, bare_name};
 use super::select::Targets;
-use crate::metadata::{Index, Oid};
-use crate::{
-    AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation,
-    TableScan, too_complex,
+use crate::internal::{
+    AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation, TableScan,
 };
+use crate::metadata::{Index, Oid};
+use crate::too_complex;
 
 /// PostgreSQL's limits.
 const MAX_SETS: usize = 4096;

@@ -30,7 +30,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::{Env, Error, NO_TYPMOD, Result, Type};
+use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type};
 
 pub(crate) use self::names::value_function;
 pub use self::names::{check_collation, column_name};
@@ -40,12 +40,12 @@ use self::scope::{Clause, Level};
 pub use self::types::{bind_type, type_by_oid};
 use self::with::Cte;
 use crate::effects::{Program, RowCheck};
+use crate::internal::{
+    Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
+};
 use crate::metadata::{Oid, Table};
 use crate::objects::{Object, Objects};
-use crate::{
-    Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn,
-    definition, too_complex,
-};
+use crate::{definition, too_complex};
 
 /// The deepest nesting of expressions, queries and views.
 const MAX_DEPTH: usize = 1000;
@@ -109,7 +109,7 @@ pub trait Catalog {
     /// Fails if some node of the cluster could not bind a stored definition that calls this
     /// built-in function.
     #[doc(hidden)]
-    fn check_storable(&self, _function: &sql_types::Function) -> Result<()> {
+    fn check_storable(&self, _function: &sql_types::internal::Function) -> Result<()> {
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use sql_syntax::ast::{self, AExprKind, MinMaxOp, Node as Ast, SubLinkType};
 use sql_types::{Error, Result};
 
-use crate::{Expr, ExprKind};
+use crate::internal::{Expr, ExprKind};
 
 /// The name of a result column that has no alias.
 pub fn column_name(expr: &Ast, bound: &Expr) -> Option<String> {

@@ -9,7 +9,7 @@ use super::query::{Selection, check_width};
 use super::scalar::returns_set;
 use super::scope::{Clause, Item, as_wildcard, bare_name};
 use super::{Binder, column_name, reject};
-use crate::{ColumnId, Expr, Node, Plan, SortKey};
+use crate::internal::{ColumnId, Expr, Node, Plan, SortKey};
 
 /// The select list, followed by the values that only `ORDER BY` or `DISTINCT ON` needs.
 pub(super) struct Targets {
@@ -240,7 +240,7 @@ impl Binder<'_> {
             }
             self.count_operator()?;
             for (_, call) in &mut calls {
-                if let crate::ExprKind::Call(function) = &mut call.kind
+                if let crate::internal::ExprKind::Call(function) = &mut call.kind
                     && self.is_volatile_sql_routine(function)
                 {
                     // In `FROM`, and in other languages, PostgreSQL computes the whole set first.

@@ -1,13 +1,13 @@
 //! Binds window definitions and frames.
 
 use sql_syntax::ast::{self, Node as Ast, frame};
-use sql_types::{
+use sql_types::internal::{
     CastContext, Error, FrameExclusion, FunctionKind, Result, Type, can_cast, sqlstate,
 };
 
 use super::scope::Clause;
 use super::{Binder, reject};
-use crate::{AggregateCall, Expr, FrameBound, FrameUnits, SortKey, WindowCall};
+use crate::internal::{AggregateCall, Expr, FrameBound, FrameUnits, SortKey, WindowCall};
 
 fn window_error(message: impl Into<String>) -> Error {
     Error::new(sqlstate::WINDOWING_ERROR, message.into())

@@ -10,8 +10,9 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
+use crate::internal::{Bound, Catalog, Expr};
 use crate::metadata::Table;
-use crate::{Bound, Catalog, Expr, binder, too_complex};
+use crate::{binder, too_complex};
 
 const MAX_NESTING: usize = 200;
 const MAX_IDENTIFIER_BYTES: usize = 63;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
-use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
+use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
 
 use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
 use crate::metadata::{Column, Grants, Oid, Privilege, Table};

@@ -7,8 +7,10 @@ use pgwire::messages::data::ParameterDescription;
 use pgwire::messages::extendedquery::{
     BindComplete, CloseComplete, ParseComplete, PortalSuspended,
 };
-use sql_executor::{Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread};
-use sql_types::{Budget, Datum, Error, Result, Type, sqlstate};
+use sql_executor::internal::{
+    Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread,
+};
+use sql_types::internal::{Budget, Datum, Error, Result, Type, sqlstate};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::{
     time_of_day, timestamp,
 };
 use crate::error::error;
-use crate::{Datum, Env, Error, Result, Type, cast};
+use crate::internal::{Datum, Env, Error, Result, Type, cast};
 
 pub(super) const MAX_INPUT_BYTES: usize = 256;
 

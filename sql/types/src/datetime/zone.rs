@@ -7,7 +7,7 @@ use chrono_tz::{TZ_VARIANTS, Tz, TzOffset};
 
 use super::{Civil, DAY, EPOCH, SECOND, UNIX_EPOCH, check_timestamp, is_finite, split};
 use crate::error::error;
-use crate::{Env, Result, Type};
+use crate::internal::{Env, Result, Type};
 
 /// Common abbreviations, by their offset in hours.
 const ABBREVIATIONS: &[(i64, &str)] = &[

@@ -6,7 +6,7 @@ use super::registry::Registry;
 use super::{Call, single_column};
 use crate::error::{ensure, error};
 use crate::hstore::{build, pairs};
-use crate::{Datum, Json, Result};
+use crate::internal::{Datum, Json, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("->(hstore, text) text in:hstore", |c| {
@@ -118,7 +118,7 @@ fn register_constructors(r: &mut Registry) {
         from_values(c.array(0)?.iter().zip(c.array(1)?))
     });
     r.scalar("hstore(record) hstore in:hstore", |c| {
-        let text = |field: &crate::Field| {
+        let text = |field: &crate::internal::Field| {
             (!field.value.is_null()).then(|| field.value.to_text(field.ty, c.env))
         };
         Ok(build(

@@ -12,8 +12,8 @@ use regex_automata::util::primitives::StateID;
 
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
+use crate::internal::{Env, Result};
 use crate::limits::check_size;
-use crate::{Env, Result};
 
 /// The tokens that begin a constraint.
 pub(super) const OPENERS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];

@@ -43,8 +43,8 @@ pub use resolve::{
     Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol,
 };
 
+use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 use crate::limits::check_size;
-use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 
 /// A call on larger values takes longer than checking for an interrupt.
 const LARGE_VALUE_BYTES: usize = 256;
@@ -386,6 +386,6 @@ impl<'a> Call<'a> {
     }
 
     fn cast(&self, index: usize, to: Type) -> Result<Datum> {
-        crate::cast(self.args[index].clone(), self.ty(index), to, self.env)
+        crate::internal::cast(self.args[index].clone(), self.ty(index), to, self.env)
     }
 }

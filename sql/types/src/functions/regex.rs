@@ -16,7 +16,7 @@ use regex_automata::{Input, meta};
 use super::lookaround::{Lookaround, OPENERS};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
-use crate::{Env, Error, Result};
+use crate::internal::{Env, Error, Result};
 
 const CACHED_PER_THREAD: usize = 16;
 const MAX_PATTERN_BYTES: usize = 32 << 10;

@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 
 use super::aggregate::Aggregate;
 use super::{Call, FunctionKind, Rows, Volatility};
-use crate::{Datum, Result, Type};
+use crate::internal::{Datum, Result, Type};
 
 pub(super) type Scalar = fn(&Call) -> Result<Datum>;
 

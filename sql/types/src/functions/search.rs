@@ -3,10 +3,10 @@
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
+use crate::internal::{Datum, Json, Result, Type};
 use crate::search::{
     Configuration, DEFAULT_WEIGHTS, Query, Vector, headline, parse_weight, rank, rank_by_cover,
 };
-use crate::{Datum, Json, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("get_current_ts_config() regconfig stable", |c| {

@@ -11,9 +11,9 @@ use super::Call;
 use super::registry::{Body, Registry};
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
+use crate::internal::{Datum, Error, Result, Type, quote_ident, quote_literal, utf8};
 use crate::limits::check_size;
 use crate::text::{decode_hex, escape_byte, unescape_bytes};
-use crate::{Datum, Error, Result, Type, quote_ident, quote_literal, utf8};
 
 /// Base64 output has a line break after every 76 characters, which encode this many bytes.
 const BASE64_LINE_BYTES: usize = 57;

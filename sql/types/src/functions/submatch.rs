@@ -17,7 +17,7 @@ use regex_automata::{Anchored, Input, MatchKind};
 
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex, unsupported};
 use crate::env::Progress;
-use crate::{Env, Error, Result};
+use crate::internal::{Env, Error, Result};
 
 /// The limit on all automata of one pattern, with their caches full.
 const MAX_TOTAL_BYTES: usize = 16 << 20;

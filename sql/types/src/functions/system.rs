@@ -1,9 +1,9 @@
 //! Functions that describe the session and the catalog. Most are evaluated by
-//! [`Env::call`](crate::Env::call).
+//! [`Env::call`](crate::internal::Env::call).
 
 use super::Call;
 use super::registry::{Body, Registry};
-use crate::{Datum, NO_TYPMOD, Result, Type};
+use crate::internal::{Datum, NO_TYPMOD, Result, Type};
 
 const SESSION_FUNCTIONS: &str = "
     current_database current_schema session_user() name stable; current_schemas(bool) _name \

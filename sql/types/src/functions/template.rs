@@ -13,7 +13,7 @@ use crate::datetime::{
     is_finite, split, time_of_day, timestamp,
 };
 use crate::error::{ensure, error};
-use crate::{Datum, Error, Result, Type};
+use crate::internal::{Datum, Error, Result, Type};
 
 /// All of PostgreSQL's date patterns. None comes after one of its own prefixes.
 const PATTERNS: &str = "A.D. A.M. AD AM B.C. BC CC DAY DDD DD DY Day Dy D FF1 FF2 FF3 FF4 FF5 FF6 \

@@ -14,7 +14,7 @@ pub use self::cells::lock_cells;
 use crate::codec::encode_key;
 use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
-use crate::{Datum, Env, Result, Type};
+use crate::internal::{Datum, Env, Result, Type};
 
 pub type Term = Vec<u8>;
 

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sql_planner::binder::bind_stored;
+use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Index, IndexKey, IndexValue, Table};
 use sql_planner::objects::IndexOptions;
-use sql_planner::{Expr, ExprKind};
+use sql_types::codec;
 use sql_types::index::OperatorClass;
-use sql_types::{Datum, Result, codec};
+use sql_types::internal::{Datum, Result};
 
 use super::CONDITION;
 use crate::catalog::Catalog;

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sql_planner::metadata::TableKind;
-use sql_planner::{
+use sql_planner::internal::{
     Comparison, Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, Query, TableScan, row_count,
 };
+use sql_planner::metadata::TableKind;
 use sql_storage::View;
-use sql_types::{Datum, Result, quote_ident};
+use sql_types::internal::{Datum, Result, quote_ident};
 
 use super::access::AccessPath;
 use super::table_scan::{REQUEST_COST, Scan};
@@ -185,7 +185,7 @@ impl Lookup {
             .collect::<Result<Row>>()?;
         context
             .memory()
-            .check(sql_types::row_size(&result))
+            .check(sql_types::internal::row_size(&result))
             .map(|()| vec![result])
     }
 

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::{Budget, Query, Subquery, SubqueryKind};
-use sql_types::{Datum, Result};
+use sql_planner::internal::{Budget, Query, Subquery, SubqueryKind};
+use sql_types::internal::{Datum, Result};
 
 use super::QueryPlan;
 use super::scan::BATCH_ROWS;

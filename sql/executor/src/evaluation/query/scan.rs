@@ -4,10 +4,10 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_planner::internal::{Budget, Expr};
 use sql_planner::metadata::TableKind;
-use sql_planner::{Budget, Expr};
 use sql_storage::{KeyRange, ScanOptions, View};
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 use super::access::{AccessPath, Keys, Needs};
 use crate::catalog::partitions::convert;

@@ -7,11 +7,11 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use sql_planner::internal::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
 use sql_planner::locking::TableLock;
 use sql_planner::side_effects::SideEffects;
-use sql_planner::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
-use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
+use sql_types::internal::{Datum, Result, quote_ident, sort_interruptibly};
 
 use super::access::AccessPath;
 use super::lookup::Lookup;

@@ -3,7 +3,7 @@
 use sql_planner::Memory;
 use sql_planner::metadata::Table;
 use sql_storage::{Database, KeyRange, Transaction};
-use sql_types::Datum;
+use sql_types::internal::Datum;
 
 use crate::evaluation::Context;
 use crate::foundation::layout;

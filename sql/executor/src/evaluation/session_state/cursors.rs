@@ -189,7 +189,10 @@ impl Window {
 
     /// The cursor has passed all earlier rows.
     fn append(&mut self, batch: Vec<Row>) -> Result<()> {
-        let bytes: usize = batch.iter().map(|row| sql_types::row_size(row)).sum();
+        let bytes: usize = batch
+            .iter()
+            .map(|row| sql_types::internal::row_size(row))
+            .sum();
         // The margin lets the session go on preparing statements.
         if self.scroll.is_none()
             && !self.rows.is_empty()

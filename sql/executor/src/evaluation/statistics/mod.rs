@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use sql_planner::metadata::{Oid, Table};
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 pub use self::column::ColumnSummary;
 pub use self::selectivity::selectivity;

@@ -3,7 +3,7 @@
 use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
 use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
-use sql_types::{Datum, Result, Type};
+use sql_types::internal::{Datum, Result, Type};
 
 use super::constraints::{require_comparable, require_immutable};
 use super::partitions::inherited_column;

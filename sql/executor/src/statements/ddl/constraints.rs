@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{Place, define_scalar};
+use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{
     Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege,
     ReferentialAction, Table,
 };
 use sql_planner::objects::{Deferral, IndexOptions};
-use sql_planner::{Expr, ExprKind};
 use sql_syntax::ast::Node;
 use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
 
@@ -267,7 +267,7 @@ impl Editor {
         };
         let bound = BoundIndex::new(&self.catalog(), &table, &index, options.clone())?;
         for (part, (key, operator)) in bound.keys.iter().zip(&exclusion.operators).enumerate() {
-            sql_types::resolve_operator(operator, &[key.ty; 2])?;
+            sql_types::internal::resolve_operator(operator, &[key.ty; 2])?;
             let is_usable = match (bound.classes.get(part), operator.as_str()) {
                 (Some(class), "<>") => {
                     exclusion.shape.method == "gist"
@@ -475,7 +475,7 @@ pub(super) fn require_immutable(expr: &Expr, place: &str) -> Result<()> {
         );
         if is_time && matches!(expr.kind, ExprKind::Cast { .. }) && expr.args[0].ty == Type::Unknown
         {
-            *expr = Expr::literal(sql_types::Datum::Null, expr.ty);
+            *expr = Expr::literal(sql_types::internal::Datum::Null, expr.ty);
         }
         expr.args.iter_mut().for_each(erase_time_literals);
     }

@@ -1,13 +1,13 @@
 //! Functions, procedures and aggregates.
 
-use sql_planner::Catalog as _;
 use sql_planner::binder::{Place, bind_type, define_scalar};
+use sql_planner::internal::Catalog as _;
 use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
 use sql_syntax::ast::{self, Node};
-use sql_types::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call};
+use sql_types::internal::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call};
 
 use super::Editor;
 use super::objects::{call_label, label, noun};
@@ -578,7 +578,11 @@ impl Editor {
         routines
             .retain(|(_, routine)| routine.kind == RoutineKind::Function && !routine.returns_set);
         // A type that no signature names stands for the polymorphic one.
-        let placeholder = Type::define(0, "anyelement", sql_types::UserKind::Enum(Vec::new()));
+        let placeholder = Type::define(
+            0,
+            "anyelement",
+            sql_types::internal::UserKind::Enum(Vec::new()),
+        );
         let concrete = args
             .iter()
             .map(|ty| ty.instantiate(Some(placeholder)).map(Type::base))

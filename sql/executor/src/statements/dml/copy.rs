@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::Event;
-use sql_types::{Datum, NO_TYPMOD, Result};
+use sql_types::internal::{Datum, NO_TYPMOD, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target};

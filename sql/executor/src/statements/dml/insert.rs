@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
+use sql_planner::internal::{Expr, InsertSource, OnConflict};
 use sql_planner::objects::Event;
-use sql_planner::{Expr, InsertSource, OnConflict};
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 use super::upsert::{Upsert, arbiters};
 use super::{Handoff, Returning, Target, assigned_columns, default_values};
@@ -39,11 +39,11 @@ enum Source {
 impl Insert {
     pub(crate) fn new(
         catalog: &Catalog,
-        insert: sql_planner::Insert,
+        insert: sql_planner::internal::Insert,
         checks: Vec<RowCheck>,
         is_row_wise: bool,
     ) -> Result<Self> {
-        let sql_planner::Insert {
+        let sql_planner::internal::Insert {
             table,
             mut columns,
             source,

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::effects::RowCheck;
+use sql_planner::internal::{Assignment, Expr};
 use sql_planner::objects::Event;
-use sql_planner::{Assignment, Expr};
 use sql_storage::{LockMode, View};
 use sql_types::Result;
 
@@ -40,13 +40,13 @@ enum Source {
 impl Modify {
     pub(crate) fn new(
         catalog: &Catalog,
-        target: sql_planner::Target,
+        target: sql_planner::internal::Target,
         assignments: Option<Vec<Assignment>>,
         returning: Vec<Expr>,
         checks: Vec<RowCheck>,
         is_row_wise: bool,
     ) -> Result<Self> {
-        let sql_planner::Target {
+        let sql_planner::internal::Target {
             table,
             filter,
             join,

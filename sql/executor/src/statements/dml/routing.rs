@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sql_types::{Datum, Result};
+use sql_types::internal::{Datum, Result};
 
 use super::format_values;
 use crate::catalog::partitions::{Partitions, convert};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sql_planner::Budget;
 use sql_planner::binder::bind_type;
 use sql_planner::objects::{Language, Routine};
-use sql_types::{CastContext, Datum, Error, NO_TYPMOD, Result, Type, can_cast, sqlstate};
+use sql_types::internal::{CastContext, Datum, Error, NO_TYPMOD, Result, Type, can_cast, sqlstate};
 
 use super::frame::{Frame, convert};
 use super::loops::LoopRows;

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::{AccessKind, ExprKind};
+use sql_planner::internal::{AccessKind, ExprKind};
 use sql_storage::Nested;
 use sql_syntax::ast::{Names, Node};
-use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
+use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
 
 use super::frame::{Bindings, convert};
 use super::interpreter::Interpreter;
@@ -156,7 +156,7 @@ impl Interpreter<'_> {
         let context = self.context();
         // A stable function must see what this routine has written, which takes a statement of its
         // own.
-        let is_stable_call = |expr: &sql_planner::Expr| {
+        let is_stable_call = |expr: &sql_planner::internal::Expr| {
             matches!(
                 &expr.kind,
                 ExprKind::Call(function)
@@ -170,7 +170,7 @@ impl Interpreter<'_> {
             return Ok((
                 expr.eval(
                     &[],
-                    &sql_planner::Context {
+                    &sql_planner::internal::Context {
                         env: &*context,
                         parameters: &parameters,
                     },

@@ -1,7 +1,7 @@
 //! Calls the function of a trigger.
 
 use sql_planner::objects::{Callee, Timing, Trigger, row_type};
-use sql_types::{Datum, Error, Result, Type, resolve_function};
+use sql_types::internal::{Datum, Error, Result, Type, resolve_function};
 
 use super::frame::Frame;
 use super::run;
@@ -49,7 +49,7 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
             .collect(),
     );
     // A vector starts at 0, as `TG_ARGV` does.
-    let arguments = sql_types::cast(
+    let arguments = sql_types::internal::cast(
         arguments,
         Type::OidVector,
         Type::Array(&Type::Text),

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use sql_planner::internal::{Comparison, Expr, ExprKind, SortKey};
 use sql_planner::metadata::{Oid, Table};
-use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::{KeyRange, View};
-use sql_types::{Datum, Result, Type};
+use sql_types::internal::{Datum, Result, Type};
 
 use self::choice::{Choice, Demand, Method};
 use self::condition::{Condition, Form, RowComparison};

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
 use sql_storage::{Isolation, ScanOptions, SortedRows, View};
-use sql_types::{Datum, Error, Result};
+use sql_types::internal::{Datum, Error, Result};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
