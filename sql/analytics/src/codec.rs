@@ -18,7 +18,7 @@ use sql_planner::internal::{
 use sql_planner::metadata::Table;
 use sql_types::codec::{decode_value, encode_value};
 use sql_types::internal::{
-    Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind,
+    Datum, Dimension, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type,
     Volatility, sqlstate,
 };
 
@@ -162,7 +162,7 @@ structs! {
     Sort { order, presorted, fetch }
     SortKey { expr, descending, nulls_first }
     AggregateCall { function, args, distinct, order, filter }
-    WindowCall { call, partition, order, units, bounds }
+    WindowCall { call, partition, order, units, bounds, exclusion }
     Field { name, ty, value }
 }
 
@@ -349,7 +349,8 @@ impl Wire for Expr {
 
 const ARRAY_DATUM: usize = 0;
 const RECORD_DATUM: usize = 1;
-const SCALAR_DATUM: usize = 2;
+const SHAPED_ARRAY_DATUM: usize = 2;
+const SCALAR_DATUM: usize = 3;
 
 /// The row encoding names the types of a record's fields in a way that only one process knows.
 impl Wire for Datum {
@@ -363,6 +364,11 @@ impl Wire for Datum {
                 RECORD_DATUM.put(out)?;
                 put_all(fields.iter(), out)
             }
+            Self::ShapedArray(array) => {
+                SHAPED_ARRAY_DATUM.put(out)?;
+                put_all(array.items.iter(), out)?;
+                array.dimensions.put(out)
+            }
             _ => {
                 SCALAR_DATUM.put(out)?;
                 encode_value(self, out);
@@ -375,8 +381,28 @@ impl Wire for Datum {
         match usize::take(input)? {
             ARRAY_DATUM => Ok(Self::Array(Vec::take(input)?.into())),
             RECORD_DATUM => Ok(Self::Record(Vec::take(input)?.into())),
+            SHAPED_ARRAY_DATUM => {
+                let items = Vec::<Self>::take(input)?;
+                let dimensions = Vec::<Dimension>::take(input)?;
+                Self::with_dimensions(items.into(), &dimensions).map_err(|_| malformed())
+            }
             _ => decode_value(&mut input.bytes).map_err(|_| malformed()),
         }
+    }
+}
+
+/// The subscripts of an array fit in 32 bits.
+impl Wire for Dimension {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        (self.lower as i32, self.length as u32).put(out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let (lower, length): (i32, u32) = Wire::take(input)?;
+        Ok(Self {
+            lower: lower.into(),
+            length: length as usize,
+        })
     }
 }
 
@@ -388,26 +414,16 @@ impl Wire for Type {
         } else {
             (false, *self)
         };
-        let fields = element
-            .user_type()
-            .filter(|user| user.oid == Self::Record.oid())
-            .map(|user| match &user.kind {
-                UserKind::Composite(fields) => fields
-                    .iter()
-                    .flatten()
-                    .map(|field| (Arc::<str>::from(&*field.name), field.ty))
-                    .collect(),
-                _ => Vec::new(),
-            });
+        let is_anonymous = element.oid() == Self::Record.oid();
+        let attributes = element.attributes().filter(|_| is_anonymous);
+        let fields = attributes.map(|all| Vec::from_iter(all.map(|field| (field.name, field.ty))));
         ((is_array, element.oid()), fields).put(out)
     }
 
     fn take(input: &mut Input) -> Result<Self> {
         let (is_array, oid) = Wire::take(input)?;
         let element = match <Option<Vec<(Arc<str>, Self)>> as Wire>::take(input)? {
-            Some(fields) => Self::check_capacity().map(|()| {
-                Self::record_of(fields.into_iter().map(|(name, ty)| (name.to_string(), ty)))
-            })?,
+            Some(fields) => input.catalog.types().record_of(fields),
             None => Self::from_oid(oid)
                 .or_else(|| type_by_oid(input.catalog, oid))
                 .ok_or_else(malformed)?,
@@ -450,7 +466,6 @@ impl Wire for Function {
         self.args.put(out)?;
         self.ret.put(out)?;
         self.kind.put(out)?;
-        self.exclusion().put(out)?;
         self.strict.put(out)?;
         self.volatility.put(out)
     }
@@ -462,7 +477,6 @@ impl Wire for Function {
         let args = Wire::take(input)?;
         let ret = Wire::take(input)?;
         let kind = Wire::take(input)?;
-        let exclusion = Wire::take(input)?;
         let strict = Wire::take(input)?;
         let volatility = Wire::take(input)?;
         let mut function = match (routine, overload) {
@@ -475,13 +489,13 @@ impl Wire for Function {
         function.kind = kind;
         function.strict = strict;
         function.volatility = volatility;
-        Ok(function.excluding(exclusion))
+        Ok(function)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use sql_types::internal::resolve_function;
+    use sql_types::internal::{TypeArena, resolve_function};
 
     use super::*;
 
@@ -495,6 +509,10 @@ mod tests {
         fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
             None
         }
+
+        fn types(&self) -> &TypeArena {
+            TypeArena::permanent()
+        }
     }
 
     fn sample() -> Operator {
@@ -504,7 +522,7 @@ mod tests {
             estimate: Estimate::default(),
             signature: Some(u64::MAX),
         };
-        let record = Type::record_of([("a".to_owned(), Type::Int4)]);
+        let record = NoTables.types().record_of([("a".into(), Type::Int4)]);
         let row = vec![
             Expr::literal("x", Type::Text),
             Expr::literal(record.compose([Datum::Int(1)]), record),

@@ -9,6 +9,7 @@ mod batch;
 mod cache;
 mod catalog;
 mod codec;
+mod compat;
 mod distributed;
 mod error;
 mod explain;
@@ -120,7 +121,7 @@ fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<RowStre
     let memory = execution.context.memory().clone();
     let batches = execution.run(
         plan,
-        &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)),
+        &Vec::from_iter(query.columns.iter().map(OutputColumn::reference)),
     )?;
     let pieces = batches
         .map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));

@@ -14,6 +14,9 @@
 //! | `evaluation` | A statement's [`Context`]: expressions, queries, privileges and locks |
 //! | `statements` | Plans, DML, DDL and routines |
 //! | `sessions` | Transaction blocks, prepared statements and the entry points |
+//!
+//! The crate root has the released API. The server imports from `internal`, and `compat` converts
+//! between the two.
 
 /// Builds an error from a SQLSTATE condition name and a format string.
 macro_rules! error {
@@ -31,57 +34,27 @@ macro_rules! ensure {
 }
 
 mod catalog;
+mod compat;
 mod evaluation;
 mod foundation;
 mod sessions;
 mod statements;
 mod syntax;
 
-pub use crate::catalog::Catalog;
+pub use crate::compat::context::{Catalog, Context};
+pub use crate::compat::engine::{QueryEngine, Scan};
+pub use crate::compat::session::{Instance, Outcome, Rows, Session};
 #[doc(hidden)]
-pub use crate::catalog::Property;
-#[doc(hidden)]
-pub use crate::catalog::inheritance::{inherited_constraint, inherited_index, is_valid_index};
-#[doc(hidden)]
-pub use crate::catalog::stored::{object_references, references};
-pub use crate::evaluation::Rows;
-pub use crate::evaluation::context::Context;
-#[doc(hidden)]
-pub use crate::evaluation::delegation::{Delegation, Scheme};
-#[doc(hidden)]
-pub use crate::evaluation::explain::{
-    Estimate, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
-};
-pub use crate::evaluation::instance::{Instance, Limits};
-#[doc(hidden)]
-pub use crate::evaluation::locks::rows::LockedVersion;
-#[doc(hidden)]
-pub use crate::evaluation::notifications::Notification;
-pub use crate::evaluation::query::engine::QueryEngine;
-#[doc(hidden)]
-pub use crate::evaluation::query::stored_rows::StoredRows;
-pub use crate::evaluation::query::table_scan::Scan;
-#[doc(hidden)]
-pub use crate::evaluation::query::table_scan::{Extent, REQUEST_COST, row_width};
-#[doc(hidden)]
-pub use crate::evaluation::session_state::activity::{Activity, Events, HeldLock};
+pub use crate::compat::stream_from_internal;
+pub use crate::compat::{Row, RowStream};
+pub use crate::evaluation::instance::Limits;
 pub use crate::evaluation::session_state::{Notice, Status};
-#[doc(hidden)]
-pub use crate::evaluation::statistics::{ColumnSummary, TableStatistics, selectivity};
-#[doc(hidden)]
-pub use crate::evaluation::usage::{IndexAdvice, StatementFilter, StatementKey, StatementTotals};
+pub use crate::foundation::Field;
 pub use crate::foundation::interrupt::Canceller;
-#[doc(hidden)]
-pub use crate::foundation::offload::{leave_io_thread, return_to_io_thread, with_offloading};
-#[doc(hidden)]
-pub use crate::foundation::short::is_plain_parameter;
-pub use crate::foundation::{Field, Row, RowStream};
-pub use crate::sessions::{Login, Parsed, Prepared, Session};
+pub use crate::sessions::{Login, Parsed, Prepared};
 pub use crate::statements::dml::CopyIn;
-pub use crate::statements::outcome::{Outcome, Tag};
+pub use crate::statements::outcome::Tag;
 pub use crate::syntax::CopyOptions;
-#[doc(hidden)]
-pub use crate::syntax::ExplainOptions;
 
 /// What `sql/analytics` and `sql/server` use. It works on the internal values and plans.
 #[doc(hidden)]

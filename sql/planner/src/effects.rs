@@ -1,4 +1,4 @@
-//! What a bound statement does beyond what the released [`Bound`] can describe.
+//! What a statement does besides its [`Bound`] query or change: row checks, `MERGE` and `CALL`.
 
 use std::sync::Arc;
 

@@ -42,7 +42,6 @@ pub trait Runtime: Send + Sync {
 
     /// Visits the rows of a subquery with side effects. An implementation should not compute a row
     /// that `visit` does not want.
-    #[doc(hidden)]
     async fn visit_rows(
         &self,
         subquery: &Arc<Subquery>,

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use sql_syntax::ast::Location;
 use sql_types::internal::{
     Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility,
 };
-use sqlparser::tokenizer::Location;
 
 use crate::plan::Query;
 use crate::side_effects::SideEffects;
@@ -24,8 +24,7 @@ pub struct Expr {
     pub args: Vec<Expr>,
     /// The result type.
     pub ty: Type,
-    /// Where the expression stands in the statement, as a byte column of the first line. Empty if
-    /// unknown.
+    /// Where the expression stands in the statement.
     pub location: Location,
 }
 
@@ -270,12 +269,11 @@ impl Expr {
             kind,
             args,
             ty,
-            location: Location::empty(),
+            location: Location::UNKNOWN,
         }
     }
 
     /// This expression without the outer casts that keep its value.
-    #[doc(hidden)]
     pub fn uncast(&self) -> &Self {
         match (&self.kind, &self.args[..]) {
             (
@@ -288,16 +286,8 @@ impl Expr {
         }
     }
 
-    pub(crate) fn source(&self) -> sql_syntax::ast::Location {
-        sql_syntax::ast::Location(self.location.column as i32 - 1)
-    }
-
-    pub(crate) fn with_source(self, source: sql_syntax::ast::Location) -> Self {
-        Self {
-            location: u64::try_from(source.0)
-                .map_or(Location::empty(), |offset| Location::new(1, offset + 1)),
-            ..self
-        }
+    pub(crate) fn with_location(self, location: Location) -> Self {
+        Self { location, ..self }
     }
 
     /// A constant.

@@ -3,6 +3,9 @@
 //! [`binder`] resolves the names and types of a syntax tree by PostgreSQL's rules, and returns a
 //! [`Plan`] of typed [`Expr`]s. Every execution path evaluates those expressions with the code in
 //! this crate. [`definition`] is the form in which the catalog stores them.
+//!
+//! The crate root has the released API. The server imports from `internal` and the other hidden
+//! modules, and `compat` converts between the two.
 
 #[doc(hidden)]
 pub mod binder;
@@ -19,7 +22,6 @@ mod expr;
 pub mod locking;
 #[doc(hidden)]
 pub mod metadata;
-mod missing;
 #[doc(hidden)]
 pub mod objects;
 mod plan;
@@ -29,18 +31,17 @@ mod simple;
 mod statement;
 mod subquery;
 
-pub use binder::Catalog;
-pub use compat::*;
-#[doc(hidden)]
-pub use eval::RowVisitor;
-pub use eval::{Context, Runtime, row_count};
-pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
-pub use metadata as schema;
-pub use plan::*;
-pub use simple::SimpleSelect;
+pub use compat::evaluation::{Context, Runtime, SubqueryRows, row_count};
+pub use compat::expr::{Expr, ExprKind, Subquery, SubqueryKind};
+pub use compat::plan::*;
+pub use compat::schema;
+pub use compat::statement::*;
+pub use compat::syntax::*;
+pub use expr::{ColumnId, Comparison};
+pub use plan::{FrameUnits, JoinKind, LockWait, OutputColumn, SetKind};
 pub use sql_types::{Budget, Memory};
-pub use statement::*;
-pub use subquery::{SubqueryCache, SubqueryRows};
+pub use statement::{Access, AccessKind};
+pub use subquery::SubqueryCache;
 
 /// The expressions, plans and statements that the SQL server uses. They hold more than the released
 /// ones.

@@ -6,8 +6,7 @@ pub use sql_syntax::ast::LockStrength;
 use sql_types::internal::{Datum, Type};
 
 use crate::internal::{
-    ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, RowLock, SubqueryKind,
-    TableScan,
+    ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, SubqueryKind, TableScan,
 };
 
 /// The lock that a query takes on the rows of one table.
@@ -19,53 +18,6 @@ pub struct TableLock {
     pub strength: LockStrength,
     /// What to do about a row that another transaction has locked.
     pub wait: LockWait,
-}
-
-impl TableLock {
-    /// Builds a [`Node::Lock`]. The released [`RowLock`] has only two modes, so a table is listed
-    /// twice for the weaker form of each.
-    pub(crate) fn encode(locks: Vec<Self>) -> Node {
-        let entries = locks.into_iter().flat_map(
-            |Self {
-                 scan,
-                 strength,
-                 wait,
-             }| {
-                let is_weak =
-                    matches!(strength, LockStrength::KeyShare | LockStrength::NoKeyUpdate);
-                std::iter::repeat_n(
-                    (
-                        scan,
-                        RowLock {
-                            exclusive: strength >= LockStrength::NoKeyUpdate,
-                            wait,
-                        },
-                    ),
-                    1 + usize::from(is_weak),
-                )
-            },
-        );
-        Node::Lock(entries.collect())
-    }
-
-    /// The locks of a [`Node::Lock`].
-    pub fn decode(entries: &[(TableScan, RowLock)]) -> Vec<Self> {
-        let locks = entries.chunk_by(|a, b| a.0.first == b.0.first).map(|run| {
-            let (scan, RowLock { exclusive, wait }) = run[0].clone();
-            let strength = match (exclusive, run.len()) {
-                (true, 1) => LockStrength::Update,
-                (true, _) => LockStrength::NoKeyUpdate,
-                (false, 1) => LockStrength::Share,
-                (false, _) => LockStrength::KeyShare,
-            };
-            Self {
-                scan,
-                strength,
-                wait,
-            }
-        });
-        locks.collect()
-    }
 }
 
 /// One step in deriving a result row again, from newer versions of the locked rows and the same

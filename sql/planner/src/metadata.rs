@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sql_types::{NO_TYPMOD, Type};
+use sql_types::internal::{Datum, NO_TYPMOD, Type};
 
 /// An object identifier. User objects start at 16384.
 pub type Oid = u32;
@@ -110,6 +110,10 @@ pub struct Column {
     pub dropped: bool,
     /// Set by `COMMENT ON`.
     pub comment: Option<String>,
+    /// The value in the rows that were stored before the column was added, in the form of
+    /// [`Type::to_stored`]. The table's record lists these values apart from the columns.
+    #[serde(skip)]
+    pub stored_missing_value: Option<Datum>,
 }
 
 /// When an identity column takes its value from its sequence.
@@ -297,7 +301,9 @@ pub struct ColumnStatistics {
     pub distinct: u64,
 }
 
-/// A privilege on a relation or schema.
+/// A privilege on a relation, schema, routine or database.
+///
+/// The last three have no stored name of their own. The catalog's codec translates them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Privilege {
     /// Add rows.
@@ -316,8 +322,17 @@ pub enum Privilege {
     Trigger,
     /// Look up names in a schema; advance a sequence.
     Usage,
-    /// Create objects in a schema.
+    /// Create objects in a schema, or schemas in a database.
     Create,
+    /// Call a routine.
+    #[serde(skip)]
+    Execute,
+    /// Create temporary objects in a database.
+    #[serde(skip)]
+    Temporary,
+    /// Connect to a database.
+    #[serde(skip)]
+    Connect,
 }
 
 impl Table {
@@ -386,7 +401,18 @@ impl Column {
             generated: None,
             dropped: false,
             comment: None,
+            stored_missing_value: None,
         }
+    }
+
+    /// The value in the rows that were stored before the column was added, unless that is NULL.
+    pub fn missing_value(&self) -> Option<Datum> {
+        Some(self.ty.restore(self.stored_missing_value.as_ref()?))
+    }
+
+    /// See [`Self::missing_value`].
+    pub fn set_missing_value(&mut self, value: &Datum) {
+        self.stored_missing_value = (!value.is_null()).then(|| self.ty.to_stored(value));
     }
 }
 

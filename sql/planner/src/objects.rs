@@ -11,16 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sql_types::codec;
-use sql_types::internal::{Datum, Result, Type, Volatility};
+use sql_types::internal::{Datum, Result, Type, TypeArena, Volatility};
 
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
 use crate::AccessKind;
 use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
-
-/// The privileges that stand for these two on a database.
-pub const CONNECT: Privilege = Privilege::Usage;
-pub const TEMPORARY: Privilege = Privilege::Trigger;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
@@ -29,7 +25,6 @@ pub struct Object {
     pub schema: String,
     pub name: String,
     pub owner: String,
-    /// `Usage` stands for `EXECUTE` on a routine.
     pub grants: Grants,
     /// The privileges that the owner has given up. The options of a relation or schema hold those
     /// of its owner.
@@ -55,8 +50,7 @@ pub enum Definition {
     Options(RelationOptions),
     Role(Role),
     Extension,
-    /// Holds the comment of the database and its privileges: `Create`, [`CONNECT`] and
-    /// [`TEMPORARY`].
+    /// Holds the comment of the database and its privileges.
     Database,
     /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in
     /// one schema or else in any.
@@ -210,7 +204,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// The properties of a relation that [`Table`] has no place for.
+/// The properties of a relation that the record of its [`Table`] lacks in the first format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelationOptions {
@@ -281,7 +275,8 @@ pub enum RangeLimit {
     Max,
 }
 
-/// A value that is stored in the row encoding.
+/// A value that is stored in the row encoding. A stored one
+/// [names no user-defined type](Datum::without_user_types).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Constant(pub Datum);
 
@@ -296,7 +291,7 @@ impl Serialize for Constant {
 impl<'de> Deserialize<'de> for Constant {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         codec::decode_value(&mut &Vec::deserialize(deserializer)?[..])
-            .map(Self)
+            .map(|value| Self(value.without_user_types()))
             .map_err(serde::de::Error::custom)
     }
 }
@@ -415,7 +410,7 @@ impl Routine {
     }
 
     /// The type of a call in which the polymorphic parameters stand for `element`.
-    pub fn result_for(&self, element: Option<Type>) -> Result<Type> {
+    pub fn result_for(&self, element: Option<Type>, types: &TypeArena) -> Result<Type> {
         if self.outputs().count() <= usize::from(self.kind != RoutineKind::Procedure) {
             return self.result.instantiate(element);
         }
@@ -426,11 +421,11 @@ impl Routine {
                 output.name.clone()
             }
         };
-        let fields = self
-            .outputs()
-            .zip(1..)
-            .map(|(output, number)| Ok((name(output, number), output.ty.instantiate(element)?)));
-        fields.collect::<Result<Vec<_>>>().map(Type::record_of)
+        let mut fields = Vec::new();
+        for (output, number) in self.outputs().zip(1..) {
+            fields.push((name(output, number).into(), output.ty.instantiate(element)?));
+        }
+        Ok(types.record_of(fields))
     }
 }
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sql_types::internal::{Datum, Function, Type};
+use sql_types::internal::{Datum, FrameExclusion, Function, Type};
 pub use sqlparser::ast::WindowFrameUnits as FrameUnits;
 
 use crate::expr::{ColumnId, Expr};
+use crate::locking::TableLock;
 use crate::metadata::Table;
 
 /// A plan and the columns that it returns, in order.
@@ -68,7 +69,7 @@ pub enum Node {
     /// Orders the rows.
     Sort(Vec<SortKey>),
     /// Locks the table rows from which each row derives.
-    Lock(Vec<(TableScan, RowLock)>),
+    Lock(Vec<TableLock>),
     /// `LIMIT` and `OFFSET`.
     Limit(Option<Expr>, Option<Expr>),
     /// Combines two inputs. Returns only its own columns.
@@ -132,6 +133,8 @@ pub struct WindowCall {
     pub units: FrameUnits,
     /// The start and end of the frame.
     pub bounds: [FrameBound; 2],
+    /// The rows that are left out of the frame.
+    pub exclusion: FrameExclusion,
 }
 
 /// One end of a window frame. A missing offset means `UNBOUNDED`.
@@ -154,15 +157,6 @@ pub struct SortKey {
     pub descending: bool,
     /// Whether NULL comes first.
     pub nulls_first: bool,
-}
-
-/// A locking clause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RowLock {
-    /// `FOR UPDATE` rather than `FOR SHARE`.
-    pub exclusive: bool,
-    /// What to do about a row that another transaction has locked.
-    pub wait: LockWait,
 }
 
 /// The reaction to a locked row, in increasing precedence.
@@ -216,7 +210,8 @@ impl OutputColumn {
     }
 
     /// A reference to the column.
-    pub fn expr(&self) -> Expr {
+    #[doc(hidden)]
+    pub fn reference(&self) -> Expr {
         Expr::column(self.id, self.ty)
     }
 }
@@ -282,6 +277,8 @@ macro_rules! expressions {
         }
     }};
 }
+
+pub(crate) use expressions;
 
 impl Node {
     /// The expressions that the operator evaluates.

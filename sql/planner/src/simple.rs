@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::internal::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, RowLock, SortKey};
+use crate::internal::{AggregateCall, Expr, Node, OutputColumn, Plan, Query, SortKey};
+use crate::locking::TableLock;
 use crate::metadata::{Table, TableKind};
 
 /// A query over at most one stored table. Its expressions read the table's row.
@@ -20,7 +21,7 @@ pub struct SimpleSelect {
     /// Whether duplicate output rows are removed before the limit applies.
     pub distinct: bool,
     /// The locking clause.
-    pub lock: Option<RowLock>,
+    pub lock: Option<TableLock>,
     /// A constant for [`crate::internal::row_count`].
     pub limit: Option<Expr>,
     /// A constant for [`crate::internal::row_count`].
@@ -33,7 +34,7 @@ impl Query {
     /// The query as a [`SimpleSelect`], if it has that form.
     pub fn as_simple(&self) -> Option<SimpleSelect> {
         let mut select = SimpleSelect {
-            output: self.columns.iter().map(OutputColumn::expr).collect(),
+            output: self.columns.iter().map(OutputColumn::reference).collect(),
             ..SimpleSelect::default()
         };
         let plan = select.take_presentation(&self.plan)?;
@@ -106,7 +107,7 @@ impl SimpleSelect {
             plan = &plan.inputs[0];
         }
         if let Node::Lock(locks) = &plan.node {
-            self.lock = locks.first().map(|(_, lock)| *lock);
+            self.lock = locks.first().cloned();
             plan = &plan.inputs[0];
         }
         if let Node::Sort(order) = &plan.node {

@@ -35,7 +35,7 @@ pub struct ModifyingCte {
     /// What to run.
     pub statement: BoundStatement,
     /// Present if the query is referenced. Its rows must be given to
-    /// [`crate::SubqueryCache::provide`] before they are read.
+    /// [`crate::SubqueryCache::set_result`] before they are read.
     pub result: Option<Arc<Subquery>>,
 }
 

@@ -56,7 +56,8 @@ impl SubqueryCache {
     }
 
     /// Sets the result of an uncorrelated subquery, whose own query then never runs.
-    pub fn provide(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
+    #[doc(hidden)]
+    pub fn set_result(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
         let (rows, _) = self.charge(&[], rows)?;
         self.entries().results.insert(
             (Arc::as_ptr(subquery).addr(), Vec::new()),

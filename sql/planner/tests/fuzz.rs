@@ -9,7 +9,7 @@ use sql_planner::binder::{bind, bind_view, define_view};
 use sql_planner::internal::{BoundStatement, Catalog};
 use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
 use sql_syntax::ast::Node;
-use sql_types::{DefaultEnv, Result, Type};
+use sql_types::internal::{DefaultEnv, Result, Type, TypeArena};
 
 const CORPUS: &str = include_str!("../../../ci/sql/queries/compared.sql");
 
@@ -37,6 +37,10 @@ impl Catalog for AnyTable {
 
     fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
         None
+    }
+
+    fn types(&self) -> &TypeArena {
+        TypeArena::permanent()
     }
 
     fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {

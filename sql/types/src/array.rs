@@ -1,13 +1,12 @@
 //! Arrays with any dimensions and bounds, and their text format.
 //!
-//! A one-dimensional array that starts at 1 is a [`Datum::Array`]. Any other is a record of two
-//! fields: its items in row-major order, marked by the type `anyarray`, and the length and lower
-//! bound of each dimension.
+//! A one-dimensional array that starts at 1 is a [`Datum::Array`], and so is an empty one. Any
+//! other is a [`Datum::ShapedArray`].
 
 use std::sync::Arc;
 
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Env, Error, Field, Result, Type};
+use crate::internal::{Datum, Env, Error, Result, Type};
 use crate::limits::check_size;
 use crate::text::needs_quotes;
 
@@ -15,9 +14,28 @@ pub(crate) const DIMENSIONS_MAX: usize = 6;
 
 /// The subscripts of one dimension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Dimension {
-    pub(crate) lower: i64,
-    pub(crate) length: usize,
+pub struct Dimension {
+    /// The first subscript.
+    pub lower: i64,
+    /// The number of subscripts.
+    pub length: usize,
+}
+
+/// An array with its dimensions. [`Datum::with_dimensions`] makes one.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ShapedArray {
+    /// In row-major order. They fill the dimensions.
+    pub items: Arc<[Datum]>,
+    /// The outermost first.
+    pub dimensions: Vec<Dimension>,
+}
+
+impl ShapedArray {
+    pub(crate) fn memory_size(&self) -> usize {
+        let items: usize = self.items.iter().map(Datum::memory_size).sum();
+        size_of::<Self>() + size_of_val(&self.dimensions[..]) + items
+    }
 }
 
 impl Dimension {
@@ -39,46 +57,11 @@ impl Dimension {
     }
 }
 
-/// The items and the dimensions of an array that is not a plain [`Datum::Array`].
-pub(crate) fn shaped(value: &Datum) -> Option<(&Arc<[Datum]>, &Datum)> {
-    match value {
-        Datum::Record(fields)
-            if let [
-                Field {
-                    ty: Type::AnyArray,
-                    value: Datum::Array(items),
-                    ..
-                },
-                shape,
-            ] = &fields[..] =>
-        {
-            Some((items, &shape.value))
-        }
-        _ => None,
-    }
-}
-
 /// An empty or NULL array has none.
 pub(crate) fn dimensions(value: &Datum, ty: Type) -> Vec<Dimension> {
-    match (shaped(value), value.as_array()) {
-        (Some((_, shape)), _) => {
-            let numbers: Vec<_> = shape
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Datum::as_int)
-                .collect();
-            let (lengths, lowers) = numbers.split_at(numbers.len() / 2);
-            lengths
-                .iter()
-                .zip(lowers)
-                .map(|(length, lower)| Dimension {
-                    lower: *lower,
-                    length: *length as usize,
-                })
-                .collect()
-        }
-        (None, Some(items @ [_, ..])) => vec![Dimension {
+    match value {
+        Datum::ShapedArray(array) => array.dimensions.clone(),
+        Datum::Array(items) if !items.is_empty() => vec![Dimension {
             lower: ty.lower_bound(),
             length: items.len(),
         }],
@@ -119,43 +102,33 @@ pub(crate) fn build(items: impl Into<Arc<[Datum]>>, dimensions: &[Dimension]) ->
         INTERNAL_ERROR,
         "an array does not fill its dimensions"
     );
-    let shape = dimensions
-        .iter()
-        .map(|each| each.length as i64)
-        .chain(dimensions.iter().map(|each| each.lower))
-        .map(Datum::Int)
-        .collect();
-    let field = |ty, values| Field {
-        name: "".into(),
-        ty,
-        value: Datum::Array(values),
-    };
-    Ok(Datum::Record(
-        [
-            field(Type::AnyArray, items),
-            field(Type::Array(&Type::Int4), shape),
-        ]
-        .into(),
-    ))
+    let dimensions = dimensions.to_vec();
+    Ok(Datum::ShapedArray(Arc::new(ShapedArray {
+        items,
+        dimensions,
+    })))
 }
 
 impl Datum {
+    /// The array of these items in row-major order. Fails unless they fill the dimensions.
+    pub fn with_dimensions(items: Arc<[Datum]>, dimensions: &[Dimension]) -> Result<Datum> {
+        build(items, dimensions)
+    }
+
     /// Converts each item of an array, and keeps its dimensions. NULL stays NULL.
-    #[doc(hidden)]
     pub fn map_items(&self, convert: impl FnMut(&Datum) -> Result<Datum>) -> Result<Datum> {
         let Some(items) = self.as_array() else {
             return Ok(self.clone());
         };
         match Datum::collect(items.iter().map(convert))? {
-            Datum::Array(items) if shaped(self).is_some() => {
-                build(items, &dimensions(self, Type::AnyArray))
+            Datum::Array(items) if let Datum::ShapedArray(array) = self => {
+                build(items, &array.dimensions)
             }
             plain => Ok(plain),
         }
     }
 
     /// Combines arrays of equal dimensions into one with a further dimension.
-    #[doc(hidden)]
     pub fn stack(arrays: &[Datum]) -> Result<Datum> {
         let mut shapes = arrays.iter().map(|array| dimensions(array, Type::AnyArray));
         let inner = shapes.next().unwrap_or_default();
@@ -185,7 +158,6 @@ impl Datum {
     }
 
     /// The arrays of `depth` dimensions of which this one consists.
-    #[doc(hidden)]
     pub fn slices(&self, depth: usize) -> Result<Vec<Datum>> {
         let all = dimensions(self, Type::AnyArray);
         ensure!(

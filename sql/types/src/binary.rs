@@ -46,9 +46,7 @@ impl Datum {
         let ty = ty.base();
         match self {
             Datum::Null => {}
-            _ if ty == Type::Citext || ty.labels().is_some() => {
-                out.extend(self.to_text(ty, &DefaultEnv).into_bytes())
-            }
+            _ if ty.is_enum() => out.extend(self.to_text(ty, &DefaultEnv).into_bytes()),
             Datum::Text(text) if ty.is_bits() => bits::write_binary(text, out),
             Datum::Text(text) if ty == Type::TsVector => {
                 Vector::parse(text).unwrap_or_default().write_binary(out)
@@ -72,8 +70,7 @@ impl Datum {
             Datum::Array(_) if ty.is_geometric() => {
                 out.extend(coordinates(self).flat_map(f64::to_be_bytes))
             }
-            Datum::Array(_) => write_array(self, ty, out),
-            Datum::Record(_) if ty.element().is_some() => write_array(self, ty, out),
+            Datum::Array(_) | Datum::ShapedArray(_) => write_array(self, ty, out),
             Datum::Bool(flag) => out.push((*flag).into()),
             Datum::Int(number) => {
                 out.extend_from_slice(&number.to_be_bytes()[8 - ty.size().clamp(2, 8) as usize..])
@@ -86,7 +83,9 @@ impl Datum {
                 out.extend(numeric_words(number).into_iter().flat_map(u16::to_be_bytes))
             }
             Datum::Text(text) if ty == Type::Char && text.is_empty() => out.push(0),
-            Datum::Text(text) | Datum::Bpchar(text) => out.extend_from_slice(text.as_bytes()),
+            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => {
+                out.extend_from_slice(text.as_bytes())
+            }
             Datum::Bytea(bytes) => out.extend_from_slice(bytes),
             Datum::Date(days) => out.extend(days.to_be_bytes()),
             Datum::Time(micros) | Datum::Timestamp(micros) => out.extend(micros.to_be_bytes()),

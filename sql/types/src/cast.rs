@@ -117,7 +117,7 @@ pub fn cast_volatility(from: Type, to: Type) -> Volatility {
             || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig))
     });
     // A label can be renamed.
-    let prints_label = from.labels().is_some();
+    let prints_label = from.is_enum();
     if from != to
         && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies) || prints_label)
     {
@@ -228,11 +228,10 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
                 )?
             }
         }
-        (_, Type::Citext) => Datum::citext(
-            cast(value, from, Type::Text, env)?
-                .as_str()
-                .unwrap_or_default(),
-        ),
+        (_, Type::Citext) => {
+            let text = cast(value, from, Type::Text, env)?;
+            Datum::Citext(text.as_str().unwrap_or_default().into())
+        }
         (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => {
             cast(value, Type::Jsonb, to, env)?
         }
@@ -376,7 +375,7 @@ impl Datum {
             micros.saturating_add(micros.signum() * unit / 2) / unit * unit
         };
         Ok(match &self {
-            Datum::Array(_) | Datum::Record(_) => {
+            Datum::Array(_) | Datum::ShapedArray(_) => {
                 self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?
             }
             Datum::Text(text) if ty.is_bits() => bits::fit(text, ty, length, explicit)?,

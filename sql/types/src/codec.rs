@@ -8,14 +8,14 @@
 //! length and that many bytes.
 
 mod borrowed;
+pub(crate) mod record;
 
 use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::{BigInt, Sign};
 
-#[doc(hidden)]
 pub use self::borrowed::{Borrowed, encode_scaled_key, take_borrowed};
 use crate::error::error;
-use crate::internal::{Datum, Error, Field, Interval, Json, Numeric, Result, Type};
+use crate::internal::{Datum, Error, Interval, Json, Numeric, Result};
 use crate::limits::check_depth;
 
 mod tag {
@@ -98,12 +98,17 @@ pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut 
         }
         Datum::Jsonb(json) => json_key(json, tagged(tag::JSONB, out)),
         Datum::Array(items) => list_key(items.iter(), tagged(tag::ARRAY, out)),
-        Datum::Record(_) if let Some((items, shape)) = crate::array::shaped(value) => {
+        Datum::ShapedArray(array) => {
             out.push(tag::ARRAY);
-            items
-                .iter()
-                .for_each(|item| encode_key(item, false, false, out));
-            encode_key(shape, false, false, tagged(KEY_SHAPE, out));
+            for item in array.items.iter() {
+                encode_key(item, false, false, out);
+            }
+            encode_key(&record::shape(array), false, false, tagged(KEY_SHAPE, out));
+        }
+        Datum::Citext(text) => {
+            out.extend([tag::RECORD, tag::TEXT]);
+            bytes_key(text.to_ascii_lowercase().as_bytes(), out);
+            out.push(KEY_END);
         }
         Datum::Record(fields) => list_key(
             fields.iter().map(|field| &field.value),
@@ -252,15 +257,9 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
             .for_each(|part| put_varint(part, out));
         }),
         Datum::Array(items) => put_nested(tag::ARRAY, out, |out| encode_row(items, out)),
-        Datum::Record(fields) => put_nested(tag::RECORD, out, |out| {
-            for field in fields.iter() {
-                put_bytes(field.name.as_bytes(), out);
-                // A table holds no record with a field of a user-defined type; see
-                // `Type::to_stored`.
-                put_varint(field.ty.transient_id(), out);
-                encode_value(&field.value, out);
-            }
-        }),
+        Datum::Record(fields) => record::put_row(fields, out),
+        Datum::Citext(text) => record::put_citext(text, out),
+        Datum::ShapedArray(array) => record::put_shaped_array(array, out),
     }
 }
 
@@ -335,14 +334,6 @@ fn take_value(input: &mut &[u8], depth: usize) -> Option<Datum> {
 
 fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
     check_depth(depth).ok()?;
-    let take_field = |input: &mut &[u8]| {
-        let name = str::from_utf8(take_bytes(input)?).ok()?.into();
-        Some(Field {
-            name,
-            ty: Type::from_transient_id(take_varint(input)?)?,
-            value: take_value(input, depth + 1)?,
-        })
-    };
     Some(match tag {
         tag::TEXT => str::from_utf8(payload).ok()?.into(),
         tag::BPCHAR => {
@@ -368,7 +359,7 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
         tag::UUID => Datum::Uuid((*payload).try_into().ok()?),
         tag::JSONB => Json::parse(str::from_utf8(payload).ok()?).ok()?.into(),
         tag::ARRAY => take_all(payload, |input| take_value(input, depth + 1))?.into(),
-        tag::RECORD => Datum::Record(take_all(payload, take_field)?.into()),
+        tag::RECORD => record::take(payload, depth)?,
         _ => return None,
     })
 }

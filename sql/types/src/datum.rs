@@ -1,9 +1,11 @@
 //! Values and their order.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use crate::array::ShapedArray;
 use crate::codec::encode_key;
 use crate::limits::check_size;
 use crate::{Interval, Json, Numeric, Result, Type};
@@ -44,10 +46,14 @@ pub enum Datum {
     Uuid([u8; 16]),
     /// `jsonb`
     Jsonb(Arc<Json>),
-    /// A one-dimensional array or vector.
+    /// A vector, or a one-dimensional array that starts at 1.
     Array(Arc<[Datum]>),
     /// A row value.
     Record(Arc<[Field]>),
+    /// `citext`, whose case does not count in comparisons.
+    Citext(Arc<str>),
+    /// An array with several dimensions, or with another lower bound than 1.
+    ShapedArray(Arc<ShapedArray>),
 }
 
 /// One field of a row value.
@@ -96,10 +102,10 @@ impl Datum {
 
     /// The elements of an array, in row-major order.
     pub fn as_array(&self) -> Option<&[Datum]> {
-        if let Datum::Array(items) = self {
-            Some(items)
-        } else {
-            crate::array::shaped(self).map(|(items, _)| &**items)
+        match self {
+            Datum::Array(items) => Some(items),
+            Datum::ShapedArray(array) => Some(&array.items),
+            _ => None,
         }
     }
 
@@ -107,10 +113,11 @@ impl Datum {
     pub fn memory_size(&self) -> usize {
         let heap = match self {
             Datum::Numeric(number) => number.memory_size(),
-            Datum::Text(text) | Datum::Bpchar(text) => text.len(),
+            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => text.len(),
             Datum::Bytea(bytes) => bytes.len(),
             Datum::Jsonb(json) => json.memory_size(),
             Datum::Array(items) => items.iter().map(Datum::memory_size).sum(),
+            Datum::ShapedArray(array) => array.memory_size(),
             Datum::Record(fields) => fields
                 .iter()
                 .map(|field| size_of::<Field>() + field.name.len() + field.value.memory_size())
@@ -129,29 +136,15 @@ impl Datum {
         Datum::Bpchar(padded[..text.len() + spaces].into())
     }
 
-    /// A `citext` is a record whose one field is named by the text, and holds it in lower case.
-    /// Only that part is compared.
-    pub(crate) fn citext(text: &str) -> Datum {
-        Datum::Record(
-            [Field {
-                name: text.into(),
-                ty: Type::Text,
-                value: text.to_ascii_lowercase().into(),
-            }]
-            .into(),
-        )
-    }
-
     pub(crate) fn as_citext(&self) -> Option<&str> {
-        if let Datum::Record(fields) = self {
-            fields.first().map(|field| &*field.name)
+        if let Datum::Citext(text) = self {
+            Some(text)
         } else {
             None
         }
     }
 
     /// The fields of a row value. NULL has none.
-    #[doc(hidden)]
     pub fn fields(&self) -> &[Field] {
         if let Datum::Record(fields) = self {
             fields
@@ -247,7 +240,8 @@ conversions!(
     Numeric => Numeric,
     Interval => Interval
 );
-conversions!(&str => Text, String => Text, &[u8] => Bytea, Json => Jsonb, Vec<Datum> => Array);
+conversions!(&str => Text, String => Text, Cow<'_, str> => Text);
+conversions!(&[u8] => Bytea, Json => Jsonb, Vec<Datum> => Array);
 
 impl<T: Into<Datum>> From<Option<T>> for Datum {
     fn from(value: Option<T>) -> Self {

@@ -29,14 +29,12 @@ pub trait Env: Send + Sync {
     }
 
     /// The settings that change how values are printed.
-    #[doc(hidden)]
     fn output_style(&self) -> OutputStyle {
         OutputStyle::default()
     }
 
     /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the
     /// arguments of each row as one.
-    #[doc(hidden)]
     fn call_routine(&self, _function: &Function, _args: &[Datum]) -> Result<Datum> {
         Err(Error::unsupported(
             "a user-defined function in this context",

@@ -3,6 +3,9 @@
 //! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query.
 //! Values, result types and SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C
 //! locale; `ci/sql/scalars.py` compares them.
+//!
+//! The crate root has the released API. The server imports from `internal`, and `compat` converts
+//! between the two.
 
 mod array;
 mod binary;
@@ -10,6 +13,8 @@ mod bits;
 mod cast;
 #[doc(hidden)]
 pub mod codec;
+#[doc(hidden)]
+pub mod compat;
 mod datetime;
 mod datum;
 mod env;
@@ -35,41 +40,27 @@ mod trigram;
 mod types;
 mod user;
 
-pub use cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
-pub use codec as encoding;
+pub use cast::{CastContext, can_cast, cast_is_noop, cast_volatility, common_type};
+pub use compat::datum::{Datum, Field, cast, number_literal};
+pub use compat::encoding;
+pub use compat::env::Env;
+pub use compat::function::{Accumulator, Function, Rows, resolve_function, resolve_operator};
 pub use datetime::{Interval, TimeZone, now};
-pub use datum::{Datum, Field};
-pub use env::{DefaultEnv, Env};
-#[doc(hidden)]
-pub use env::{IntervalStyle, OutputStyle, sort_interruptibly};
+pub use env::DefaultEnv;
 pub use error::{Error, ErrorFields, Result};
-pub use functions::{
-    Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function,
-    resolve_operator,
-};
-#[doc(hidden)]
-pub use functions::{
-    EXTENSIONS, FrameExclusion, Partial, Resolution, resolve_call, resolve_symbol,
-};
-#[doc(hidden)]
-pub use functions::{Signature, signatures, type_category};
-#[doc(hidden)]
-pub use hash::partition_hash;
+pub use functions::{FunctionKind, Volatility, function_kind};
 pub use json::Json;
 #[doc(hidden)]
-pub use memory::{Budget, Memory, MemoryPool, row_size};
+pub use memory::{Budget, Memory};
 pub use numeric::Numeric;
 pub use quote::{parse_qualified_name, quote_ident, quote_literal};
-#[doc(hidden)]
-pub use tally::Tally;
-pub use text::{number_literal, utf8};
+pub use text::utf8;
 pub use types::{NO_TYPMOD, Type};
-#[doc(hidden)]
-pub use user::{ARRAY_OID_OFFSET, Attribute, UserKind, UserType};
 
 /// What the SQL server uses. Its values have more variants than the released ones.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::array::{Dimension, ShapedArray};
     pub use crate::cast::{
         CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
     };
@@ -91,5 +82,5 @@ pub mod internal {
     pub use crate::tally::Tally;
     pub use crate::text::{number_literal, utf8};
     pub use crate::types::{NO_TYPMOD, Type};
-    pub use crate::user::{ARRAY_OID_OFFSET, Attribute, UserKind, UserType};
+    pub use crate::user::{ARRAY_OID_OFFSET, Attribute, Labels, TypeArena, UserKind, UserType};
 }

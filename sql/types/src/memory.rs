@@ -180,7 +180,8 @@ pub fn row_size(row: &[Datum]) -> usize {
 
 impl Budget {
     /// Reserves the size of a row.
-    pub fn charge(&mut self, row: &[Datum]) -> Result<()> {
+    #[doc(hidden)]
+    pub fn charge_row(&mut self, row: &[Datum]) -> Result<()> {
         self.charge_bytes(row_size(row))
     }
 
@@ -193,7 +194,8 @@ impl Budget {
     }
 
     /// Releases the size of a row, or what is left of the reservation.
-    pub fn release(&mut self, row: &[Datum]) {
+    #[doc(hidden)]
+    pub fn release_row(&mut self, row: &[Datum]) {
         if self.bytes > 0 {
             self.resize(self.bytes.saturating_sub(row_size(row)));
         }

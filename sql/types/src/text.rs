@@ -95,7 +95,7 @@ impl Datum {
             Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.to_string().into(),
-            Type::Citext => Datum::citext(text),
+            Type::Citext => Datum::Citext(text.into()),
             Type::Hstore => crate::hstore::parse(text)?,
             Type::Int2Vector => Datum::collect(
                 text.split_ascii_whitespace()
@@ -126,7 +126,7 @@ impl Datum {
         let ty = ty.base();
         match self {
             Datum::Null => {}
-            Datum::Float(order) if let Some(label) = ty.label(*order) => out.push_str(label),
+            Datum::Float(order) if let Some(label) = ty.label(*order) => out.push_str(&label),
             Datum::Bytea(_) if ty != Type::Bytea => {
                 out.extend(Network::of(self).map(|network| network.format(ty)))
             }
@@ -138,14 +138,17 @@ impl Datum {
             {
                 out.push_str(&interval.to_iso_8601())
             }
-            Datum::Array(_) | Datum::Record(_) if let Type::Array(element) = ty => {
+            Datum::Array(_) if let Type::Array(element) = ty => {
                 out.push_str(&array::format(self, *element, env))
             }
             Datum::Array(_) if let Some(subtype) = ty.subtype() => {
                 out.push_str(&range::format(self, subtype, env))
             }
             Datum::Array(_) if ty.is_geometric() => out.push_str(&crate::geometry::format(self)),
-            Datum::Record(_) if ty == Type::Citext => out.extend(self.as_citext()),
+            Datum::ShapedArray(_) => {
+                let element = ty.element().unwrap_or(Type::Unknown);
+                out.push_str(&array::format(self, element, env))
+            }
             Datum::Bool(flag) => out.push(if *flag { 't' } else { 'f' }),
             Datum::Int(oid) if ty.is_oid() && ty != Type::Oid => {
                 out.push_str(&object_name(*oid, ty, env).unwrap_or_else(|| oid.to_string()))
@@ -153,7 +156,7 @@ impl Datum {
             Datum::Int(number) => _ = write!(out, "{number}"),
             Datum::Float(number) => out.push_str(&format_float(*number, ty)),
             Datum::Numeric(number) => _ = write!(out, "{number}"),
-            Datum::Text(text) | Datum::Bpchar(text) => out.push_str(text),
+            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => out.push_str(text),
             Datum::Bytea(bytes) => out.extend(["\\x", &hex::encode(bytes)]),
             Datum::Date(days) => out.push_str(&datetime::format_date(*days)),
             Datum::Time(micros) => out.push_str(&datetime::format_time(micros.unsigned_abs())),

@@ -1,11 +1,12 @@
 //! Data types, their names and their modifiers.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::{ensure, error};
-use crate::user::{ARRAY_OID_OFFSET, UserKind, UserType};
+use crate::user::{ARRAY_OID_OFFSET, UserType};
 use crate::{Error, Result};
 
 /// The type modifier of a type without a declared length or precision.
@@ -83,7 +84,11 @@ macro_rules! types {
             Array(&'static Type),
             /// An enum, composite type or domain.
             #[doc(hidden)]
-            User(&'static UserType),
+            User(UserType),
+            /// The OID of a user-defined type or of an array of one, as a catalog record has it.
+            /// Loading the catalog replaces it with the definition.
+            #[doc(hidden)]
+            Unresolved(u32),
         }
 
         impl Type {
@@ -93,21 +98,25 @@ macro_rules! types {
             pub fn oid(self) -> u32 {
                 match self {
                     $(Type::$variant => $oid, Type::Array(Type::$variant) => $array_oid,)*
-                    Type::User(user) => user.oid,
+                    Type::User(user) => user.oid(),
                     Type::Array(Type::User(user))
-                        if user.oid == Type::Record.oid() => Type::Array(&Type::Record).oid(),
-                    Type::Array(Type::User(user)) => user.oid + ARRAY_OID_OFFSET,
+                        if user.oid() == Type::Record.oid() => Type::Array(&Type::Record).oid(),
+                    Type::Array(Type::User(user)) => user.oid() + ARRAY_OID_OFFSET,
                     Type::Array(inner) => inner.oid(),
+                    Type::Unresolved(oid) => oid,
                 }
             }
 
             /// The name in `pg_type`, such as `int4` or `_int4`.
-            pub fn name(self) -> &'static str {
+            #[doc(hidden)]
+            pub fn catalog_name(self) -> Cow<'static, str> {
                 match self {
-                    $(Type::$variant => $name, Type::Array(Type::$variant) => concat!("_", $name),)*
-                    Type::User(user) => &user.name,
-                    Type::Array(Type::User(user)) => &user.array_name,
-                    Type::Array(inner) => inner.name(),
+                    $(Type::$variant => $name.into(),)*
+                    $(Type::Array(Type::$variant) => concat!("_", $name).into(),)*
+                    Type::User(user) => user.name().to_string().into(),
+                    Type::Array(Type::User(user)) => array_name(&user.name()).into(),
+                    Type::Array(inner) => inner.catalog_name(),
+                    Type::Unresolved(_) => "".into(),
                 }
             }
 
@@ -115,7 +124,7 @@ macro_rules! types {
             pub fn size(self) -> i16 {
                 match self.base() {
                     $(Type::$variant => $size,)*
-                    ty if ty.labels().is_some() => 4,
+                    ty if ty.is_enum() => 4,
                     _ => -1,
                 }
             }
@@ -124,8 +133,8 @@ macro_rules! types {
                 match self.base() {
                     $(Type::$variant => Category::$category,)*
                     Type::Array(_) => Category::Array,
-                    ty if ty.labels().is_some() => Category::Enum,
-                    Type::User(_) => Category::Composite,
+                    ty if ty.is_enum() => Category::Enum,
+                    Type::User(_) | Type::Unresolved(_) => Category::Composite,
                 }
             }
         }
@@ -135,7 +144,8 @@ macro_rules! types {
                 match self {
                     $(Type::$variant => f.write_str($display),)*
                     Type::Array(element) => write!(f, "{element}[]"),
-                    Type::User(user) => f.write_str(&crate::quote_ident(&user.name)),
+                    Type::User(user) => f.write_str(&crate::quote_ident(&user.name())),
+                    Type::Unresolved(oid) => write!(f, "{oid}"),
                 }
             }
         }
@@ -204,6 +214,11 @@ types! {
     AnyCompatibleArray: "anycompatiblearray", "anycompatiblearray", 5078, 0, -1, Pseudo;
 }
 
+/// The name of an array type, within the 63 bytes of an identifier.
+fn array_name(element: &str) -> String {
+    format!("_{}", &element[..element.floor_char_boundary(62)])
+}
+
 impl Type {
     /// Every type, arrays included.
     pub fn all() -> impl Iterator<Item = Type> {
@@ -222,7 +237,7 @@ impl Type {
 
     /// Looks up a type by its name in `pg_type`.
     pub fn from_name(name: &str) -> Option<Type> {
-        Self::all().find(|ty| ty.name() == name)
+        Self::all().find(|ty| ty.catalog_name() == name)
     }
 
     /// The type of arrays of this type.
@@ -390,7 +405,7 @@ impl Type {
     pub fn format(self, typmod: i32) -> String {
         match (self, self.decode_typmod(typmod)) {
             (Type::Array(element), _) => format!("{}[]", element.format(typmod)),
-            (Type::Bpchar, None) => self.name().into(),
+            (Type::Bpchar, None) => self.catalog_name().into(),
             (Type::Bit, None) => "\"bit\"".into(),
             (_, None) => self.to_string(),
             (Type::Interval, Some((digits, _))) => {
@@ -541,10 +556,10 @@ impl Type {
 
 impl Serialize for Type {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.user_type().is_some() {
+        if self.is_user_defined() {
             serializer.serialize_str(&format!("#{}", self.oid()))
         } else {
-            serializer.serialize_str(self.name())
+            serializer.serialize_str(&self.catalog_name())
         }
     }
 }
@@ -553,12 +568,7 @@ impl<'de> Deserialize<'de> for Type {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
         if let Some(Ok(oid)) = name.strip_prefix('#').map(str::parse::<u32>) {
-            let element = Type::define(oid % ARRAY_OID_OFFSET, "", UserKind::Unresolved);
-            return if oid < ARRAY_OID_OFFSET {
-                Ok(element)
-            } else {
-                element.array().map_err(serde::de::Error::custom)
-            };
+            return Ok(Type::Unresolved(oid));
         }
         Type::from_name(&name)
             .ok_or_else(|| serde::de::Error::custom(format_args!("unknown type {name}")))

@@ -1,86 +1,70 @@
 //! Enums, composite types and domains.
 //!
-//! A [`Type`] is `Copy` and has no lifetime, so each distinct definition is kept until the process
-//! ends. Altering a type makes a new one that compares equal to the old.
+//! A [`Type`] names its definition by a handle into the table in [`slots`], and a [`TypeArena`]
+//! decides how long the definition stays there. Altering a type makes a new one that compares equal
+//! to the old.
 
-use std::collections::HashMap;
-use std::fmt;
+mod arena;
+mod slots;
+
 use std::hash::{Hash, Hasher};
-use std::sync::{LazyLock, PoisonError, RwLock};
+use std::sync::Arc;
 
-use crate::error::{ensure, error};
+pub use self::arena::TypeArena;
+pub use self::slots::UserType;
+use crate::error::error;
 use crate::internal::{Datum, Field, NO_TYPMOD, Result, Type};
 
 /// The OID of an array type is that of its user-defined element plus this.
 pub const ARRAY_OID_OFFSET: u32 = 1 << 30;
-const DEFINITION_BYTES_MAX: usize = 256 << 20;
 
-/// One version of a user-defined type.
-pub struct UserType {
-    /// A table's row type has the OID of the table. The result of a function with several columns
-    /// has that of `record`.
-    pub oid: u32,
-    /// The name without its schema.
-    pub name: String,
-    /// What its values are.
-    pub kind: UserKind,
-    pub(crate) array_name: String,
-    number: usize,
-}
+/// The labels of an enum in ascending order. A value is the number beside its label, which never
+/// changes.
+pub type Labels = Arc<[(Arc<str>, f64)]>;
 
 /// The structure of a user-defined type.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum UserKind {
-    /// Labels in ascending order. A value is the number beside its label, which never changes.
-    Enum(Vec<(String, f64)>),
+    /// One of some labels.
+    Enum(Labels),
     /// `None` for a dropped attribute.
-    Composite(Vec<Option<Attribute>>),
+    Composite(Arc<[Option<Attribute>]>),
     /// The underlying type and its modifier. Only declarations have a domain type; expressions have
     /// its [base](Type::base).
     Domain(Type, i32),
-    /// Read from a catalog record, and not yet looked up.
-    Unresolved,
 }
 
 /// A field of a composite type.
 #[derive(Clone, Debug)]
 pub struct Attribute {
     /// The name.
-    pub name: String,
+    pub name: Arc<str>,
     /// The declared type.
     pub ty: Type,
     /// Its modifier.
     pub typmod: i32,
 }
 
-#[derive(Default)]
-struct Definitions {
-    by_content: HashMap<String, Type>,
-    by_number: Vec<&'static Type>,
-    bytes: usize,
+impl UserKind {
+    /// The types from which it is directly built.
+    fn components(&self) -> Vec<Type> {
+        match self {
+            Self::Enum(_) => Vec::new(),
+            Self::Composite(attributes) => attributes.iter().flatten().map(|own| own.ty).collect(),
+            Self::Domain(inner, _) => vec![*inner],
+        }
+    }
 }
 
-static DEFINITIONS: LazyLock<RwLock<Definitions>> = LazyLock::new(RwLock::default);
-
 impl UserType {
-    fn identity(&self) -> (u32, usize) {
-        (
-            self.oid,
-            if self.oid == Type::Record.oid() {
-                self.number
-            } else {
-                0
-            },
-        )
-    }
-
-    pub(crate) fn array(&self) -> Type {
-        Type::Array(
-            DEFINITIONS
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .by_number[self.number],
-        )
+    /// All anonymous records have one OID, so their slots tell them apart.
+    fn identity(self) -> (u32, usize) {
+        let oid = self.oid();
+        if oid == Type::Record.oid() {
+            (oid, self.number())
+        } else {
+            (oid, 0)
+        }
     }
 }
 
@@ -106,87 +90,33 @@ impl Ord for UserType {
 
 impl Hash for UserType {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.oid.hash(state);
-    }
-}
-
-impl fmt::Debug for UserType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{}", self.name, self.number)
+        self.oid().hash(state);
     }
 }
 
 #[doc(hidden)]
 impl Type {
-    /// The type with this definition.
-    pub fn define(oid: u32, name: &str, kind: UserKind) -> Type {
-        let content = format!("{oid} {name:?} {kind:?}");
-        let definitions = &mut *DEFINITIONS.write().unwrap_or_else(PoisonError::into_inner);
-        *definitions
-            .by_content
-            .entry(content)
-            .or_insert_with_key(|content| {
-                let number = definitions.by_number.len();
-                let array_name = format!("_{}", &name[..name.floor_char_boundary(62)]);
-                let ty = Type::User(Box::leak(Box::new(UserType {
-                    oid,
-                    name: name.to_owned(),
-                    kind,
-                    array_name,
-                    number,
-                })));
-                definitions.bytes += size_of::<UserType>() + 3 * content.len();
-                definitions.by_number.push(Box::leak(Box::new(ty)));
-                ty
-            })
-    }
-
-    /// Statements call this before they make new definitions. Loading a catalog does not.
-    pub fn check_capacity() -> Result<()> {
-        let fits = DEFINITIONS
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .bytes
-            < DEFINITION_BYTES_MAX;
-        ensure!(
-            fits,
-            PROGRAM_LIMIT_EXCEEDED,
-            "the type definitions used since the server started exceed {} MiB",
-            DEFINITION_BYTES_MAX >> 20
-        );
-        Ok(())
-    }
-
-    /// An anonymous record whose fields are known.
-    pub fn record_of(fields: impl IntoIterator<Item = (String, Type)>) -> Type {
-        let attributes = fields.into_iter().map(|(name, ty)| {
-            Some(Attribute {
-                name,
-                ty,
-                typmod: NO_TYPMOD,
-            })
-        });
-        Type::define(
-            Type::Record.oid(),
-            "record",
-            UserKind::Composite(attributes.collect()),
-        )
-    }
-
     /// The definition of this type or of its elements, if a user made it.
-    pub fn user_type(self) -> Option<&'static UserType> {
+    #[inline]
+    pub fn user_type(self) -> Option<UserType> {
         match self {
             Type::User(user) | Type::Array(&Type::User(user)) => Some(user),
             _ => None,
         }
     }
 
-    /// Differs between the versions of a user-defined type, which compare equal.
-    pub fn version(self) -> Option<usize> {
-        self.user_type().map(|user| user.number)
+    /// Whether a user made this type or its elements, even if it has not been looked up.
+    pub fn is_user_defined(self) -> bool {
+        self.user_type().is_some() || matches!(self, Type::Unresolved(_))
     }
 
-    /// A negative number that stands for a user-defined type within this process, or else the OID.
+    /// Differs between the valid versions of a user-defined type, which compare equal.
+    pub fn version(self) -> Option<usize> {
+        self.user_type().map(UserType::number)
+    }
+
+    /// The OID of a built-in type. For a user-defined type it is a negative number, which has a
+    /// meaning only in this process and while the type is valid.
     pub(crate) fn transient_id(self) -> i64 {
         self.version().map_or(self.oid().into(), |number| {
             -1 - 2 * number as i64 - i64::from(matches!(self, Type::Array(_)))
@@ -197,62 +127,79 @@ impl Type {
         let Ok(code) = usize::try_from(!id) else {
             return Type::from_oid(id.try_into().ok()?);
         };
-        let ty = **DEFINITIONS
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .by_number
-            .get(code / 2)?;
-        if code % 2 == 0 {
-            Some(ty)
+        // Release 0.2.0 stored such numbers in the bounds of partitions, which need no types.
+        let Some(user) = UserType::numbered(code / 2) else {
+            return Some(Type::Unknown);
+        };
+        let is_array = code % 2 == 1;
+        Some(if is_array {
+            user.array()
         } else {
-            ty.array().ok()
-        }
+            Type::User(user)
+        })
     }
 
     /// The type without domains.
+    #[inline]
     pub fn base(self) -> Type {
         self.base_with(NO_TYPMOD).0
     }
 
     /// The type without domains, and the modifier that applies to it.
+    #[inline]
     pub fn base_with(self, typmod: i32) -> (Type, i32) {
-        let Some(&UserType {
-            kind: UserKind::Domain(inner, own),
-            ..
-        }) = self.user_type()
-        else {
+        match self.user_type() {
+            Some(user) => self.base_of_user_type(user, typmod),
+            None => (self, typmod),
+        }
+    }
+
+    fn base_of_user_type(self, user: UserType, typmod: i32) -> (Type, i32) {
+        let Some((inner, own_typmod)) = Type::User(user).domain() else {
             return (self, typmod);
         };
-        let (base, typmod) = inner.base_with(own);
-        (
-            if matches!(self, Type::Array(_)) {
-                base.array().unwrap_or(base)
-            } else {
-                base
-            },
-            typmod,
-        )
+        let (base, typmod) = inner.base_with(own_typmod);
+        if matches!(self, Type::Array(_)) {
+            (base.array().unwrap_or(base), typmod)
+        } else {
+            (base, typmod)
+        }
+    }
+
+    /// The underlying type of a domain, and its modifier.
+    pub fn domain(self) -> Option<(Type, i32)> {
+        if let Type::User(user) = self
+            && user.is_domain()
+            && let UserKind::Domain(inner, typmod) = user.kind()
+        {
+            Some((inner, typmod))
+        } else {
+            None
+        }
     }
 
     /// The fields of a composite type.
-    pub fn attributes(self) -> Option<impl Iterator<Item = &'static Attribute> + Clone> {
-        if let Type::User(UserType {
-            kind: UserKind::Composite(attributes),
-            ..
-        }) = self
+    pub fn attributes(self) -> Option<impl Iterator<Item = Attribute> + Clone> {
+        let all = self.all_attributes()?;
+        Some((0..all.len()).filter_map(move |position| all[position].clone()))
+    }
+
+    /// Includes `None` for each dropped attribute.
+    fn all_attributes(self) -> Option<Arc<[Option<Attribute>]>> {
+        if let Type::User(user) = self
+            && user.is_composite()
+            && let UserKind::Composite(attributes) = user.kind()
         {
-            Some(attributes.iter().flatten())
+            Some(attributes)
         } else {
             None
         }
     }
 
     /// The labels of an enum, each with its value.
-    pub fn labels(self) -> Option<&'static [(String, f64)]> {
-        if let Type::User(UserType {
-            kind: UserKind::Enum(labels),
-            ..
-        }) = self
+    pub fn labels(self) -> Option<Labels> {
+        if let Type::User(user) = self
+            && let UserKind::Enum(labels) = user.kind()
         {
             Some(labels)
         } else {
@@ -260,24 +207,35 @@ impl Type {
         }
     }
 
+    /// Whether it has [labels](Self::labels).
+    pub fn is_enum(self) -> bool {
+        matches!(self, Type::User(user) if !user.is_domain() && !user.is_composite())
+    }
+
+    /// Whether it has [attributes](Self::attributes).
+    pub fn is_composite(self) -> bool {
+        matches!(self, Type::User(user) if user.is_composite())
+    }
+
     /// Whether values are rows.
     pub fn is_row(self) -> bool {
-        self == Type::Record || self.attributes().is_some()
+        self == Type::Record || self.is_composite()
     }
 
     /// Whether `test` holds for this type or for any from which it is built.
     pub fn contains(self, test: &dyn Fn(Type) -> bool) -> bool {
-        test(self)
-            || match self {
-                Type::Array(element) => element.contains(test),
-                Type::User(UserType {
-                    kind: UserKind::Domain(inner, _),
-                    ..
-                }) => inner.contains(test),
-                _ => self
-                    .attributes()
-                    .is_some_and(|mut fields| fields.any(|field| field.ty.contains(test))),
-            }
+        if test(self) {
+            return true;
+        }
+        if let Type::Array(element) = self {
+            element.contains(test)
+        } else if let Some((inner, _)) = self.domain() {
+            inner.contains(test)
+        } else if let Some(attributes) = self.all_attributes() {
+            attributes.iter().flatten().any(|own| own.ty.contains(test))
+        } else {
+            false
+        }
     }
 
     /// Whether a value may have to meet the constraints of a domain.
@@ -287,28 +245,19 @@ impl Type {
 
     /// Builds a value of a composite type. Missing fields are NULL.
     pub fn compose(self, values: impl IntoIterator<Item = Datum>) -> Datum {
-        let fields = self
-            .attributes()
-            .into_iter()
-            .flatten()
-            .zip(values.into_iter().chain(std::iter::repeat(Datum::Null)));
-        Datum::Record(
-            fields
-                .map(|(field, value)| Field {
-                    name: field.name.as_str().into(),
-                    ty: field.ty.base(),
-                    value,
-                })
-                .collect(),
-        )
+        let attributes = self.attributes().into_iter().flatten();
+        let values = values.into_iter().chain(std::iter::repeat(Datum::Null));
+        let fields = attributes.zip(values).map(|(attribute, value)| Field {
+            name: attribute.name,
+            ty: attribute.ty.base(),
+            value,
+        });
+        Datum::Record(fields.collect())
     }
 
     pub(crate) fn parse_label(self, text: &str) -> Result<Datum> {
-        let found = self
-            .labels()
-            .unwrap_or_default()
-            .iter()
-            .find(|(label, _)| label == text);
+        let labels = self.labels().unwrap_or_default();
+        let found = labels.iter().find(|(label, _)| **label == *text);
         found.map(|(_, order)| Datum::Float(*order)).ok_or_else(|| {
             error!(
                 INVALID_TEXT_REPRESENTATION,
@@ -318,36 +267,34 @@ impl Type {
     }
 
     /// The label of an enum's value.
-    pub fn label(self, order: f64) -> Option<&'static str> {
-        let labels = self.labels()?;
-        labels
-            .binary_search_by(|(_, own)| own.total_cmp(&order))
-            .ok()
-            .map(|position| labels[position].0.as_str())
+    pub fn label(self, order: f64) -> Option<Arc<str>> {
+        let Type::User(user) = self else {
+            return None;
+        };
+        let definition = user.definition();
+        let UserKind::Enum(labels) = &definition.kind else {
+            return None;
+        };
+        let position = labels.binary_search_by(|(_, own)| own.total_cmp(&order));
+        Some(labels[position.ok()?].0.clone())
     }
 
     /// In a table, a composite value is an array with one item for each attribute, so that altering
-    /// its type does not change it.
+    /// its type does not change it. The result names no type.
     pub fn to_stored(self, value: &Datum) -> Datum {
         match (self.base(), value) {
-            (
-                Type::User(UserType {
-                    kind: UserKind::Composite(attributes),
-                    ..
-                }),
-                Datum::Record(fields),
-            ) => {
+            (ty, Datum::Record(fields)) if let Some(attributes) = ty.all_attributes() => {
                 let mut fields = fields.iter();
-                Datum::Array(
-                    attributes
-                        .iter()
-                        .map(|slot| {
-                            slot.as_ref()
-                                .and_then(|own| Some(own.ty.to_stored(&fields.next()?.value)))
-                                .into()
-                        })
-                        .collect(),
-                )
+                let items = attributes.iter().map(|attribute| {
+                    if let Some(attribute) = attribute
+                        && let Some(field) = fields.next()
+                    {
+                        attribute.ty.to_stored(&field.value)
+                    } else {
+                        Datum::Null
+                    }
+                });
+                Datum::Array(items.collect())
             }
             (Type::Array(element @ Type::User(_)), _) => value
                 .map_items(|item| Ok(element.to_stored(item)))
@@ -359,22 +306,34 @@ impl Type {
     /// The inverse of [`Type::to_stored`].
     pub fn restore(self, value: &Datum) -> Datum {
         match (self.base(), value) {
-            (
-                ty @ Type::User(UserType {
-                    kind: UserKind::Composite(attributes),
-                    ..
-                }),
-                Datum::Array(items),
-            ) => ty.compose(
-                attributes
-                    .iter()
-                    .zip(items.iter())
-                    .filter_map(|(slot, item)| Some(slot.as_ref()?.ty.restore(item))),
-            ),
+            (ty, Datum::Array(items)) if let Some(attributes) = ty.all_attributes() => {
+                let pairs = attributes.iter().zip(items.iter());
+                ty.compose(pairs.filter_map(|(own, item)| Some(own.as_ref()?.ty.restore(item))))
+            }
             (Type::Array(element @ Type::User(_)), _) => value
                 .map_items(|item| Ok(element.restore(item)))
                 .unwrap_or_default(),
             _ => value.clone(),
         }
+    }
+}
+
+impl Datum {
+    /// An equal value in which each field of a user-defined type has the type `unknown`. It needs
+    /// no [`TypeArena`], and its encoding is valid in any process.
+    pub fn without_user_types(&self) -> Datum {
+        let Datum::Record(fields) = self else {
+            let items = self.map_items(|item| Ok(item.without_user_types()));
+            return items.unwrap_or_default();
+        };
+        let fields = fields.iter().map(|field| Field {
+            name: field.name.clone(),
+            ty: match field.ty.user_type() {
+                Some(_) => Type::Unknown,
+                None => field.ty,
+            },
+            value: field.value.without_user_types(),
+        });
+        Datum::Record(fields.collect())
     }
 }

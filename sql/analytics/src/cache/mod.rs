@@ -16,7 +16,7 @@ use sql_executor::internal::{Context, StoredRows};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::{Budget, Memory};
 use sql_storage::{Database, Isolation, KeyRange, RangeVersion};
-use sql_types::Type;
+use sql_types::internal::{Type, TypeArena};
 
 use crate::batch::Batch;
 use crate::lock;
@@ -49,6 +49,8 @@ struct Entry {
     version: RangeVersion,
     /// The types of the chunks' arrays, by position in the table.
     columns: BTreeMap<usize, Type>,
+    /// Keeps those types, because an entry outlives its catalog.
+    _types: TypeArena,
     /// In key order. There may be gaps between them.
     chunks: Vec<Arc<Chunk>>,
     /// The rows that the last scan found.
@@ -162,6 +164,7 @@ impl ColumnCache {
             owner,
             width,
             version,
+            _types: columns.values().copied().collect(),
             columns,
             chunks,
             rows: 0,

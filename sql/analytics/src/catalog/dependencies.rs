@@ -209,7 +209,7 @@ impl Dependencies<'_> {
             } else if let Some(extension) = context
                 .catalog()
                 .objects()
-                .extension(ty.name())
+                .extension(&ty.catalog_name())
                 .filter(|_| ty.is_extension())
             {
                 self.add(own, (PG_EXTENSION, extension.oid, 0), "e");
@@ -290,7 +290,10 @@ fn comments<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Address, &'a
         table
             .visible_columns()
             .filter_map(move |(position, column)| {
-                Some(((PG_CLASS, oid, ordinal(position)), column.description()?))
+                Some((
+                    (PG_CLASS, oid, ordinal(position)),
+                    column.comment.as_deref()?,
+                ))
             })
     });
     let constraints = selection

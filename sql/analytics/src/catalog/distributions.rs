@@ -64,7 +64,7 @@ async fn rows(selection: &Selection<'_>) -> Result<Vec<Row>> {
                 optional_array(summary.common.iter().map(|(_, fraction)| real(*fraction))),
                 optional_array(summary.histogram.iter().map(text)),
             ];
-            budget.charge(&row)?;
+            budget.charge_row(&row)?;
             rows.push(row);
         }
     }

@@ -200,7 +200,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "col_description" => table
             .map(|table| &**table)
             .or(object.and_then(Object::composite))
-            .and_then(|table| table.columns.get(position?)?.description())
+            .and_then(|table| table.columns.get(position?)?.comment.as_deref())
             .into(),
         "pg_relation_is_publishable" => table
             .map(|table| matches!(table.kind, TableKind::Table))

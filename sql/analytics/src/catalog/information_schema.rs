@@ -288,7 +288,7 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
             object.oid,
             &object.owner,
             &object.grants,
-            Privilege::Usage,
+            Privilege::Execute,
         )
     })?;
     let kind = match routine.kind {
@@ -348,7 +348,7 @@ fn parameters(context: &Context, object: &Object) -> Vec<Row> {
             mode,
             name,
             data_type(parameter.ty),
-            parameter.ty.name(),
+            parameter.ty.catalog_name(),
             default
         ]
     });
@@ -497,7 +497,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         &*context.catalog().database().name,
         names::location(context, ty.element().unwrap_or(ty).oid())
             .map_or(PG_CATALOG, |(schema, _)| schema),
-        ty.name(),
+        ty.catalog_name(),
         yes_or_no(column.identity.is_some()),
         column
             .identity

@@ -341,8 +341,9 @@ mod tests {
 
     #[test]
     fn every_built_in_type_is_listed() {
-        let is_listed =
-            |ty: &Type| builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.name().into();
+        let is_listed = |ty: &Type| {
+            builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.catalog_name().into()
+        };
         assert_eq!(
             Vec::from_iter(Type::all().filter(|ty| !ty.is_extension() && !is_listed(ty))),
             []

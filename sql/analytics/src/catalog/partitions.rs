@@ -179,6 +179,10 @@ fn literal(context: &Context, value: &Datum, ty: Type) -> String {
         (Datum::Null, _) => "NULL".to_owned(),
         (Datum::Bool(flag), _) => flag.to_string(),
         (Datum::Int(number @ 0..), Type::Int4) => number.to_string(),
-        _ => definitions::string(&value.to_text(ty, context)),
+        _ => {
+            // A bound lacks the user-defined types of its fields, which restoring supplies.
+            let value = ty.restore(&ty.to_stored(value));
+            definitions::string(&value.to_text(ty, context))
+        }
     }
 }

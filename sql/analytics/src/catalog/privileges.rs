@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use sql_executor::internal::{Context, Row};
 use sql_planner::metadata::Privilege::{
-    self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage,
+    self, Connect, Create, Delete, Execute, Insert, References, Select, Temporary, Trigger,
+    Truncate, Update, Usage,
 };
 use sql_planner::metadata::{Grants, Oid};
-use sql_planner::objects::{CONNECT, Definition, Object, TEMPORARY};
+use sql_planner::objects::{Definition, Object};
 use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use super::{array, names, object, relation};
@@ -50,6 +51,9 @@ fn letters(privileges: &[Privilege]) -> String {
         Trigger => 't',
         Usage => 'U',
         Create => 'C',
+        Execute => 'X',
+        Temporary => 'T',
+        Connect => 'c',
     };
     privileges.iter().map(letter).collect()
 }
@@ -98,45 +102,33 @@ impl<'a> AccessList<'a> {
         holders
     }
 
-    fn items(&self, all: &[Privilege], spell: impl Fn(&[Privilege]) -> String) -> Datum {
+    fn items(&self, all: &[Privilege]) -> Datum {
         array(
             self.holders(all)
                 .into_iter()
-                .map(|(role, held)| item(role, &spell(&held), self.owner)),
+                .map(|(role, held)| item(role, &letters(&held), self.owner)),
         )
     }
 
     /// A relation or schema with the initial privileges has no list.
     pub(super) fn to_value(&self, all: &[Privilege]) -> Option<Datum> {
         let is_initial = self.grants.is_empty() && self.revoked_from_owner.is_empty();
-        (!is_initial).then(|| self.items(all, letters))
+        (!is_initial).then(|| self.items(all))
     }
-}
-
-fn execute_letter(_: &[Privilege]) -> String {
-    "X".to_owned()
 }
 
 /// By default everyone may execute a routine, and it has no list.
 pub(super) fn routine_access_list(routine: &Object) -> Option<Datum> {
     let is_initial = routine.grants.keys().eq([PUBLIC]) && routine.revoked_from_owner.is_empty();
-    (!is_initial).then(|| AccessList::of_object(routine).items(&[Usage], execute_letter))
+    (!is_initial).then(|| AccessList::of_object(routine).items(&[Execute]))
 }
 
 pub(super) fn database_access_list(owner: &str, database: &Object) -> Datum {
-    const LETTERS: [(Privilege, char); 3] = [(Create, 'C'), (TEMPORARY, 'T'), (CONNECT, 'c')];
-    let spell = |held: &[Privilege]| {
-        LETTERS
-            .iter()
-            .filter(|(privilege, _)| held.contains(privilege))
-            .map(|(_, letter)| letter)
-            .collect()
-    };
     AccessList {
         owner,
         ..AccessList::of_object(database)
     }
-    .items(&LETTERS.map(|(privilege, _)| privilege), spell)
+    .items(&[Create, Temporary, Connect])
 }
 
 /// A row of `pg_default_acl`.
@@ -150,10 +142,9 @@ pub(super) fn default_grants(object: &Object) -> Option<Row> {
         'r' => TABLE_PRIVILEGES,
         'S' => SEQUENCE_PRIVILEGES,
         'n' => &[Usage, Create],
-        _ => &[Usage],
+        _ => &[Execute],
     };
-    let list = AccessList::of_object(object)
-        .items(all, if kind == 'f' { execute_letter } else { letters });
+    let list = AccessList::of_object(object).items(all);
     Some(row![
         object.oid,
         names::user_oid(&object.owner),
@@ -349,9 +340,9 @@ fn held(
             };
             let names = [
                 ("create", Create),
-                ("connect", CONNECT),
-                ("temp", TEMPORARY),
-                ("temporary", TEMPORARY),
+                ("connect", Connect),
+                ("temp", Temporary),
+                ("temporary", Temporary),
             ];
             Some(list(
                 context.catalog().database_owner(),
@@ -382,7 +373,7 @@ fn held(
                     &routine.owner,
                     &[(
                         "execute",
-                        context.holds(role, routine.oid, &routine.owner, &routine.grants, Usage),
+                        context.holds(role, routine.oid, &routine.owner, &routine.grants, Execute),
                     )],
                 ),
                 None => list(names::BOOTSTRAP_USER, &[("execute", true)]),

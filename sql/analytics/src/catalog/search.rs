@@ -344,7 +344,7 @@ fn owners(context: &Context, oid: Oid) -> Vec<Oid> {
     let member = Type::from_oid(oid).and_then(|ty| {
         catalog
             .objects()
-            .extension(ty.element().unwrap_or(ty).name())
+            .extension(&ty.element().unwrap_or(ty).catalog_name())
     });
     let derived = [
         Some(oid),

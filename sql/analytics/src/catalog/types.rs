@@ -33,7 +33,13 @@ pub(super) fn defined<'a>(
         .relations()
         .filter(|table| table.sequence().is_none());
     let declared = declared.map(|(ty, object)| (ty, &*object.schema, &*object.owner));
-    declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
+    declared.chain(tables.map(move |table| {
+        (
+            row_type(table, context.types()),
+            &*table.schema,
+            &*table.owner,
+        )
+    }))
 }
 
 /// A column of `pg_type` that follows from how values are stored.
@@ -52,7 +58,7 @@ fn template(ty: Type) -> Type {
         Type::Citext => Type::Text,
         Type::Hstore => Type::Jsonb,
         Type::Array(Type::User(_) | Type::Citext | Type::Hstore) => Type::Array(&Type::Text),
-        ty if ty.labels().is_some() => Type::Int4,
+        ty if ty.is_enum() => Type::Int4,
         ty if ty.is_row() => Type::Record,
         ty => ty,
     }
@@ -67,7 +73,7 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
             let is_array = ty != element;
             let common = fields![
                 oid: ty.oid(),
-                typname: ty.name(),
+                typname: ty.catalog_name(),
                 typnamespace: schema_oid(context, schema),
                 typowner: user_oid(owner),
                 typispreferred: false,
@@ -96,14 +102,14 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
     };
     let function = |name| builtin::function(name, None);
     let mut own = match (
-        &user.kind,
-        object(context, user.oid).and_then(|object| object.domain()),
+        user.kind(),
+        object(context, user.oid()).and_then(|object| object.domain()),
     ) {
         (UserKind::Domain(inner, typmod), Some(table)) => {
             let column = &table.columns[0];
             Vec::from(fields![
                 typtype: "d", typinput: function("domain_in"), typreceive: function("domain_recv"),
-                typbasetype: inner.oid(), typtypmod: *typmod, typnotnull: column.not_null,
+                typbasetype: inner.oid(), typtypmod: typmod, typnotnull: column.not_null,
                 typndims: i64::from(matches!(inner, Type::Array(_))),
                 typdefaultbin: column.default.as_deref(),
                 typdefault: column
@@ -116,9 +122,9 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
             fields![typtype: "e", typinput: function("enum_in"), typreceive: function("enum_recv")]
                 .into()
         }
-        _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid].into(),
+        _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid()].into(),
     };
-    if ty.base().labels().is_some() {
+    if ty.base().is_enum() {
         own.extend(fields![
             typcategory: "E",
             typoutput: function("enum_out"),
@@ -153,22 +159,14 @@ fn labels(selection: &Selection) -> Vec<Row> {
     let enums = selection
         .objects()
         .filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
-    let labels = enums.flat_map(|(oid, labels)| {
-        labels
-            .iter()
-            .zip(1_u32..)
-            .map(move |((label, _), order)| (oid, order, label))
-    });
-    labels
-        .map(|(ty, order, label)| {
-            row![
-                context.catalog().number(ty, order as usize),
-                ty,
-                f64::from(order),
-                label.as_str()
-            ]
-        })
-        .collect()
+    let mut rows = Vec::new();
+    for (oid, labels) in enums {
+        for ((label, _), order) in labels.iter().zip(1_u32..) {
+            let number = context.catalog().number(oid, order as usize);
+            rows.push(row![number, oid, f64::from(order), &**label]);
+        }
+    }
+    rows
 }
 
 /// The SQL spelling of a type, which is qualified only if necessary.

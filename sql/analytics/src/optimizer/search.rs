@@ -132,7 +132,7 @@ impl<'a> Optimizer<'a> {
             Node::Sort(_) | Node::Lock(_) | Node::Limit(..) if goal.is_lookup() => None,
             Node::Sort(order) if !order.starts_with(&goal.order) => None,
             Node::Sort(order) => self.sorted(input(), order, goal.fraction),
-            Node::Lock(locks) => self.lock(input(), TableLock::decode(locks), goal),
+            Node::Lock(locks) => self.lock(input(), locks.clone(), goal),
             // Another order below a limit would select other rows.
             Node::Limit(..) if goal.is_ordered() => None,
             Node::Limit(limit, offset) => self.limit(input(), limit, offset),

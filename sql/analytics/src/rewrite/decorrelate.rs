@@ -90,7 +90,7 @@ fn as_join(expr: &Expr, context: &Context) -> Option<(Plan, Vec<Expr>, Expr)> {
         .columns
         .first()
         .filter(|_| subquery.kind == SubqueryKind::Scalar)
-        .map(OutputColumn::expr);
+        .map(OutputColumn::reference);
     if let Node::Map(columns) = &plan.node {
         value.iter_mut().for_each(|value| value.inline(columns));
         plan = &plan.inputs[0];

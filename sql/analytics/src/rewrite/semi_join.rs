@@ -104,7 +104,7 @@ fn as_join(test: &Expr) -> Option<(JoinKind, Plan, Expr)> {
         operands
             .iter()
             .zip(&subquery.query.columns)
-            .map(|(operand, column)| operand.clone().compare(Comparison::Eq, column.expr())),
+            .map(|(operand, column)| operand.clone().compare(Comparison::Eq, column.reference())),
     );
     let on = Expr::and(on);
     let is_hash_join = right.outer_columns().is_empty()

@@ -174,7 +174,7 @@ impl Frames {
         operands: &mut Vec<Source>,
         context: &Context,
     ) -> Result<Self> {
-        let exclusion = window.call.function.exclusion();
+        let exclusion = window.exclusion;
         let mut edges = vec![
             Edge::of_frame(window, false, operands, context).await?,
             Edge::of_frame(window, true, operands, context).await?,

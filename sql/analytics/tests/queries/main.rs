@@ -1,17 +1,21 @@
 //! Runs files of SQL statements with their expected plans and results, without any other process.
 //!
 //! Each file gets an empty database. `format` describes the files, `runner` passes their statements
-//! to real sessions, and `engine` serves the real stores to those sessions.
+//! to real sessions, and `engine` serves the real stores to those sessions. `released` and
+//! `type_lifetimes` use the same stores for what a file cannot show.
 
 mod engine;
 mod format;
+mod released;
 mod runner;
+mod type_lifetimes;
 
 use std::fs;
 use std::path::Path;
 
 use format::Record;
 use runner::Runner;
+use sql_executor::internal::with_offloading;
 
 /// Relative to the package, in which Cargo starts a test.
 const FOLDER: &str = "tests/queries/files";
@@ -105,13 +109,7 @@ fn check_file(name: &str) {
 
 /// Returns the output of each record.
 fn run(path: &Path, records: &[Record]) -> Vec<Vec<String>> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .thread_stack_size(sql_analytics::STACK_SIZE)
-        .enable_all()
-        .build()
-        .unwrap();
-    let result = runtime.block_on(async {
+    let result = with_runtime(async {
         let mut runner = Runner::start();
         let mut outputs = Vec::new();
         for record in records {
@@ -122,7 +120,23 @@ fn run(path: &Path, records: &[Record]) -> Vec<Vec<String>> {
         }
         runner.finish().map(|()| outputs)
     });
+    result.unwrap_or_else(|message| panic!("{}:{message}", path.display()))
+}
+
+/// Runs a test that uses its sessions directly, on a thread with the stack that they need.
+fn with_sessions(test: impl Future<Output = ()> + Send + 'static) {
+    with_runtime(async { tokio::spawn(with_offloading(test)).await }).unwrap();
+}
+
+fn with_runtime<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_stack_size(sql_analytics::STACK_SIZE)
+        .enable_all()
+        .build()
+        .unwrap();
+    let result = runtime.block_on(work);
     // Dropping the runtime would wait for a statement that hangs.
     runtime.shutdown_background();
-    result.unwrap_or_else(|message| panic!("{}:{message}", path.display()))
+    result
 }

@@ -19,7 +19,7 @@ use crate::format::{Action, Record, SEPARATOR};
 
 /// Only a statement that hangs takes this long.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
-const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     statement_timeout_ms: 0,
     memory_bytes: 1 << 30,
 };
@@ -151,15 +151,19 @@ impl Runner {
         let instance = self.instance.clone();
         // The runtime's threads have the stack that the executor needs, and the test's has not.
         let connection = tokio::spawn(with_offloading(async move {
-            let login = Login {
-                user: instance.storage().users().await?.remove(0),
-                database: "postgres".to_owned(),
-                process_id,
-                options: Vec::new(),
-            };
+            let login = login(instance.storage(), process_id).await;
             Session::connect(&instance, login).await
         }));
         connection.await.unwrap().unwrap()
+    }
+}
+
+pub(crate) async fn login(storage: &Storage, process_id: i32) -> Login {
+    Login {
+        user: storage.users().await.unwrap().remove(0),
+        database: "postgres".to_owned(),
+        process_id,
+        options: Vec::new(),
     }
 }
 

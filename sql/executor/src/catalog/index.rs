@@ -141,19 +141,16 @@ fn parts(table: &Table) -> impl Iterator<Item = Property> {
 
 impl Catalog {
     /// The schemas, relations and other objects with a property, in order of creation.
-    #[doc(hidden)]
     pub fn find(&self, property: &Property) -> impl Iterator<Item = Oid> + use<'_> {
         counted(self.properties.holders.get(property))
     }
 
     /// The relations with a property, in order of creation.
-    #[doc(hidden)]
     pub fn tables_with(&self, property: &Property) -> impl Iterator<Item = &Arc<Table>> + use<'_> {
         self.find(property).filter_map(|oid| self.table(oid))
     }
 
     /// The types, routines and so on with a property, in order of creation.
-    #[doc(hidden)]
     pub fn objects_with(
         &self,
         property: &Property,

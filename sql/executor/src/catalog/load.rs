@@ -136,7 +136,7 @@ impl Catalog {
             }
             (record::OBJECT, None) => self.remove_object(oid),
             (record::OBJECT, Some(value)) => {
-                self.put_object(Arc::new(layout::decode_record(value)?))
+                self.put_object(Arc::new(stored::decode_object(value)?))
             }
             _ => bail!(
                 DATA_CORRUPTED,

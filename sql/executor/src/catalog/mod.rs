@@ -21,7 +21,7 @@ use sql_planner::metadata::{
     Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table,
 };
 use sql_planner::objects::{Object, Objects, Routine, counted};
-use sql_types::internal::{ARRAY_OID_OFFSET, Result, Type};
+use sql_types::internal::{ARRAY_OID_OFFSET, Result, Type, TypeArena};
 
 use self::index::Properties;
 pub use self::index::Property;
@@ -57,12 +57,22 @@ pub struct Catalog {
     changed: RedBlackTreeSetSync<Oid>,
     /// Those that have changed since the last [`Self::link`].
     unlinked: Vec<Oid>,
+    types: Arc<CatalogTypes>,
     rules: Mutex<HashMap<Oid, Arc<Rules>>>,
     domains: Mutex<HashMap<Oid, Arc<Domain>>>,
     numbers: Mutex<Numbers>,
     /// What the access paths made from its rules may use.
     pub(crate) scan_methods: ScanMethods,
     variants: Mutex<HashMap<ScanMethods, Arc<Catalog>>>,
+}
+
+/// Keeps the types that one snapshot uses.
+#[derive(Clone, Default)]
+struct CatalogTypes {
+    /// Those with which each relation or object is declared, if any is user-defined.
+    declared: RedBlackTreeMapSync<Oid, TypeArena>,
+    /// Those that binding stored definitions has defined, as for [`Catalog::rules`].
+    bound: TypeArena,
 }
 
 /// The OIDs that [`Catalog::number`] has handed out, and the owner of each.
@@ -102,6 +112,7 @@ impl Catalog {
             base: Default::default(),
             changed: Default::default(),
             unlinked: Default::default(),
+            types: Default::default(),
             rules: Default::default(),
             domains: Default::default(),
             numbers: Default::default(),
@@ -132,6 +143,10 @@ impl Catalog {
             base: None,
             changed: self.changed.clone(),
             unlinked: Vec::new(),
+            types: Arc::new(CatalogTypes {
+                declared: self.types.declared.clone(),
+                bound: TypeArena::default(),
+            }),
             rules: Mutex::default(),
             domains: Mutex::default(),
             numbers: Mutex::default(),
@@ -157,6 +172,7 @@ impl Catalog {
             Arc::new(Self {
                 scan_methods,
                 generation: self.generation,
+                types: self.types.clone(),
                 ..self.copy()
             })
         };
@@ -205,48 +221,72 @@ impl Catalog {
     /// definitions of their types.
     pub(crate) fn link(&mut self) {
         let unlinked = std::mem::take(&mut self.unlinked);
-        let mut known = HashMap::new();
         let affected = self.with_type_users(unlinked);
+        // Keeps the new definitions until `self.types` does.
+        let new_types = TypeArena::default();
+        let mut known = HashMap::new();
         let mut relink = |types: Vec<&mut Type>| {
             let mut has_changed = false;
-            for ty in types.into_iter().filter(|ty| ty.user_type().is_some()) {
-                let current = *known
-                    .entry(ty.oid())
-                    .or_insert_with(|| self.objects.current(*ty, &|oid| self.table(oid).cloned()));
-                has_changed |= std::mem::replace(ty, current).version() != current.version();
+            for ty in types.into_iter().filter(|ty| ty.is_user_defined()) {
+                let tables = |oid| self.table(oid).cloned();
+                let look_up = || self.objects.current(*ty, &tables, &new_types);
+                let current = *known.entry(ty.oid()).or_insert_with(look_up);
+                let old = std::mem::replace(ty, current);
+                has_changed |= old != current || old.version() != current.version();
             }
             has_changed
         };
-        let tables: Vec<_> = (affected.iter().filter_map(|oid| self.table(*oid)))
-            .filter(|table| {
-                table
-                    .columns
-                    .iter()
-                    .any(|column| column.ty.user_type().is_some())
-            })
-            .map(|table| Table::clone(table))
-            .filter_map(|mut table| {
-                relink(
-                    table
-                        .columns
-                        .iter_mut()
-                        .map(|column| &mut column.ty)
-                        .collect(),
-                )
-                .then_some(table)
-            })
-            .collect();
-        let objects: Vec<_> = (affected.iter().filter_map(|oid| self.objects.get(*oid)))
-            .filter(|object| object.types().iter().any(|ty| ty.user_type().is_some()))
-            .map(|object| Object::clone(object))
-            .filter_map(|mut object| relink(object.types_mut()).then_some(object))
-            .collect();
-        tables
-            .into_iter()
-            .for_each(|table| self.tables.insert_mut(table.oid, Arc::new(table)));
-        objects
-            .into_iter()
-            .for_each(|object| self.objects.insert(Arc::new(object)));
+        let mut tables = Vec::new();
+        let mut objects = Vec::new();
+        for &oid in &affected {
+            if !self.types_of(oid).into_iter().any(Type::is_user_defined) {
+                continue;
+            }
+            if let Some(table) = self.table(oid) {
+                let mut table = Table::clone(table);
+                if relink(table.columns.iter_mut().map(|own| &mut own.ty).collect()) {
+                    tables.push(table);
+                }
+            } else if let Some(object) = self.objects.get(oid) {
+                let mut object = Object::clone(object);
+                if relink(object.types_mut()) {
+                    objects.push(object);
+                }
+            }
+        }
+        for table in tables {
+            self.tables.insert_mut(table.oid, Arc::new(table));
+        }
+        for object in objects {
+            self.objects.insert(Arc::new(object));
+        }
+        for oid in affected {
+            let types = TypeArena::from_iter(self.types_of(oid));
+            let declared = &mut Arc::make_mut(&mut self.types).declared;
+            if types.is_empty() {
+                declared.remove_mut(&oid);
+            } else {
+                declared.insert_mut(oid, types);
+            }
+        }
+    }
+
+    /// The types with which a relation or object is declared, including those of dropped columns.
+    fn types_of(&self, oid: Oid) -> Vec<Type> {
+        let object = self.objects.get(oid);
+        let table = match object {
+            Some(object) => object.composite().or(object.domain()),
+            None => self.table(oid).map(Arc::as_ref),
+        };
+        match table {
+            Some(table) => table.columns.iter().map(|column| column.ty).collect(),
+            None => object.map(|object| object.types()).unwrap_or_default(),
+        }
+    }
+
+    /// Makes the types of this snapshot last as long as `arena`, even those that it binds later.
+    pub(crate) fn keep_types_in(&self, arena: &TypeArena) {
+        arena.keep_shared(&self.types);
     }
 
     /// Whether any DDL has been committed.
@@ -278,14 +318,12 @@ impl Catalog {
     }
 
     /// The types, routines, triggers and so on.
-    #[doc(hidden)]
     pub fn objects(&self) -> &Objects {
         &self.objects
     }
 
     /// An OID for a part of a definition that has no stored one, such as a default. It is valid in
     /// this snapshot.
-    #[doc(hidden)]
     pub fn number(&self, owner: Oid, part: usize) -> Oid {
         let Numbers { by_part, owners } = &mut *lock(&self.numbers);
         *by_part.entry((owner, part)).or_insert_with(|| {
@@ -295,7 +333,6 @@ impl Catalog {
     }
 
     /// The definition for which [`Self::number`] returned this OID.
-    #[doc(hidden)]
     pub fn numbered_owner(&self, oid: Oid) -> Option<Oid> {
         lock(&self.numbers)
             .owners
@@ -304,7 +341,6 @@ impl Catalog {
     }
 
     /// A table and all its partitions, each before its own.
-    #[doc(hidden)]
     pub fn family(&self, table: Oid) -> Vec<Oid> {
         std::iter::once(table)
             .chain(
@@ -375,7 +411,6 @@ impl Catalog {
 
     /// The role that owns the database. It differs from the first owner if that user was deleted
     /// and the name used again.
-    #[doc(hidden)]
     pub fn database_owner(&self) -> &str {
         self.objects
             .database()
@@ -404,19 +439,16 @@ impl Catalog {
     }
 
     /// Looks up a user schema.
-    #[doc(hidden)]
     pub fn schema_by_oid(&self, oid: Oid) -> Option<&Schema> {
         self.schemas.get(&oid)
     }
 
     /// The number of user schemas.
-    #[doc(hidden)]
     pub fn schema_count(&self) -> usize {
         self.schemas.size()
     }
 
     /// The number of user relations.
-    #[doc(hidden)]
     pub fn table_count(&self) -> usize {
         self.tables.size()
     }
@@ -538,5 +570,9 @@ impl sql_planner::internal::Catalog for Catalog {
 
     fn objects(&self) -> &Objects {
         &self.objects
+    }
+
+    fn types(&self) -> &TypeArena {
+        &self.types.bound
     }
 }

@@ -1,10 +1,12 @@
-//! The stored record of a relation.
+//! The stored records of relations and other objects.
 //!
-//! Its fields hold plain SQL, which every release reads. The [definitions](sql_planner::definition)
-//! follow in the field `bound`, in the order of [`definitions`]. A record that an older release
-//! wrote lacks that field, and is bound when it is loaded.
-//! From the second format on, `missing` has the values of columns in the rows that were stored
-//! before they were added.
+//! The fields of a relation's record hold plain SQL, which every release reads. The
+//! [definitions](sql_planner::definition) follow in the field `bound`, in the order of
+//! [`definitions`]. A record that an older release wrote lacks that field, and is bound when it is
+//! loaded. From the second format on, `missing` has the values of columns in the rows that were
+//! stored before they were added.
+//!
+//! The record of a routine or database has its privileges under [other names](stored_privileges).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +15,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_planner::binder::{Place, define_scalar, define_view};
 use sql_planner::definition::{self, Style};
-use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
+use sql_planner::metadata::{
+    ConstraintKind, IndexValue, Oid, Privilege, Table, TableKind, ViewSource,
+};
 use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
-use sql_types::internal::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
+use sql_types::codec::{decode_value, encode_value};
+use sql_types::internal::{
+    ARRAY_OID_OFFSET, Datum, Env, Error, Result, Type, TypeArena, parse_qualified_name, quote_ident,
+};
 
 use super::Catalog;
 use super::rules::CONDITION;
@@ -31,7 +38,7 @@ struct Record<'a> {
     bound: Vec<String>,
     /// Column positions, each with a value in the row encoding as hexadecimal digits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    missing: Vec<(usize, &'a str)>,
+    missing: Vec<(usize, String)>,
 }
 
 #[derive(Deserialize)]
@@ -92,9 +99,11 @@ pub fn references(table: &Table) -> BTreeSet<Oid> {
 
 /// The type or relation that defines a type, unless it is built in.
 pub(crate) fn type_reference(ty: Type) -> Option<Oid> {
-    ty.user_type()
-        .map(|user| user.oid)
-        .or(ty.is_extension().then(|| ty.element().unwrap_or(ty).oid()))
+    if ty.is_user_defined() {
+        Some(ty.oid() % ARRAY_OID_OFFSET)
+    } else {
+        ty.is_extension().then(|| ty.element().unwrap_or(ty).oid())
+    }
 }
 
 /// The stored expressions of an object.
@@ -158,19 +167,71 @@ pub(crate) fn decode(record: &[u8]) -> Result<Table> {
         .into_iter()
         .zip(bound)
         .for_each(|((text, _), bound)| *text = bound);
-    for (position, encoded) in missing {
-        let is_valid = table.columns.get_mut(position).is_some_and(|column| {
-            column.set_encoded_missing_value(Some(&encoded));
-            column.missing_value().is_some()
-        });
-        ensure!(
-            is_valid,
-            DATA_CORRUPTED,
-            "invalid value for column {position} in the record of \"{}\"",
-            table.name
-        );
+    for (position, digits) in missing {
+        let bytes = hex::decode(digits).unwrap_or_default();
+        let value = decode_value(&mut &bytes[..]);
+        let (Some(column), Ok(value)) = (table.columns.get_mut(position), value) else {
+            bail!(
+                DATA_CORRUPTED,
+                "invalid value for column {position} in the record of \"{}\"",
+                table.name
+            );
+        };
+        column.stored_missing_value = Some(value);
     }
     Ok(table)
+}
+
+fn missing_values(table: &Table) -> Vec<(usize, String)> {
+    let mut values = Vec::new();
+    for (position, column) in table.columns.iter().enumerate() {
+        if let Some(value) = &column.stored_missing_value {
+            let mut bytes = Vec::new();
+            encode_value(value, &mut bytes);
+            values.push((position, hex::encode(bytes)));
+        }
+    }
+    values
+}
+
+/// Each privilege of this kind of object that release 0.2.0 has no name for, and the one under
+/// whose name it is stored.
+fn stored_privileges(definition: &Definition) -> &'static [(Privilege, Privilege)] {
+    match definition {
+        Definition::Routine(_) | Definition::DefaultGrants('f', _) => {
+            &[(Privilege::Execute, Privilege::Usage)]
+        }
+        Definition::Database => &[
+            (Privilege::Connect, Privilege::Usage),
+            (Privilege::Temporary, Privilege::Trigger),
+        ],
+        _ => &[],
+    }
+}
+
+pub(crate) fn encode_object(object: &Object) -> Result<Bytes> {
+    let mut stored = object.clone();
+    for &(actual, alias) in stored_privileges(&object.definition) {
+        replace_privilege(&mut stored, actual, alias);
+    }
+    layout::encode_record(&stored)
+}
+
+pub(crate) fn decode_object(record: &[u8]) -> Result<Object> {
+    let mut object: Object = layout::decode_record(record)?;
+    for &(actual, alias) in stored_privileges(&object.definition) {
+        replace_privilege(&mut object, alias, actual);
+    }
+    Ok(object)
+}
+
+fn replace_privilege(object: &mut Object, old: Privilege, new: Privilege) {
+    let granted = object.grants.values_mut();
+    for privileges in granted.chain([&mut object.revoked_from_owner]) {
+        if privileges.remove(&old) {
+            privileges.insert(new);
+        }
+    }
 }
 
 /// The tables of `pg_catalog` and `information_schema`, to which a stored view may refer.
@@ -260,19 +321,10 @@ impl Relations<'_> {
             .into_iter()
             .map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
         let bound = texts.collect();
-        plain
-            .columns
-            .iter_mut()
-            .for_each(|column| column.set_encoded_missing_value(None));
-        let missing = table
-            .columns
-            .iter()
-            .enumerate()
-            .filter_map(|(position, column)| Some((position, column.encoded_missing_value()?)));
         layout::encode_record(&Record {
             plain: &plain,
             bound,
-            missing: missing.collect(),
+            missing: missing_values(table),
         })
     }
 
@@ -349,6 +401,10 @@ impl sql_planner::internal::Catalog for PlainNames<'_> {
     fn objects(&self) -> &Objects {
         self.relations.catalog.objects()
     }
+
+    fn types(&self) -> &TypeArena {
+        &self.relations.catalog.types.bound
+    }
 }
 
 impl Env for PlainNames<'_> {
@@ -364,5 +420,87 @@ impl Env for PlainNames<'_> {
         found
             .map(|table| table.oid.into())
             .ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{text}\" does not exist"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sql_planner::metadata::{Column, Database};
+
+    use super::*;
+
+    struct NoSystemTables;
+
+    impl SystemTables for NoSystemTables {
+        fn system_table(&self, _: &str, _: &str) -> Option<Arc<Table>> {
+            None
+        }
+
+        fn system_table_by_oid(&self, _: Oid) -> Option<Arc<Table>> {
+            None
+        }
+    }
+
+    #[test]
+    fn a_missing_value_is_stored_apart_from_its_column() {
+        let mut column = Column::new("a", Type::Int4);
+        column.comment = Some("note".to_owned());
+        column.set_missing_value(&Datum::Int(7));
+        let mut table = Table {
+            columns: vec![column],
+            ..Table::default()
+        };
+        let catalog = Catalog::new(Database {
+            oid: 1,
+            name: "shop".to_owned(),
+            owner: "ann".to_owned(),
+        });
+        let relations = Relations {
+            catalog: &catalog,
+            system_tables: &NoSystemTables,
+        };
+
+        let record = relations.encode(&mut table).unwrap();
+        let text = str::from_utf8(&record).unwrap();
+        assert!(
+            text.contains(r#""dropped":false,"comment":"note"}]"#),
+            "{text}"
+        );
+        assert!(text.ends_with(r#""missing":[[0,"100e"]]}"#), "{text}");
+
+        let column = decode(&record).unwrap().columns.remove(0);
+        assert_eq!(column.missing_value(), Some(Datum::Int(7)));
+        assert_eq!(column.comment.as_deref(), Some("note"));
+        assert!(decode(text.replace("100e", "10").as_bytes()).is_err());
+    }
+
+    #[test]
+    fn privileges_keep_the_names_that_they_were_released_with() {
+        use Privilege::{Connect, Create, Execute, Temporary, Usage};
+        let cases: [(&str, &str, &[Privilege]); 3] = [
+            (
+                r#""Database""#,
+                r#""Trigger","Usage","Create""#,
+                &[Create, Temporary, Connect],
+            ),
+            (r#"{"DefaultGrants":["f",null]}"#, r#""Usage""#, &[Execute]),
+            (r#"{"DefaultGrants":["n",null]}"#, r#""Usage""#, &[Usage]),
+        ];
+        for (definition, names, privileges) in cases {
+            let record = [
+                r#"{"oid":1,"schema":"","name":"","owner":"ann","grants":{"bob":["#,
+                names,
+                r#"]},"revoked_from_owner":["#,
+                names,
+                r#"],"comment":null,"relation":null,"definition":"#,
+                definition,
+                "}",
+            ]
+            .concat();
+            let object = decode_object(record.as_bytes()).unwrap();
+            assert!(object.grants["bob"].iter().eq(privileges));
+            assert!(object.revoked_from_owner.iter().eq(privileges));
+            assert_eq!(encode_object(&object).unwrap(), record);
+        }
     }
 }

@@ -10,7 +10,7 @@ use sql_planner::internal::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_planner::metadata::{Database, Oid, Privilege, Table};
 use sql_planner::objects::{Object, Objects};
 use sql_storage::{Transaction, User};
-use sql_types::internal::{Datum, Function, Result};
+use sql_types::internal::{Datum, Function, Result, TypeArena};
 
 use super::Scope;
 use super::explain::Meter;
@@ -43,11 +43,24 @@ pub struct Context {
     pub(crate) on_demand: Mutex<Weak<OnDemand>>,
     system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
+    /// Set while a plan is bound, which may be cached for later statements.
+    plan_types: Option<TypeArena>,
     this: Weak<Self>,
 }
 
 impl Context {
     pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
+        Self::build(scope, parameters, None)
+    }
+
+    /// A context whose new types go to the arena of a plan.
+    pub(crate) fn for_plan(scope: Scope, types: TypeArena) -> Arc<Self> {
+        Self::build(scope, Vec::new(), Some(types))
+    }
+
+    fn build(scope: Scope, parameters: Vec<Datum>, plan_types: Option<TypeArena>) -> Arc<Self> {
+        // DDL can replace the catalog while its tables, rules and values are still in use.
+        scope.catalog.keep_types_in(&scope.types);
         let settings = scope.session.settings();
         let subqueries = SubqueryCache::new(scope.memory.clone());
         Arc::new_cyclic(|this| Self {
@@ -62,6 +75,7 @@ impl Context {
             on_demand: Mutex::default(),
             system_rows: Mutex::default(),
             parameters,
+            plan_types,
             this: this.clone(),
         })
     }
@@ -90,6 +104,11 @@ impl Context {
 
     pub(crate) fn session(&self) -> &SessionState {
         &self.scope.session
+    }
+
+    /// Keeps the types that the statement defines.
+    pub fn types(&self) -> &TypeArena {
+        self.plan_types.as_ref().unwrap_or(&self.scope.types)
     }
 
     /// The values of the statement's parameters.
@@ -132,7 +151,6 @@ impl Context {
     }
 
     /// The rows of a system table, which a statement computes only once.
-    #[doc(hidden)]
     pub async fn system_rows(
         &self,
         table: Oid,
@@ -172,7 +190,6 @@ impl Context {
     }
 
     /// Whether the statement belongs to a cursor or portal that is read a few rows at a time.
-    #[doc(hidden)]
     pub fn is_suspendable(&self) -> bool {
         self.scope.interrupt.is_resumed
     }
@@ -352,6 +369,10 @@ impl sql_planner::internal::Catalog for Context {
         name: &str,
     ) -> Option<Arc<Table>> {
         self.relations().in_view(view, schema, name)
+    }
+
+    fn types(&self) -> &TypeArena {
+        Context::types(self)
     }
 
     fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {

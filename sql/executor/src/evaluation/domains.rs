@@ -1,6 +1,6 @@
 //! Checks values against the constraints of their domains.
 
-use sql_types::internal::{Datum, Result, Type, UserKind};
+use sql_types::internal::{Datum, Result, Type};
 
 use super::Context;
 
@@ -14,10 +14,10 @@ impl Context {
                 .into_iter()
                 .flatten()
                 .try_for_each(|item| self.check_domains(*element, item)),
-            Type::User(user) if let UserKind::Domain(inner, _) = user.kind => {
+            _ if let Some((inner, _)) = ty.domain() => {
                 let domain = self
                     .check_domains(inner, value)
-                    .and_then(|()| self.catalog().domain(user.oid))?;
+                    .and_then(|()| self.catalog().domain(ty.oid()))?;
                 ensure!(
                     !(domain.not_null && value.is_null()),
                     NOT_NULL_VIOLATION,

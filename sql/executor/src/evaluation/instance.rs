@@ -99,7 +99,6 @@ impl Instance {
 
     /// Passes the metrics that WebAssembly functions have reported since the last call to the
     /// engine.
-    #[doc(hidden)]
     pub async fn report_custom_metrics(&self) -> Result<()> {
         for (database, metrics) in self.custom_metrics.take() {
             self.storage

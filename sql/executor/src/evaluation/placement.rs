@@ -49,7 +49,6 @@ impl Context {
 
     /// The rows of `corewheel.placement`. The size of a table is shown only to those who may read
     /// it or a table that it is part of.
-    #[doc(hidden)]
     pub async fn placement(&self) -> Result<Vec<Row>> {
         let catalog = self.catalog();
         let store = &self.session().database.store;

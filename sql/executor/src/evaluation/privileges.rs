@@ -21,7 +21,6 @@ impl Context {
     }
 
     /// Whether `user` has a privilege on the object with this OID, this owner and these grants.
-    #[doc(hidden)]
     pub fn holds(
         &self,
         user: &str,
@@ -43,7 +42,6 @@ impl Context {
     }
 
     /// Whether `user` has a privilege on the database.
-    #[doc(hidden)]
     pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
         let objects = self.catalog().objects();
         let oid = objects.database().map_or(0, |object| object.oid);

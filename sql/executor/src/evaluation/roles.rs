@@ -13,13 +13,11 @@ use crate::syntax::Role;
 
 impl Context {
     /// Whether `member` has the privileges of `role` without `SET ROLE`.
-    #[doc(hidden)]
     pub fn inherits(&self, member: &str, role: &str) -> bool {
         member == role || role == PUBLIC || self.reaches(member, role, true)
     }
 
     /// Whether `member` was granted `role`, directly or not.
-    #[doc(hidden)]
     pub fn is_member(&self, member: &str, role: &str) -> bool {
         member == role || self.reaches(member, role, false)
     }
@@ -48,7 +46,6 @@ impl Context {
     }
 
     /// Only users of the server are superusers.
-    #[doc(hidden)]
     pub fn is_superuser_role(&self, name: &str) -> bool {
         let session = self.session();
         let is_superuser = if name == session.user.name {
@@ -65,7 +62,6 @@ impl Context {
     }
 
     /// Whether the catalog's entries for this name date from before a user with it was deleted.
-    #[doc(hidden)]
     pub fn has_predecessor(&self, name: &str) -> bool {
         let generation = self.session().instance.storage.generation(name);
         let recorded = || {
@@ -95,7 +91,6 @@ impl Context {
     }
 
     /// Whether the policies of a table apply to a role.
-    #[doc(hidden)]
     pub fn is_restricted(&self, role: &str, table: &Table) -> bool {
         let objects = self.catalog().objects();
         let options = objects.options(table.oid);
@@ -110,7 +105,6 @@ impl Context {
     }
 
     /// The server's users are as last listed.
-    #[doc(hidden)]
     pub fn role_exists(&self, name: &str) -> bool {
         name == self.session().user.name
             || name == MONITOR

@@ -49,7 +49,7 @@ impl Rows {
         while rows.len() < count
             && let Some(batch) = self.next_batch().await?
         {
-            batch.iter().try_for_each(|row| budget.charge(row))?;
+            batch.iter().try_for_each(|row| budget.charge_row(row))?;
             rows.extend(batch);
         }
         Ok(rows)

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use sql_planner::{Memory, binder};
 use sql_storage::{Isolation, Transaction, User};
-use sql_types::Result;
+use sql_types::internal::{Result, TypeArena};
 
 use super::continuous::Maintainers;
 use super::instance::OpenDatabase;
@@ -21,6 +21,10 @@ pub(crate) struct Scope {
     pub(crate) session: Arc<SessionState>,
     pub(crate) transaction: Transaction,
     pub(crate) catalog: Arc<Catalog>,
+    /// Keeps every type that the session has used since it was last cleared: those that statements
+    /// have defined, and those of their plans and catalogs. A new statement clears it, unless a
+    /// clone shows that something earlier is still alive, such as a cursor.
+    pub(crate) types: TypeArena,
     pub(crate) interrupt: Interrupt,
     pub(crate) memory: Memory,
     pub(crate) transaction_time: i64,
@@ -75,6 +79,7 @@ impl Scope {
             session,
             transaction,
             catalog,
+            types: TypeArena::default(),
             interrupt,
             memory,
             transaction_time: now,

@@ -19,7 +19,6 @@ impl Instance {
     }
 
     /// Also limits the memory of all sessions together.
-    #[doc(hidden)]
     pub fn with_pool(
         storage: Storage,
         engine: Arc<dyn QueryEngine>,

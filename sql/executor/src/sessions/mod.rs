@@ -19,9 +19,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sql_planner::metadata::Database;
+use sql_planner::metadata::{Database, Privilege};
 use sql_storage::{Isolation, Split, User};
-use sql_types::internal::{Datum, Result, Type};
+use sql_types::internal::{Datum, Result, Type, TypeArena};
 
 use self::parsing::StatementCache;
 use self::prepared::{Arguments, Source};
@@ -104,7 +104,7 @@ impl Session {
             .with_latest_catalog()
             .await?
             .context()
-            .require_database_privilege(sql_planner::objects::CONNECT)
+            .require_database_privilege(Privilege::Connect)
     }
 
     async fn start(
@@ -147,7 +147,6 @@ impl Session {
     }
 
     /// Rolls back, and gives up the session's channels, locks and temporary tables.
-    #[doc(hidden)]
     pub async fn disconnect(&mut self) {
         self.close().await;
         let session = self.scope.session.clone();
@@ -164,25 +163,21 @@ impl Session {
     }
 
     /// Sets the address that `pg_stat_activity` shows.
-    #[doc(hidden)]
     pub fn set_client(&self, address: std::net::SocketAddr) {
         lock(&self.scope.session.activity).client = Some(address);
     }
 
     /// What the client must be sent between statements.
-    #[doc(hidden)]
     pub fn events(&self) -> Events {
         self.scope.session.events.clone()
     }
 
     /// The DDL that routines have run since the last call.
-    #[doc(hidden)]
     pub fn take_nested_changes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.scope.session.variables().nested_changes)
     }
 
     /// A built-in or user-defined type.
-    #[doc(hidden)]
     pub async fn type_by_oid(&self, oid: u32) -> Result<Type> {
         let found = match Type::from_oid(oid) {
             Some(ty) => Some(ty),
@@ -230,7 +225,6 @@ impl Session {
 
     /// Like [`Self::execute`], but the rows may be read after later statements of the transaction,
     /// following [`Self::resume`].
-    #[doc(hidden)]
     pub async fn execute_suspendable(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -243,7 +237,6 @@ impl Session {
     }
 
     /// Restarts the statement timeout, and forgets a cancellation of the idle session.
-    #[doc(hidden)]
     pub fn resume(&mut self) {
         self.scope.interrupt = self
             .scope
@@ -253,7 +246,6 @@ impl Session {
     }
 
     /// Computes the next rows of a result of [`Self::execute_suspendable`].
-    #[doc(hidden)]
     pub async fn next_suspended_batch(&mut self, rows: &mut Rows) -> Result<Option<Vec<Row>>> {
         let _fetching = self.scope.begin_fetch();
         let batch = rows.next_batch().await.map_err(without_restart);
@@ -296,8 +288,13 @@ impl Session {
             .for_each(|catalog| self.scope.catalog = catalog);
     }
 
+    /// Keeps the types in the results so far. They are valid until the next statement begins, and
+    /// for as long as the caller holds a clone.
+    pub fn types(&self) -> &TypeArena {
+        &self.scope.types
+    }
+
     /// Counts what the session holds between statements.
-    #[doc(hidden)]
     pub fn memory(&self) -> &sql_planner::Memory {
         &self.scope.session.memory
     }

@@ -140,7 +140,6 @@ impl Session {
     }
 
     /// Like [`Session::parse`], but off the I/O threads, and a cancel request ends it.
-    #[doc(hidden)]
     pub async fn parse_query(&mut self, sql: &str) -> Result<Vec<Parsed>> {
         if let Some(shape) = Shape::of(sql)
             && let Some(source) = self.cache.get(&shape.text, &shape.types)

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::internal::{Datum, Error, Result, Type, TypeArena};
 
 use super::parsing::{Text, parse_one};
 use crate::evaluation::usage::CachedEntry;
@@ -43,9 +43,26 @@ pub struct Prepared {
     pub(super) source: Arc<Source>,
     pub(super) parameters: Vec<Type>,
     pub(super) columns: Option<Arc<[Field]>>,
+    /// Keeps the types of the description, which outlives its plan and catalog.
+    _types: TypeArena,
 }
 
 impl Prepared {
+    pub(super) fn new(
+        source: Arc<Source>,
+        parameters: Vec<Type>,
+        columns: Option<Arc<[Field]>>,
+    ) -> Arc<Self> {
+        let types = TypeArena::from_iter(parameters.iter().copied());
+        types.keep(columns.as_deref().into_iter().flatten().map(|own| own.ty));
+        Arc::new(Self {
+            source,
+            parameters,
+            columns,
+            _types: types,
+        })
+    }
+
     /// The types of the parameters.
     pub fn parameters(&self) -> &[Type] {
         &self.parameters
@@ -69,6 +86,8 @@ pub(super) enum Arguments {
 pub(super) struct Source {
     pub(super) statement: Statement,
     pub(super) declared: Vec<Option<Type>>,
+    /// Keeps the declared types.
+    _types: TypeArena,
     pub(super) text: Arc<Text>,
     pub(super) statistics: CachedEntry,
     plan: Mutex<Option<Arc<Plan>>>,
@@ -83,6 +102,7 @@ impl Source {
         Arc::new(Self {
             statement,
             declared: declared.to_vec(),
+            _types: declared.iter().flatten().copied().collect(),
             text,
             statistics: CachedEntry::default(),
             plan: Mutex::default(),
@@ -123,7 +143,7 @@ impl Source {
         let Statement::Planned(statement, _) = &self.statement else {
             return Err(Error::internal("the statement has no plan"));
         };
-        let plan = Plan::new(&Context::new(scope.clone(), Vec::new()), statement, types);
+        let plan = Plan::new(scope.clone(), statement, types);
         plan.map(Arc::new)
             .map_err(|error| sql_syntax::locate(error, &self.text.sql))
     }

@@ -136,6 +136,8 @@ impl Session {
             self.scope.transaction.expect_catalog(version);
         }
         let (plan, parameters) = instantiated?;
+        // The result may outlive the plan.
+        self.scope.types.keep_all_of(&plan.types);
         let context = Context::new(self.scope.clone(), parameters);
         context.authorize(&plan.accesses).await?;
         if plan.is_short && self.scope.session.database.store.is_distributed() {
@@ -242,11 +244,13 @@ impl Session {
             }
             (Destination::Cursor { name, hold, scroll }, Outcome::Rows { columns, rows, .. }) => {
                 let window = Window::new(rows, *scroll, &context.session().memory).await?;
-                context
-                    .session()
-                    .variables()
-                    .cursors
-                    .declare(name, *hold, columns, window)?;
+                context.session().variables().cursors.declare(
+                    name,
+                    *hold,
+                    columns,
+                    window,
+                    context.types(),
+                )?;
                 Ok(Outcome::done("DECLARE CURSOR"))
             }
             _ => bail!(
@@ -365,6 +369,7 @@ impl Session {
                     leave_io_thread().await;
                 }
                 let plan = source.plan(&self.scope)?;
+                self.scope.types.keep_all_of(&plan.types);
                 plan.parameters.clone_into(&mut parameters);
                 match destination {
                     Destination::Client => plan.columns.clone(),
@@ -384,11 +389,7 @@ impl Session {
             }) => self.cursor_columns(cursor),
             _ => None,
         };
-        Ok(Arc::new(Prepared {
-            source,
-            parameters,
-            columns,
-        }))
+        Ok(Prepared::new(source, parameters, columns))
     }
 }
 

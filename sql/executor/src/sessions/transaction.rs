@@ -169,6 +169,7 @@ impl Session {
         let settings = self.scope.session.settings();
         let memory = &self.scope.session.memory;
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
+        self.scope.types.clear_unless_shared();
         self.scope.statement_time = sql_types::now();
         self.scope.interrupt = self
             .scope

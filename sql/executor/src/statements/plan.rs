@@ -9,7 +9,7 @@ use sql_planner::effects::{Program, RowCheck};
 use sql_planner::internal::{Access, BoundStatement, Subquery};
 use sql_planner::side_effects::SideEffects;
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{Error, Function, Result, Type};
+use sql_types::internal::{Error, Function, Result, Type, TypeArena};
 
 use super::dml::{Handoff, Insert, Merge, Modify, copied_columns, must_interleave};
 use super::outcome::{Outcome, Tag};
@@ -24,6 +24,9 @@ use crate::foundation::settings::ScanMethods;
 use crate::foundation::short::is_plain;
 use crate::foundation::{Field, Row, RowStream};
 use crate::syntax::{ExplainOptions, Name, Planned, column_reference};
+
+/// Beyond this, the types that a session keeps count toward the memory limit of its statements.
+const UNCOUNTED_TYPE_BYTES: usize = 64 << 10;
 
 /// A bound statement with its access paths.
 pub(crate) struct Plan {
@@ -47,6 +50,9 @@ pub(crate) struct Plan {
     ctes: Vec<(Arc<Operation>, Option<Arc<Subquery>>)>,
     /// See [`must_interleave`].
     is_interleaved: bool,
+    /// Keeps the types that are not its catalog's. The plan [is valid](Self::is_valid) only with
+    /// that catalog, which keeps the others.
+    pub(crate) types: TypeArena,
     generation: u64,
     scan_methods: ScanMethods,
     search_path: Arc<[String]>,
@@ -73,10 +79,17 @@ enum Operation {
 
 impl Plan {
     pub(crate) fn new(
-        context: &Context,
+        scope: Scope,
         statement: &Planned,
         declared: &[Option<Type>],
     ) -> Result<Self> {
+        // Only new plans can make the session's types grow without end, as in a routine's loop.
+        if scope.types.bytes() > UNCOUNTED_TYPE_BYTES {
+            scope.memory.check(scope.types.bytes())?;
+        }
+        let types = TypeArena::from_iter(declared.iter().flatten().copied());
+        let context = Context::for_plan(scope, types.clone());
+        let context = &*context;
         let catalog = &context.planning_catalog();
         let Program {
             bound,
@@ -169,6 +182,7 @@ impl Plan {
                 context.settings.identity.role.clone(),
                 context.settings.row_security,
             ),
+            types,
             generation: catalog.generation,
             scan_methods: catalog.scan_methods,
             search_path: context.settings.search_path.clone(),
@@ -355,7 +369,7 @@ impl Plan {
                     let (.., rows) = operation.run(context, Demand::All).await?;
                     context
                         .subqueries
-                        .provide(result, rows.collect(context).await?)?;
+                        .set_result(result, rows.collect(context).await?)?;
                 }
             }
         }

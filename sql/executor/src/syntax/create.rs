@@ -203,7 +203,7 @@ pub(crate) fn column(
     let (ty, mut sources) = match serial_type(&definition.type_name) {
         Some(ty) => (
             ast::TypeName {
-                names: ast::Names(vec![ty.name().to_owned()]),
+                names: ast::Names(vec![ty.catalog_name().into_owned()]),
                 ..Default::default()
             },
             vec![ValueSource::Sequence(None, Vec::new())],

@@ -11,7 +11,7 @@ use crate::internal::{Context, Expr, ExprKind};
 impl Binder<'_> {
     /// Applies a cast that is known to be allowed.
     fn convert(&mut self, expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
-        let source = expr.source();
+        let source = expr.location;
         let (ty, typmod) = ty.base_with(typmod);
         if !explicit {
             self.note_cast(source, expr.ty, ty);
@@ -87,7 +87,7 @@ impl Binder<'_> {
         if expr.ty == Type::Unknown || !cast_is_noop(expr.ty, ty) {
             return self.coerce(expr, ty);
         }
-        self.note_cast(expr.source(), expr.ty, ty);
+        self.note_cast(expr.location, expr.ty, ty);
         Ok(if expr.as_literal().is_some() {
             Expr { ty, ..expr }
         } else {
@@ -155,7 +155,7 @@ impl Binder<'_> {
                 ),
             );
             return Err(expr
-                .source()
+                .location
                 .attach_to(error.with_hint("You will need to rewrite or cast the expression.")));
         }
         self.convert(expr, ty, typmod, false)

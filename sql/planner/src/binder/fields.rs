@@ -28,9 +28,9 @@ pub(super) fn fields_of(row: &Expr) -> Result<Vec<Item>> {
                 .collect())
         }
         (_, Some(attributes)) => {
-            let field = |(position, attribute): (i32, &sql_types::internal::Attribute)| {
+            let field = |(position, attribute): (i32, sql_types::internal::Attribute)| {
                 Ok(Item::new(
-                    &attribute.name,
+                    &*attribute.name,
                     typed_call(
                         "record_field",
                         vec![row.clone(), Expr::literal(position, Type::Int4)],
@@ -66,7 +66,7 @@ pub(super) fn field(row: &Expr, name: &str) -> Result<Expr> {
         Some(attributes) => {
             let (position, attribute) = (0..)
                 .zip(attributes)
-                .find(|(_, attribute)| attribute.name == name)
+                .find(|(_, attribute)| *attribute.name == *name)
                 .ok_or_else(missing)?;
             typed_call(
                 "record_field",
@@ -243,7 +243,7 @@ impl Binder<'_> {
                 let mut values = Vec::new();
                 let mut new = Some((part, value));
                 for (item, attribute) in fields_of(&old)?.into_iter().zip(attributes) {
-                    values.push(match new.take_if(|_| attribute.name == *name) {
+                    values.push(match new.take_if(|_| *attribute.name == **name) {
                         Some((part, value)) => self.nested(|binder| {
                             binder.assign_part(
                                 part,
@@ -261,7 +261,7 @@ impl Binder<'_> {
                         base.attributes()
                             .into_iter()
                             .flatten()
-                            .map(|field| field.name.as_str().into())
+                            .map(|field| field.name)
                             .collect(),
                     ),
                     values,

@@ -263,7 +263,7 @@ impl Binder<'_> {
             self.columns[output.id].origin = Some((table.oid, position as i16 + 1));
             items.push(Item {
                 source: Some((access, position)),
-                ..Item::new(&column.name, output.expr())
+                ..Item::new(&column.name, output.reference())
             });
         }
         let mut scope = Scope::new(

@@ -311,7 +311,7 @@ impl Binder<'_> {
                 groups
                     .key(arg)
                     .filter(is_listed)
-                    .ok_or_else(|| arg.source().attach_to(grouping_error(message)))
+                    .ok_or_else(|| arg.location.attach_to(grouping_error(message)))
             });
             masks.push((id, keys.collect::<Result<Vec<_>>>()?));
         }
@@ -366,11 +366,13 @@ impl Binder<'_> {
                 "column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate \
                  function"
             );
-            return Err(expr.source().attach_to(grouping_error(message)));
+            return Err(expr.location.attach_to(grouping_error(message)));
         };
         self.note(|notes| _ = notes.grouped_tables.insert(table));
         let column = self.describe(String::new(), expr);
-        groups.keys.push((column.id, replace(expr, column.expr())));
+        groups
+            .keys
+            .push((column.id, replace(expr, column.reference())));
         Ok(())
     }
 

@@ -73,7 +73,7 @@ impl Binder<'_> {
         Ok(if locks.is_empty() {
             plan
         } else {
-            plan.then(TableLock::encode(locks))
+            plan.then(Node::Lock(locks))
         })
     }
 

@@ -30,7 +30,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type};
+use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
 
 pub(crate) use self::names::value_function;
 pub use self::names::{check_collation, column_name};
@@ -71,33 +71,32 @@ pub trait Catalog {
         name: &str,
     ) -> Option<Arc<Table>>;
 
+    /// Keeps the types that are defined while binding. The result is valid as long as this arena
+    /// and the catalog are.
+    fn types(&self) -> &TypeArena;
+
     /// Finds a relation that a stored definition refers to.
-    #[doc(hidden)]
     fn relation_by_oid(&self, _oid: Oid) -> Option<Arc<Table>> {
         None
     }
 
     /// Fails if the statement was cancelled or has timed out.
-    #[doc(hidden)]
     fn check_interrupt(&self) -> Result<()> {
         Ok(())
     }
 
     /// The types, routines and other objects.
-    #[doc(hidden)]
     fn objects(&self) -> &Objects {
         Objects::none()
     }
 
     /// The schemas in which to look for a type or routine with this qualifier.
-    #[doc(hidden)]
     fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
         Ok(Vec::from_iter(qualifier.map(str::to_owned)))
     }
 
     /// The policies that restrict the user, or the owner of a view. `None` if they do not apply to
     /// that role.
-    #[doc(hidden)]
     fn policies(
         &self,
         _table: &Table,
@@ -108,13 +107,11 @@ pub trait Catalog {
 
     /// Fails if some node of the cluster could not bind a stored definition that calls this
     /// built-in function.
-    #[doc(hidden)]
     fn check_storable(&self, _function: &sql_types::internal::Function) -> Result<()> {
         Ok(())
     }
 
     /// The variables of the routine to which the statement belongs.
-    #[doc(hidden)]
     fn variables(&self) -> Option<&dyn Variables> {
         None
     }
@@ -133,7 +130,7 @@ pub trait Variables {
     fn hides_columns(&self) -> Option<bool>;
 }
 
-/// Knows only what is built in.
+/// Knows only what is built in. The server resolves only type names with it, which defines nothing.
 pub struct NoCatalog;
 
 impl Catalog for NoCatalog {
@@ -143,6 +140,10 @@ impl Catalog for NoCatalog {
 
     fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
         None
+    }
+
+    fn types(&self) -> &TypeArena {
+        TypeArena::permanent()
     }
 }
 
@@ -185,7 +186,7 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
                 .attributes()
                 .into_iter()
                 .flatten()
-                .map(|field| OutputColumn::new(0, &field.name, field.ty.base()));
+                .map(|field| OutputColumn::new(0, &*field.name, field.ty.base()));
             call = Some((procedure, outputs));
             (BoundStatement::Query(query), fields.collect())
         }

@@ -141,12 +141,14 @@ impl Binder<'_> {
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = self.resolve_operator(symbol, &types_of(&args))?;
-        let extension = function.extension().or(function
-            .args
-            .iter()
-            .find(|ty| ty.is_extension())
-            .map(|ty| ty.name()));
-        let extension = extension.and_then(|name| self.catalog.objects().extension(name));
+        let objects = self.catalog.objects();
+        let extension = match function.extension() {
+            Some(name) => objects.extension(name),
+            None => {
+                let ty = function.args.iter().find(|ty| ty.is_extension());
+                ty.and_then(|ty| objects.extension(&ty.catalog_name()))
+            }
+        };
         self.note(|notes| notes.last_operator = extension.map(|extension| extension.oid));
         let Some(comparison) =
             Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison())

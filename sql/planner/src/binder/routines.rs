@@ -197,7 +197,7 @@ impl<'a> Binder<'a> {
                             extension.map(|extension| (call.location.0, (extension.oid, true))),
                         )
                     });
-                    let function = function.packed();
+                    let function = function.packed(self.catalog.types());
                     return Ok(Call {
                         args: self.apply(function.clone(), args)?.args,
                         function,
@@ -301,7 +301,7 @@ impl<'a> Binder<'a> {
         let function = Function::of_routine(
             candidate.object.oid,
             types_of(&args),
-            routine.result_for(element)?.base(),
+            routine.result_for(element, self.catalog.types())?.base(),
             kind,
             is_strict,
             routine.volatility(),

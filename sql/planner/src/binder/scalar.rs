@@ -51,7 +51,7 @@ impl Binder<'_> {
     pub(super) fn expr(&mut self, expr: &Ast) -> Result<Expr> {
         let location = expr.location();
         self.nested(|binder| binder.primary(expr))
-            .map(|bound| bound.with_source(location))
+            .map(|bound| bound.with_location(location))
             .map_err(|error| location.attach_to(error))
     }
 
@@ -228,7 +228,7 @@ impl Binder<'_> {
                 };
                 let items = items.into_iter().map(|item| {
                     if item.ty == Type::Unknown {
-                        self.note_cast(item.source(), item.ty, target);
+                        self.note_cast(item.location, item.ty, target);
                     }
                     self.explicit_cast(item, (target, typmod))
                 });
@@ -241,7 +241,7 @@ impl Binder<'_> {
             }
             (Ast::Const(value, location), Type::Interval) if let Value::String(text) = &**value => {
                 Expr::literal(interval_with_unit(text, typmod), Type::Unknown)
-                    .with_source(*location)
+                    .with_location(*location)
             }
             _ => self.expr(expr)?,
         };

@@ -42,7 +42,7 @@ impl Item {
     pub(super) fn from_columns(columns: &[OutputColumn]) -> Vec<Self> {
         columns
             .iter()
-            .map(|column| Self::new(&column.name, column.expr()))
+            .map(|column| Self::new(&column.name, column.reference()))
             .collect()
     }
 }
@@ -488,15 +488,14 @@ impl Binder<'_> {
                 let has_type = self
                     .catalog
                     .relation_by_oid(table.oid)
-                    .is_some_and(|known| Arc::ptr_eq(&known, table))
-                    && Type::check_capacity().is_ok();
+                    .is_some_and(|known| Arc::ptr_eq(&known, table));
                 (
                     table
                         .visible_columns()
                         .map(|(_, column)| column.name.as_str().into())
                         .collect(),
                     if has_type {
-                        row_type(table)
+                        row_type(table, self.catalog.types())
                     } else {
                         Type::Record
                     },

@@ -266,7 +266,7 @@ impl Binder<'_> {
             return Ok(());
         }
         let column = self.describe(String::new(), expr);
-        calls.push((vec![column.id], std::mem::replace(expr, column.expr())));
+        calls.push((vec![column.id], std::mem::replace(expr, column.reference())));
         Ok(())
     }
 
@@ -312,7 +312,7 @@ impl Binder<'_> {
                 && (!distinct.is_empty() || expr.is_volatile() || expr.needs_io())
             {
                 let column = self.describe(String::new(), expr);
-                computed.push((column.id, std::mem::replace(expr, column.expr())));
+                computed.push((column.id, std::mem::replace(expr, column.reference())));
             }
         }
         plan = plan.map(computed);
@@ -363,7 +363,10 @@ impl Binder<'_> {
                 .filter(|item| item.expr.side_effects().any())
             {
                 let column = self.describe(String::new(), &item.expr);
-                computed.push((column.id, std::mem::replace(&mut item.expr, column.expr())));
+                computed.push((
+                    column.id,
+                    std::mem::replace(&mut item.expr, column.reference()),
+                ));
             }
             plan = plan.map(computed);
         }

@@ -75,7 +75,7 @@ impl Binder<'_> {
                     "a column definition list is only allowed for functions returning \"record\"",
                 ));
             }
-            (true, false) => Type::check_capacity()?,
+            (true, false) => {}
         }
         let attributes = definitions.iter().map(|definition| {
             let Ast::ColumnDef(column) = definition else {
@@ -83,17 +83,17 @@ impl Binder<'_> {
             };
             self.declared_type(&column.type_name).map(|(ty, typmod)| {
                 Some(Attribute {
-                    name: column.colname.clone(),
+                    name: column.colname.as_str().into(),
                     ty,
                     typmod,
                 })
             })
         });
-        call.ty = Type::define(
-            Type::Record.oid(),
-            "record",
-            UserKind::Composite(attributes.collect::<Result<_>>()?),
-        );
+        let kind = UserKind::Composite(attributes.collect::<Result<_>>()?);
+        call.ty = self
+            .catalog
+            .types()
+            .define(Type::Record.oid(), "record", kind);
         let ExprKind::Call(function) = &mut call.kind else {
             return Err(Error::unsupported(
                 "a column definition list for this expression",

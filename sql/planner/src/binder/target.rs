@@ -156,7 +156,7 @@ impl Binder<'_> {
                 let values = query
                     .columns
                     .iter()
-                    .map(|column| column.expr())
+                    .map(|column| column.reference())
                     .chain([Expr::literal(Datum::Null, Type::Bytea)]);
                 Some(query.plan.map(values.enumerate().collect()))
             }
@@ -295,7 +295,7 @@ impl Binder<'_> {
         self.keeps_relation = true;
         let query = self.view_query(view)?;
         self.keeps_relation = false;
-        let mut columns = Vec::from_iter(query.columns.iter().map(|column| column.expr()));
+        let mut columns = Vec::from_iter(query.columns.iter().map(|column| column.reference()));
         let mut filters = Vec::new();
         let mut plan = &query.plan;
         loop {

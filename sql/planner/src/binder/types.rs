@@ -20,7 +20,7 @@ const STANDARD_DOMAINS: [(&str, Type); 4] = [
 pub fn type_by_oid(catalog: &dyn Catalog, oid: Oid) -> Option<Type> {
     catalog
         .objects()
-        .type_of(oid, &|oid| catalog.relation_by_oid(oid))
+        .type_of(oid, &|oid| catalog.relation_by_oid(oid), catalog.types())
 }
 
 /// Resolves a type name to the type and its modifier.
@@ -117,9 +117,7 @@ fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Resu
             break;
         }
     }
-    relation
-        .map(|table| Type::check_capacity().map(|()| crate::objects::row_type(&table)))
-        .transpose()
+    Ok(relation.map(|table| crate::objects::row_type(&table, catalog.types())))
 }
 
 /// `table.column%TYPE`.

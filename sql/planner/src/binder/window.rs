@@ -105,10 +105,6 @@ impl Binder<'_> {
         let partition = keys.collect::<Result<_>>()?;
         let order = self.in_clause(clause, |binder| binder.sort_keys(&window.order_clause))?;
         let (units, bounds) = self.frame(&window, &order)?;
-        let call = AggregateCall {
-            function: call.function.excluding(exclusion(window.frame_options)),
-            ..call
-        };
         let ty = call.function.ret;
         let window = WindowCall {
             call,
@@ -116,6 +112,7 @@ impl Binder<'_> {
             order,
             units,
             bounds,
+            exclusion: exclusion(window.frame_options),
         };
         if let Some((id, _)) = self
             .level

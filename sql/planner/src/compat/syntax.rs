@@ -1,8 +1,11 @@
-//! The released functions that take or return the syntax trees of `sqlparser`. The server uses none
-//! of them.
+//! The released functions that take or return the syntax trees of `sqlparser`, and their catalog.
 //!
 //! A tree is bound by printing it and parsing the text with PostgreSQL's grammar.
 
+use std::sync::Arc;
+
+use sql_types::compat::Released;
+use sql_types::internal::TypeArena;
 use sql_types::{Error, Result, Type};
 use sqlparser::ast;
 use sqlparser::dialect::PostgreSqlDialect;
@@ -10,9 +13,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use crate::internal::{Bound, Catalog, Expr};
-use crate::metadata::Table;
-use crate::{binder, too_complex};
+use crate::schema::Table;
+use crate::{Bound, Expr, binder, internal, metadata, too_complex};
 
 const MAX_NESTING: usize = 200;
 const MAX_IDENTIFIER_BYTES: usize = 63;
@@ -77,6 +79,70 @@ pub const RESERVED: &[Keyword] = {
         WITH,
     ]
 };
+
+/// Resolves relation names.
+pub trait Catalog {
+    /// Finds a relation, on the search path if no schema is given.
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>>;
+
+    /// Finds the relation that a name in a view's query meant when the view was created.
+    fn relation_in_view(
+        &self,
+        view: &Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<Table>>;
+
+    /// The server's own catalog, if this is one. It also has types, routines and policies.
+    #[doc(hidden)]
+    fn internal_catalog(&self) -> Option<&dyn internal::Catalog> {
+        None
+    }
+}
+
+impl Catalog for binder::NoCatalog {
+    fn relation(&self, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+
+    fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+}
+
+impl Default for &dyn Catalog {
+    fn default() -> Self {
+        &binder::NoCatalog
+    }
+}
+
+struct CatalogAdapter<'a>(&'a dyn Catalog);
+
+impl CatalogAdapter<'_> {
+    fn catalog(&self) -> &dyn internal::Catalog {
+        self.0.internal_catalog().unwrap_or(self)
+    }
+}
+
+impl internal::Catalog for CatalogAdapter<'_> {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<metadata::Table>> {
+        self.0.relation(schema, name).to_internal()
+    }
+
+    fn relation_in_view(
+        &self,
+        view: &metadata::Table,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<metadata::Table>> {
+        let view = Table::from_internal(view);
+        self.0.relation_in_view(&view, schema, name).to_internal()
+    }
+
+    fn types(&self) -> &TypeArena {
+        TypeArena::permanent()
+    }
+}
 
 /// Returns the tokens of each non-empty statement, without whitespace and comments.
 pub fn split(sql: &str) -> Result<Vec<Vec<TokenWithSpan>>> {
@@ -168,17 +234,19 @@ pub fn bind(
     let (_, tree) = sql_syntax::parse(&statement.to_string())?
         .pop()
         .unwrap_or_default();
-    let program = binder::bind(&tree, catalog, declared)?;
+    let program = binder::bind(&tree, CatalogAdapter(catalog).catalog(), declared)?;
     if program.merge.is_some() || program.call.is_some() {
         Err(Error::unsupported("MERGE or CALL in this function"))
     } else {
-        Ok(program.bound)
+        Ok(Bound::from_internal(&program.bound))
     }
 }
 
 /// Binds the query of a view, cursor or `CREATE TABLE AS`.
 pub fn bind_query(query: &ast::Query, catalog: &dyn Catalog) -> Result<Bound> {
-    binder::bind_query(&*sql_syntax::parse_query(&query.to_string())?, catalog)
+    let tree = sql_syntax::parse_query(&query.to_string())?;
+    let bound = binder::bind_query(&tree, CatalogAdapter(catalog).catalog())?;
+    Ok(Bound::from_internal(&bound))
 }
 
 /// Binds an expression of a table definition over that table's row, with an assignment cast to the
@@ -188,12 +256,10 @@ pub fn bind_scalar(
     table: Option<&Table>,
     target: Option<(Type, i32)>,
 ) -> Result<Expr> {
-    binder::bind_scalar(
-        &sql_syntax::parse_expr(&expr.to_string())?,
-        table,
-        target,
-        &binder::NoCatalog,
-    )
+    let tree = sql_syntax::parse_expr(&expr.to_string())?;
+    let table = table.map(Table::to_internal);
+    let bound = binder::bind_scalar(&tree, table.as_ref(), target, &binder::NoCatalog)?;
+    Ok(Expr::from_internal(&bound))
 }
 
 /// Resolves a type name to the type and its modifier.

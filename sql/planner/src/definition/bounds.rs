@@ -344,7 +344,7 @@ impl Printer<'_> {
     fn null_test(&mut self, key: &Key, of_scalar: &str, of_composite: &str) -> Result<()> {
         self.parenthesized(|printer| {
             printer.pieces.extend_from_slice(&key.pieces);
-            printer.text(if key.ty.attributes().is_none() {
+            printer.text(if !key.ty.is_composite() {
                 of_scalar
             } else {
                 of_composite

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
-use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
+use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Type, TypeArena, UserKind};
 
 use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
 use crate::metadata::{Column, Grants, Oid, Privilege, Table};
@@ -144,7 +144,7 @@ impl Objects {
         static DEFAULT: LazyLock<Grants> = LazyLock::new(|| {
             [(
                 "public".to_owned(),
-                [super::CONNECT, super::TEMPORARY].into(),
+                [Privilege::Connect, Privilege::Temporary].into(),
             )]
             .into()
         });
@@ -159,45 +159,43 @@ impl Objects {
         self.named(name).find(|object| object.role().is_some())
     }
 
-    /// The present definition of the type with this OID.
-    pub fn type_of(&self, oid: Oid, tables: Tables) -> Option<Type> {
+    /// The present definition of the type with this OID, which `types` keeps.
+    pub fn type_of(&self, oid: Oid, tables: Tables, types: &TypeArena) -> Option<Type> {
         if oid >= ARRAY_OID_OFFSET {
-            return self.type_of(oid - ARRAY_OID_OFFSET, tables)?.array().ok();
+            let element = self.type_of(oid - ARRAY_OID_OFFSET, tables, types)?;
+            return element.array().ok();
         }
+        let current = |ty| self.current(ty, tables, types);
         let Some(object) = self.get(oid) else {
             return Type::from_oid(oid).or_else(|| {
-                tables(oid).map(|table| {
-                    composite(oid, &table.name, &table.columns, |ty| {
-                        self.current(ty, tables)
-                    })
-                })
+                let table = tables(oid)?;
+                Some(types.define(oid, &table.name, composite(&table.columns, current)))
             });
         };
-        Some(match &object.definition {
+        let kind = match &object.definition {
             Definition::Enum(labels) => {
-                Type::define(oid, &object.name, UserKind::Enum(labels.clone()))
+                let labels = labels
+                    .iter()
+                    .map(|(label, order)| (label.as_str().into(), *order));
+                UserKind::Enum(labels.collect())
             }
-            Definition::Composite(table) => composite(oid, &object.name, &table.columns, |ty| {
-                self.current(ty, tables)
-            }),
-            Definition::Domain(table, _) => Type::define(
-                oid,
-                &object.name,
-                UserKind::Domain(
-                    self.current(table.columns[0].ty, tables),
-                    table.columns[0].typmod,
-                ),
-            ),
+            Definition::Composite(table) => composite(&table.columns, current),
+            Definition::Domain(table, _) => {
+                UserKind::Domain(current(table.columns[0].ty), table.columns[0].typmod)
+            }
             _ => return None,
-        })
+        };
+        Some(types.define(oid, &object.name, kind))
     }
 
     /// The present definition of a type that may have been altered, or only just read from a
     /// record.
-    pub fn current(&self, ty: Type, tables: Tables) -> Type {
-        ty.user_type()
-            .and_then(|_| self.type_of(ty.oid(), tables))
-            .unwrap_or(ty)
+    pub fn current(&self, ty: Type, tables: Tables, types: &TypeArena) -> Type {
+        if ty.is_user_defined() {
+            self.type_of(ty.oid(), tables, types).unwrap_or(ty)
+        } else {
+            ty
+        }
     }
 }
 
@@ -205,22 +203,18 @@ fn parent(object: &Object) -> Option<Oid> {
     Some(object.options()?.partition_of.as_ref()?.0)
 }
 
-fn composite(oid: Oid, name: &str, columns: &[Column], current: impl Fn(Type) -> Type) -> Type {
+fn composite(columns: &[Column], current: impl Fn(Type) -> Type) -> UserKind {
     let attribute = |column: &Column| {
         (!column.dropped).then(|| Attribute {
-            name: column.name.clone(),
+            name: column.name.as_str().into(),
             ty: current(column.ty),
             typmod: column.typmod,
         })
     };
-    Type::define(
-        oid,
-        name,
-        UserKind::Composite(columns.iter().map(attribute).collect()),
-    )
+    UserKind::Composite(columns.iter().map(attribute).collect())
 }
 
-/// The type of the rows of a relation.
-pub fn row_type(table: &Table) -> Type {
-    composite(table.oid, &table.name, &table.columns, |ty| ty)
+/// The type of the rows of a relation, which `types` keeps.
+pub fn row_type(table: &Table, types: &TypeArena) -> Type {
+    types.define(table.oid, &table.name, composite(&table.columns, |ty| ty))
 }

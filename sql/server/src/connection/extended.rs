@@ -10,7 +10,7 @@ use pgwire::messages::extendedquery::{
 use sql_executor::internal::{
     Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread,
 };
-use sql_types::internal::{Budget, Datum, Error, Result, Type, sqlstate};
+use sql_types::internal::{Budget, Datum, Error, Result, Type, TypeArena, sqlstate};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -29,6 +29,8 @@ pub(super) struct Portal {
     state: State,
     /// The reservation for the parameters or rows.
     budget: Budget,
+    /// Set if its rows are read after later statements, to keep the types in them.
+    _types: Option<TypeArena>,
 }
 
 enum State {
@@ -125,6 +127,7 @@ impl Connection {
                 formats,
                 state,
                 budget,
+                _types: None,
             },
         );
         self.wire.send(&BindComplete::new())
@@ -213,6 +216,7 @@ impl Connection {
         let outcome = self.client.audit(&portal.statement.sql, result).await?;
         portal.state = match outcome {
             Outcome::Rows { rows, command, .. } if limit.is_some() => {
+                portal._types = Some(self.client.session.types().clone());
                 portal.state = State::Fetching {
                     command,
                     rows: VecDeque::new(),
@@ -257,7 +261,7 @@ impl Connection {
                 let batch: Vec<_> = rows
                     .drain(..rows.len().min(limit.unwrap_or(usize::MAX) - count))
                     .collect();
-                batch.iter().for_each(|row| portal.budget.release(row));
+                batch.iter().for_each(|row| portal.budget.release_row(row));
                 count += self
                     .send_rows(Rows::Ready(batch), columns, &portal.formats)
                     .await?;
@@ -268,7 +272,9 @@ impl Connection {
                     .next_suspended_batch(&mut source)
                     .await?
             {
-                batch.iter().try_for_each(|row| portal.budget.charge(row))?;
+                batch
+                    .iter()
+                    .try_for_each(|row| portal.budget.charge_row(row))?;
                 *rows = batch.into();
                 *rest = Some(source);
             } else {

@@ -107,16 +107,6 @@ impl Function {
 
 #[doc(hidden)]
 impl Function {
-    /// This function, as it is called over a frame with an `EXCLUDE` clause.
-    pub fn excluding(self, exclusion: FrameExclusion) -> Self {
-        Self { exclusion, ..self }
-    }
-
-    /// The `EXCLUDE` clause of a window call.
-    pub fn exclusion(&self) -> FrameExclusion {
-        self.exclusion
-    }
-
     /// Whether this is an aggregate with a state of fixed size, which [`Self::partial`] and
     /// [`Self::combine`] can compute.
     pub fn is_reducible(&self) -> bool {

@@ -191,7 +191,7 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
                 .collect();
             return format!("{{{}}}", members.join(","));
         }
-        Datum::Float(number) => number.is_finite() && ty.labels().is_none(),
+        Datum::Float(number) => number.is_finite() && !ty.is_enum(),
         Datum::Numeric(number) => number.finite().is_some(),
         _ => ty.is_integer() || ty == Type::Json,
     };

@@ -81,7 +81,6 @@ fn row(c: &Call, text: &str) -> Result<Datum> {
 
 impl Datum {
     /// Converts JSON as `json_populate_record` converts a member of an object.
-    #[doc(hidden)]
     pub fn from_json(json: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
         convert(json, ty.base(), &Datum::Null, 0, env)
     }
@@ -89,7 +88,6 @@ impl Datum {
     /// The name of a member that [`Self::from_json`] drops, because a composite value has no such
     /// field or gets it twice.
     /// The conversion must have succeeded, which limits the depth of the JSON.
-    #[doc(hidden)]
     pub fn dropped_json_member(json: &str, ty: Type) -> Result<Option<String>> {
         let ty = ty.base();
         let element = if let Type::Array(element) = ty {
@@ -97,13 +95,13 @@ impl Datum {
         } else {
             ty
         };
-        if element.attributes().is_none() {
+        if !element.is_composite() {
             return Ok(None);
         }
         let nested: Vec<_> = match (Shallow::parse(json)?, ty.attributes()) {
             (Shallow::Object(members), Some(attributes)) => {
                 let mut unused: HashMap<_, _> = attributes
-                    .map(|attribute| (attribute.name.as_str(), attribute.ty))
+                    .map(|attribute| (attribute.name, attribute.ty))
                     .collect();
                 let mut nested = Vec::new();
                 for (name, value) in members {
@@ -168,7 +166,7 @@ fn convert(text: &str, ty: Type, base: &Datum, dimensions: usize, env: &dyn Env)
                     .fields()
                     .get(position)
                     .map_or(&Datum::Null, |field| &field.value);
-                let Some(text) = members.get(&attribute.name) else {
+                let Some(text) = members.get(&*attribute.name) else {
                     return Ok(old.clone());
                 };
                 convert(text.get(), attribute.ty.base(), old, 0, env)?.apply_typmod(

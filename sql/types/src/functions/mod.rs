@@ -43,7 +43,7 @@ pub use resolve::{
     Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol,
 };
 
-use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
+use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
 use crate::limits::check_size;
 
 /// A call on larger values takes longer than checking for an interrupt.
@@ -106,13 +106,11 @@ pub struct Function {
     overload: &'static Overload,
     /// The OID of a user-defined function.
     routine: Option<u32>,
-    exclusion: FrameExclusion,
     is_lazy: bool,
 }
 
 impl Function {
     /// A call of a user-defined function, which [`Env::call_routine`] evaluates.
-    #[doc(hidden)]
     pub fn of_routine(
         oid: u32,
         args: Vec<Type>,
@@ -134,19 +132,16 @@ impl Function {
             volatility,
             overload,
             routine: Some(oid),
-            exclusion: FrameExclusion::NoOthers,
             is_lazy: false,
         }
     }
 
     /// The OID of a user-defined function.
-    #[doc(hidden)]
     pub fn routine(&self) -> Option<u32> {
         self.routine
     }
 
     /// The position of a built-in function among those of its name.
-    #[doc(hidden)]
     pub fn overload_number(&self) -> Option<usize> {
         registry::REGISTRY
             .overloads(self.name)
@@ -156,7 +151,6 @@ impl Function {
 
     /// The built-in function with an [overload number](Self::overload_number). The caller must set
     /// its types.
-    #[doc(hidden)]
     pub fn numbered(name: &str, number: usize) -> Option<Self> {
         let overload @ &Overload {
             name,
@@ -181,13 +175,11 @@ impl Function {
     }
 
     /// The extension to which a built-in function belongs.
-    #[doc(hidden)]
     pub fn extension(&self) -> Option<&'static str> {
         self.overload.extension
     }
 
     /// Whether release 0.2.0 lacks this built-in function.
-    #[doc(hidden)]
     pub fn needs_level_6(&self) -> bool {
         match self.name {
             "ctid_key" | "ctid_of_row" | "pg_accept_split_transactions" => true,
@@ -197,23 +189,20 @@ impl Function {
     }
 
     /// Whether this call of a set-returning routine computes each row only when it is read.
-    #[doc(hidden)]
     pub fn is_lazy(&self) -> bool {
         self.is_lazy
     }
 
     /// See [`Function::is_lazy`].
-    #[doc(hidden)]
     pub fn make_lazy(&mut self) {
         self.is_lazy = true;
     }
 
     /// Makes a function with several columns return each row as one value.
-    #[doc(hidden)]
-    pub fn packed(self) -> Self {
+    pub fn packed(self, types: &TypeArena) -> Self {
         let columns = self.overload.columns.iter().map(|(name, ty)| {
             (
-                (*name).to_owned(),
+                (*name).into(),
                 if *ty == Type::AnyElement {
                     self.args[0].element().unwrap_or(*ty)
                 } else {
@@ -223,7 +212,7 @@ impl Function {
         });
         if self.overload.columns.len() > 1 {
             Self {
-                ret: Type::record_of(columns),
+                ret: types.record_of(columns),
                 ..self
             }
         } else {
@@ -309,8 +298,10 @@ impl Function {
 
 /// Measuring a container would take as long as the call, so each counts as large.
 fn is_large(value: &Datum) -> bool {
-    matches!(value, Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_))
-        || value.memory_size() > LARGE_VALUE_BYTES
+    matches!(
+        value,
+        Datum::Jsonb(_) | Datum::Array(_) | Datum::ShapedArray(_) | Datum::Record(_)
+    ) || value.memory_size() > LARGE_VALUE_BYTES
 }
 
 fn single_column(

@@ -1,7 +1,7 @@
 //! Overload resolution, by PostgreSQL's type conversion rules.
 
 use super::registry::{Body, Overload, Parameter, REGISTRY};
-use super::{FrameExclusion, Function, FunctionKind, system};
+use super::{Function, FunctionKind, system};
 use crate::error::{ensure, error};
 use crate::types::Category;
 use crate::{CastContext, Error, Result, Type, can_cast, common_type};
@@ -225,7 +225,7 @@ fn resolve_unknowns(candidates: &mut Vec<&Overload>, args: &[Type]) {
 fn accepts(overload: &Overload, args: &[Type]) -> bool {
     let fits = |parameter, ty: Type| match parameter {
         Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
-        Parameter::Enum => ty == Type::Unknown || ty.labels().is_some(),
+        Parameter::Enum => ty == Type::Unknown || ty.is_enum(),
         Parameter::Range => ty == Type::Unknown || ty.subtype().is_some(),
         Parameter::Array | Parameter::CompatibleArray => {
             ty == Type::Unknown || ty.element().is_some()
@@ -303,7 +303,6 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
         volatility: overload.volatility,
         overload,
         routine: None,
-        exclusion: FrameExclusion::NoOthers,
         is_lazy: false,
     })
 }

@@ -55,11 +55,8 @@ pub(super) fn register(r: &mut Registry) {
 }
 
 fn values(c: &Call) -> impl Iterator<Item = Datum> {
-    c.ty(0)
-        .labels()
-        .unwrap_or_default()
-        .iter()
-        .map(|(_, order)| Datum::Float(*order))
+    let labels = c.ty(0).labels().unwrap_or_default();
+    (0..labels.len()).map(move |position| Datum::Float(labels[position].1))
 }
 
 fn extreme(c: &Call, value: Option<Datum>) -> Result<Datum> {

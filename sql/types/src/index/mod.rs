@@ -249,8 +249,8 @@ pub fn names_default_class(name: &str, ty: Type) -> bool {
         "array" => ty.element().is_some(),
         "inet" => matches!(ty, Type::Inet | Type::Cidr),
         "range" => ty.subtype().is_some(),
-        "enum" => ty.labels().is_some(),
-        family => family == ty.name(),
+        "enum" => ty.is_enum(),
+        family => family == ty.catalog_name(),
     }
 }
 

@@ -62,7 +62,8 @@ pub(super) fn classes() -> Vec<Row> {
     let ordered = stored
         .chain([Type::AnyArray, Type::AnyEnum, Type::AnyRange, Type::Record])
         .flat_map(|ty| {
-            let name = ty.name().trim_start_matches("any");
+            let name = ty.catalog_name();
+            let name = name.trim_start_matches("any");
             [(BTREE, "ops"), (HASH, "ops"), (BRIN, "minmax_ops")]
                 .map(|(method, suffix)| (method, format!("{name}_{suffix}"), ty, true))
         });
@@ -73,7 +74,12 @@ pub(super) fn classes() -> Vec<Row> {
             OperatorClass::resolve(name, None, ty).is_ok_and(|(_, extension)| extension.is_some())
         });
         provided.map(move |(method, _, prefix)| {
-            (method, format!("{prefix}{}_ops", ty.name()), ty, true)
+            (
+                method,
+                format!("{prefix}{}_ops", ty.catalog_name()),
+                ty,
+                true,
+            )
         })
     });
     let declared = CLASSES.iter().flat_map(|&(methods, name, ty, is_default)| {
@@ -97,7 +103,7 @@ pub(super) fn indexed_type(ty: Type) -> Type {
         Type::Cidr => Type::Inet,
         Type::Array(_) => Type::AnyArray,
         ty if ty.is_oid() => Type::Oid,
-        ty if ty.labels().is_some() => Type::AnyEnum,
+        ty if ty.is_enum() => Type::AnyEnum,
         ty if ty.subtype().is_some() => Type::AnyRange,
         ty if ty.is_row() => Type::Record,
         ty => ty,

@@ -25,7 +25,7 @@ fn describe(ty: Type) -> Row {
         .map(|suffix| function(&(conversion_prefix(ty) + suffix), None).unwrap_or(0));
     row![
         ty.oid(),
-        ty.name(),
+        ty.catalog_name(),
         ty.size(),
         matches!(ty.size(), 1 | 2 | 4 | 8),
         if ty.is_pseudo() {
@@ -63,10 +63,10 @@ pub(super) fn conversion_prefix(ty: Type) -> String {
         Type::Array(_) => "array_".into(),
         Type::RefCursor => "text".into(),
         Bool | Bytea | Char | Float4 | Float8 | Int2Vector | OidVector | TsQuery | TsVector
-        | Unknown => ty.name().into(),
-        _ if ty.is_integer() || ty.is_string() || ty.is_oid() => ty.name().into(),
+        | Unknown => ty.catalog_name().into(),
+        _ if ty.is_integer() || ty.is_string() || ty.is_oid() => ty.catalog_name().into(),
         _ if ty.subtype().is_some() => "range_".into(),
-        _ => format!("{}_", ty.name()),
+        _ => format!("{}_", ty.catalog_name()),
     }
 }
 

@@ -66,7 +66,7 @@ impl Definition {
         };
         query.plan.nodes().try_for_each(check_node)?;
         let mut plan = &query.plan;
-        let mut outputs = Vec::from_iter(query.columns.iter().map(OutputColumn::expr));
+        let mut outputs = Vec::from_iter(query.columns.iter().map(OutputColumn::reference));
         if let Node::Map(columns) = &plan.node {
             outputs.iter_mut().for_each(|output| output.inline(columns));
             plan = &plan.inputs[0];

@@ -29,7 +29,6 @@ pub struct ViewStatus {
 
 impl Context {
     /// The status of each populated continuous view.
-    #[doc(hidden)]
     pub async fn continuous_views(&self) -> Result<Vec<ViewStatus>> {
         let catalog = self.catalog();
         let mut all = Vec::new();

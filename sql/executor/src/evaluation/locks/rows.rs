@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::internal::{Expr, RowLock};
+use sql_planner::internal::Expr;
 use sql_planner::locking::{LockStrength, TableLock};
 use sql_planner::metadata::Table;
 use sql_storage::{Isolation, LockMode, LockWait, LockedRow};
@@ -151,7 +151,6 @@ impl AccessPath {
 
 impl Context {
     /// Locks one row by storage key. The caller must pass an error on unchanged.
-    #[doc(hidden)]
     pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<LockedVersion> {
         let keys = [storage_key(key)?];
         if self.is_superseded(&keys[0]) {
@@ -170,24 +169,6 @@ impl Context {
         Ok(newest.map_or(LockedVersion::Absent, LockedVersion::Changed))
     }
 
-    /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an
-    /// error on unchanged: if a row has changed, it makes the session run the statement again.
-    pub async fn lock_rows(&self, keys: &[Datum], lock: RowLock) -> Result<Vec<bool>> {
-        let keys = keys.iter().map(storage_key).collect::<Result<Vec<_>>>()?;
-        let strength = if lock.exclusive {
-            LockStrength::Update
-        } else {
-            LockStrength::Share
-        };
-        let request = LockRequest::of_clause(strength, lock.wait);
-        let rows = self.lock_newest(&keys, request).await?;
-        // The result has no place for a newer version, so the caller cannot recheck one.
-        if rows.iter().flatten().any(|row| row.changed) {
-            return Err(restart());
-        }
-        Ok(rows.iter().map(Option::is_some).collect())
-    }
-
     /// Whether the transaction has changed a row since the query began. As in PostgreSQL, a locking
     /// clause leaves such a row out.
     pub(crate) fn is_superseded(&self, key: &[u8]) -> bool {
@@ -203,7 +184,7 @@ impl Context {
 
     /// Returns one item for each key. It is `None` for a row that is gone, skipped, or already
     /// changed by another part of the statement.
-    async fn lock_newest(
+    pub(crate) async fn lock_newest(
         &self,
         keys: &[Bytes],
         LockRequest { mode, wait }: LockRequest,
@@ -256,7 +237,7 @@ impl Context {
     }
 }
 
-fn storage_key(value: &Datum) -> Result<Bytes> {
+pub(crate) fn storage_key(value: &Datum) -> Result<Bytes> {
     match value {
         Datum::Bytea(key) => Ok(Bytes::copy_from_slice(key)),
         _ => Err(Error::unsupported(

@@ -27,7 +27,6 @@ pub trait QueryEngine: Send + Sync {
     ) -> Result<Vec<String>>;
 
     /// Like [`Self::explain`] without running the query, as a tree.
-    #[doc(hidden)]
     async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
         Ok(PlanNode::new(
             &self.explain(query, context, false, false).await?.join("\n"),
@@ -37,7 +36,6 @@ pub trait QueryEngine: Send + Sync {
     }
 
     /// Like [`Self::query`], and measures the operators.
-    #[doc(hidden)]
     async fn measure(
         &self,
         query: &Query,
@@ -51,7 +49,6 @@ pub trait QueryEngine: Send + Sync {
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
 
     /// Looks up a system table that a stored view refers to.
-    #[doc(hidden)]
     fn system_table_by_oid(&self, _oid: Oid) -> Option<Arc<Table>> {
         None
     }

@@ -55,7 +55,7 @@ impl Lookup {
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Option<Self> {
         let mut plan = &query.plan;
         let mut limit = None;
-        let mut output = Vec::from_iter(query.columns.iter().map(OutputColumn::expr));
+        let mut output = Vec::from_iter(query.columns.iter().map(OutputColumn::reference));
         if let Node::Map(columns) = &plan.node {
             output.iter_mut().for_each(|expr| expr.inline(columns));
             plan = &plan.inputs[0];

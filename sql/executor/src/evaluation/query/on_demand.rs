@@ -77,14 +77,12 @@ impl Context {
 
     /// Whether reading a `WITH` query may change rows, which only the statement's own thread can
     /// do.
-    #[doc(hidden)]
     pub fn writes_on_demand(&self) -> bool {
         self.compound.get().is_some() && self.is_on_demand()
     }
 
     /// The rows of a subquery for these outer values, if they must not be computed before they are
     /// read.
-    #[doc(hidden)]
     pub fn rows_on_demand(&self, subquery: &Arc<Subquery>, outer: &[Datum]) -> Option<RowStream> {
         let on_demand = lock(&self.on_demand).upgrade()?;
         let address = Arc::as_ptr(subquery).addr();
@@ -156,7 +154,7 @@ impl Spool {
                 Some(batch) => {
                     batch
                         .iter()
-                        .try_for_each(|row| progress.budget.charge(row))?;
+                        .try_for_each(|row| progress.budget.charge_row(row))?;
                     progress.rows.extend(batch);
                 }
                 None => progress.rest = None,

@@ -7,8 +7,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use sql_planner::internal::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
-use sql_planner::locking::TableLock;
+use sql_planner::internal::{Budget, Expr, Query, SimpleSelect, SortKey, row_count};
 use sql_planner::side_effects::SideEffects;
 use sql_storage::View;
 use sql_types::internal::{Datum, Result, quote_ident, sort_interruptibly};
@@ -48,14 +47,8 @@ pub(crate) struct Select {
 
 impl Select {
     pub(crate) fn new(catalog: &Catalog, query: SimpleSelect, whole: &Query) -> Result<Self> {
-        let locks = whole.plan.nodes().find_map(|node| {
-            if let Node::Lock(locks) = node {
-                TableLock::decode(locks).pop()
-            } else {
-                None
-            }
-        });
-        let lock = locks.map(|lock| LockRequest::of_clause(lock.strength, lock.wait));
+        let clause = query.lock.as_ref();
+        let lock = clause.map(|lock| LockRequest::of_clause(lock.strength, lock.wait));
         let effects = whole.plan.side_effects();
         let Some(table) = &query.table else {
             return Ok(Self {
@@ -83,7 +76,7 @@ impl Select {
                 .flat_map(Expr::columns)
                 .collect()
         };
-        columns.extend(query.lock.map(|_| table.key_position()));
+        columns.extend(lock.map(|_| table.key_position()));
         let extreme = match &query.aggregates[..] {
             [call] if matches!(call.function.name, "min" | "max") => {
                 let descending = call.function.name == "max";
@@ -478,13 +471,13 @@ impl Select {
                 for key in order {
                     row.push(context.value(&key.expr, &row).await?);
                 }
-                budget.charge(&row)?;
+                budget.charge_row(&row)?;
                 rows.push(row);
             }
             if rows.len() / 2 > keep {
                 trim(&mut rows)?;
                 budget.clear();
-                rows.iter().try_for_each(|row| budget.charge(row))?;
+                rows.iter().try_for_each(|row| budget.charge_row(row))?;
             }
         }
         trim(&mut rows)?;
@@ -600,20 +593,20 @@ impl Execution {
             }
             context.count_rows(select, Stage::Lock, rows.len());
             for row in rows {
-                self.sorted.release(&row);
+                self.sorted.release_row(&row);
                 let row = context.values(&query.output, &row).await?;
                 if let Some((seen, seen_budget)) = &mut self.seen {
                     if !seen.insert(row.clone()) {
                         continue;
                     }
-                    seen_budget.charge(&row)?;
+                    seen_budget.charge_row(&row)?;
                     context.count_rows(select, Stage::Unique, 1);
                 }
                 if self.skip > 0 {
                     self.skip -= 1;
                 } else {
                     self.remaining -= 1;
-                    budget.charge(&row)?;
+                    budget.charge_row(&row)?;
                     output.push(row);
                 }
             }

@@ -66,7 +66,6 @@ impl Scan {
     }
 
     /// Like [`Self::new`], but prefers an index that yields `order`.
-    #[doc(hidden)]
     pub fn ordered(
         context: &Context,
         table: &Table,
@@ -93,7 +92,6 @@ impl Scan {
     }
 
     /// Reads all rows, in pages that start at the given size.
-    #[doc(hidden)]
     pub fn stream_from_page(
         self: &Arc<Self>,
         context: &Arc<Context>,

@@ -118,7 +118,6 @@ impl Context {
     }
 
     /// The sessions of this process. The statements of other users are hidden.
-    #[doc(hidden)]
     pub fn activity(&self) -> Vec<Activity> {
         let describe = |session: Arc<SessionState>| {
             let mut activity = lock(&session.activity).clone();

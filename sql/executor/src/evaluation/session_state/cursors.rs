@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sql_planner::{Budget, Memory};
-use sql_types::{Error, Result};
+use sql_types::internal::{Error, Result, TypeArena};
 
 use crate::evaluation::restart::without_restart;
 use crate::evaluation::{Rows, Scope};
@@ -33,6 +33,9 @@ struct Cursor {
     last_fetch: u64,
     hold: bool,
     columns: Arc<[Field]>,
+    /// Keeps the types of its columns and rows. It is the session's arena while the transaction
+    /// lasts, because a fetch may run routines that define more.
+    types: TypeArena,
     /// `None` during a fetch, and after one has failed.
     window: Option<Window>,
 }
@@ -66,7 +69,11 @@ impl Scope {
         direction: Direction,
         returns_rows: bool,
     ) -> Result<Fetched> {
-        let (number, columns, mut window) = self.session.variables().cursors.take_window(name)?;
+        let (number, columns, mut window) = self
+            .session
+            .variables()
+            .cursors
+            .take_window(name, &self.types)?;
         let mut fetched = Fetched {
             columns,
             count: 0,
@@ -76,7 +83,9 @@ impl Scope {
         let visit = |row: &Row| {
             fetched.count += 1;
             if returns_rows {
-                budget.charge(row).map(|()| fetched.rows.push(row.clone()))
+                budget
+                    .charge_row(row)
+                    .map(|()| fetched.rows.push(row.clone()))
             } else {
                 Ok(())
             }
@@ -95,7 +104,11 @@ impl Scope {
 
     /// Computes the remaining rows of a cursor that outlives its transaction.
     pub(crate) async fn complete_cursor(&self, name: &str) -> Result<()> {
-        let (number, _, mut window) = self.session.variables().cursors.take_window(name)?;
+        let (number, _, mut window) = self
+            .session
+            .variables()
+            .cursors
+            .take_window(name, &self.types)?;
         let _fetching = self.begin_fetch();
         window.complete().await.map_err(without_restart)?;
         self.session
@@ -177,7 +190,9 @@ impl Window {
             return Ok(());
         };
         while let Some(batch) = rest.next_batch().await? {
-            batch.iter().try_for_each(|row| self.budget.charge(row))?;
+            batch
+                .iter()
+                .try_for_each(|row| self.budget.charge_row(row))?;
             self.rows.extend(batch);
         }
         Ok(())
@@ -218,6 +233,7 @@ impl Cursors {
         hold: bool,
         columns: Arc<[Field]>,
         window: Window,
+        types: &TypeArena,
     ) -> Result<()> {
         ensure!(
             !self.open.contains_key(name),
@@ -236,6 +252,7 @@ impl Cursors {
                 last_fetch: 0,
                 hold,
                 columns,
+                types: types.clone(),
                 window: Some(window),
             },
         );
@@ -243,8 +260,13 @@ impl Cursors {
         Ok(())
     }
 
-    /// Also returns the cursor's number and columns.
-    fn take_window(&mut self, name: &str) -> Result<(u64, Arc<[Field]>, Window)> {
+    /// Also returns the cursor's number and columns. `types` keeps what the rows need, in case they
+    /// outlive the cursor.
+    fn take_window(
+        &mut self,
+        name: &str,
+        types: &TypeArena,
+    ) -> Result<(u64, Arc<[Field]>, Window)> {
         let cursor = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
         let window = cursor.window.take().ok_or_else(|| {
             error!(
@@ -252,6 +274,7 @@ impl Cursors {
                 "portal \"{name}\" cannot be run"
             )
         })?;
+        types.keep_all_of(&cursor.types);
         self.activity.fetches += 1;
         cursor.last_fetch = self.activity.fetches;
         Ok((cursor.number, cursor.columns.clone(), window))
@@ -317,6 +340,10 @@ impl Cursors {
 
     pub(crate) fn end_transaction(&mut self) {
         self.open.retain(|_, cursor| cursor.hold);
+        // These have all their rows now, and must not keep the types of later statements.
+        for cursor in self.open.values_mut() {
+            cursor.types.unshare();
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::metadata::Oid;
 use sql_planner::objects::Deferral;
+use sql_types::internal::TypeArena;
 
 use crate::evaluation::statement_state::TriggerCall;
 use crate::foundation::Row;
@@ -49,6 +50,9 @@ pub(crate) struct DeferredChecks {
     checks: Vec<Arc<Pending>>,
     first_pending: usize,
     timing: Timing,
+    /// The session's arena once anything has been postponed. It keeps the types in the work's rows
+    /// and tables.
+    _types: Option<TypeArena>,
 }
 
 /// The state of [`DeferredChecks`] at a savepoint.
@@ -117,10 +121,11 @@ impl DeferredChecks {
     }
 
     /// Returns the work if it is due now.
-    pub(crate) fn postpone(&mut self, pending: Pending) -> Option<Work> {
+    pub(crate) fn postpone(&mut self, pending: Pending, types: &TypeArena) -> Option<Work> {
         if !self.defers(&pending) {
             return Some(pending.work);
         }
+        self._types = Some(types.clone());
         self.checks.push(Arc::new(pending));
         None
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use sql_planner::metadata::{Oid, Table};
-use sql_types::internal::{Datum, Result};
+use sql_types::internal::{Datum, Result, TypeArena};
 
 pub use self::column::ColumnSummary;
 pub use self::selectivity::selectivity;
@@ -42,6 +42,8 @@ pub struct TableStatistics {
 
 struct Sample {
     table: Arc<Table>,
+    /// Keeps the types of its columns, because a sample outlives its catalog.
+    _types: TypeArena,
     table_rows: u64,
     rows: Vec<(Bytes, Bytes)>,
     bytes: usize,
@@ -95,6 +97,7 @@ impl Sample {
             + size_of_val(&columns[..]);
         Arc::new(Self {
             table: table.clone(),
+            _types: table.columns.iter().map(|column| column.ty).collect(),
             table_rows,
             rows,
             bytes,
@@ -153,7 +156,6 @@ impl Samples {
 impl Context {
     /// Combines the statistics of some partitions of a table. Those whose columns are in another
     /// order add only their size.
-    #[doc(hidden)]
     pub fn combined_statistics(
         &self,
         table: &Arc<Table>,
@@ -205,7 +207,6 @@ impl Context {
 
     /// Counts the rows that a table stores itself, and samples them unless a recent sample still
     /// fits.
-    #[doc(hidden)]
     pub async fn table_statistics(&self, table: &Arc<Table>) -> Result<TableStatistics> {
         let store = &self.session().database.store;
         let samples = &self.session().instance.samples;

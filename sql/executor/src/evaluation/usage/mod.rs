@@ -78,7 +78,6 @@ impl Context {
     }
 
     /// False for a view of an extension that this database lacks.
-    #[doc(hidden)]
     pub fn is_installed(&self, system_table: &Table) -> bool {
         !system_table.name.starts_with(EXTENSION)
             || self.catalog().objects().extension(EXTENSION).is_some()

@@ -468,7 +468,7 @@ impl Editor {
                 .transpose()?,
         ) {
             (Some(index), _) => table.indexes[index].comment = comment,
-            (None, Some(column)) => table.columns[column].set_description(comment.as_deref()),
+            (None, Some(column)) => table.columns[column].comment = comment,
             (None, None) => table.comment = comment,
         }
         self.save(table).await

@@ -356,7 +356,7 @@ impl Editor {
         if keeps_rows {
             self.save(table).await?;
         } else {
-            table.columns[position].set_encoded_missing_value(None);
+            table.columns[position].stored_missing_value = None;
             self.rewrite(table, Transform::Compute(position, conversion))
                 .await?;
         }
@@ -435,7 +435,7 @@ pub(super) fn require_storable(table: &Table, name: &str, ty: Type) -> Result<()
         "column \"{name}\" has pseudo-type {ty}"
     );
     ensure!(
-        !ty.contains(&|part| part.user_type().is_some_and(|user| user.oid == table.oid)),
+        !ty.contains(&|part| part.user_type().is_some_and(|user| user.oid() == table.oid)),
         INVALID_TABLE_DEFINITION,
         "composite type {} cannot be made a member of itself",
         table.name

@@ -15,7 +15,7 @@ use crate::syntax::{self, Role, text};
 /// What applies without any `ALTER DEFAULT PRIVILEGES`. Those for a schema are added to the others.
 fn initial(kind: char, schema: Option<Oid>) -> Grants {
     Grants::from_iter(
-        (kind == 'f' && schema.is_none()).then(|| (PUBLIC.to_owned(), [Privilege::Usage].into())),
+        (kind == 'f' && schema.is_none()).then(|| (PUBLIC.to_owned(), [Privilege::Execute].into())),
     )
 }
 

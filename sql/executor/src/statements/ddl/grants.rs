@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sql_planner::metadata::{Grants, Oid, Privilege};
-use sql_planner::objects::{CONNECT, Object, TEMPORARY};
+use sql_planner::objects::Object;
 use sql_syntax::ast;
 use sql_types::{Error, Result};
 
@@ -205,11 +205,12 @@ pub(super) fn object_privileges(grant: &ast::GrantStmt) -> Result<Vec<Privilege>
     let known: &[_] = match &*kind {
         "database" => &[
             ("create", Privilege::Create),
-            ("connect", CONNECT),
-            ("temp", TEMPORARY),
-            ("temporary", TEMPORARY),
+            ("connect", Privilege::Connect),
+            ("temp", Privilege::Temporary),
+            ("temporary", Privilege::Temporary),
         ],
-        _ => &[(if is_type { "usage" } else { "execute" }, Privilege::Usage)],
+        _ if is_type => &[("usage", Privilege::Usage)],
+        _ => &[("execute", Privilege::Execute)],
     };
     let names = grant
         .privileges

@@ -76,6 +76,7 @@ impl Editor {
                     .map(|text| template.definition(&text)),
                 comment: template.included(COMMENTS, &column.comment),
                 identity: None,
+                stored_missing_value: None,
                 ..column.clone()
             };
             push_column(table, copy)?;

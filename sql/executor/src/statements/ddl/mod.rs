@@ -38,11 +38,11 @@ use std::sync::Arc;
 use sql_planner::metadata::{Constraint, Oid, Privilege, Schema, Table};
 use sql_planner::objects::{Definition, Object, RelationOptions};
 use sql_storage::Transaction;
-use sql_types::{Error, Result, Type, sqlstate};
+use sql_types::{Error, Result, sqlstate};
 
 pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, stored};
 use crate::evaluation::databases::next_oid;
 use crate::evaluation::restart::may_depend_on_catalog;
 use crate::evaluation::{Context, Scope};
@@ -60,7 +60,6 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
     if is_write && !matches!(ddl, Ddl::RetirePredecessor(_)) {
         scope.context().require_writable(command)?;
     }
-    Type::check_capacity()?;
     scope.refresh_catalog().await?;
     // The routines that this statement calls must see its catalog.
     let outer = scope.session.variables().changed_catalog.take();
@@ -195,11 +194,13 @@ impl Editor {
             table
                 .columns
                 .iter_mut()
-                .for_each(|column| column.set_encoded_missing_value(None));
+                .for_each(|column| column.stored_missing_value = None);
         }
-        if table.columns.iter().any(|column| {
-            !column.ty.is_in_first_format() || column.encoded_missing_value().is_some()
-        }) {
+        if table
+            .columns
+            .iter()
+            .any(|column| !column.ty.is_in_first_format() || column.stored_missing_value.is_some())
+        {
             self.use_second_format().await?;
         }
 
@@ -265,7 +266,7 @@ impl Editor {
         self.touch(object.relation).await?;
         self.transaction().put(
             layout::catalog_key(record::OBJECT, object.oid),
-            layout::encode_record(&object)?,
+            stored::encode_object(&object)?,
         )?;
         let oid = object.oid;
         self.change_catalog(|catalog| catalog.put_object(Arc::new(object)));

@@ -29,6 +29,7 @@ pub(super) fn inherited_column(parent: &Table, column: &Column, partition: &Tabl
         generated,
         identity: None,
         comment: None,
+        stored_missing_value: None,
         ..column.clone()
     }
 }
@@ -307,7 +308,7 @@ impl Editor {
             };
             bind_scalar(value, None, Some(target), &*self.context)?
                 .eval(&[], &self.context.eval())
-                .map(Constant)
+                .map(|value| Constant(value.without_user_types()))
         };
         let limits = |values: &[Node]| {
             ensure!(

@@ -7,7 +7,9 @@ use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call};
+use sql_types::internal::{
+    Datum, Error, NO_TYPMOD, Resolution, Result, Type, UserKind, resolve_call,
+};
 
 use super::Editor;
 use super::objects::{call_label, label, noun};
@@ -578,11 +580,8 @@ impl Editor {
         routines
             .retain(|(_, routine)| routine.kind == RoutineKind::Function && !routine.returns_set);
         // A type that no signature names stands for the polymorphic one.
-        let placeholder = Type::define(
-            0,
-            "anyelement",
-            sql_types::internal::UserKind::Enum(Vec::new()),
-        );
+        let without_labels = UserKind::Enum(Default::default());
+        let placeholder = self.context.types().define(0, "anyelement", without_labels);
         let concrete = args
             .iter()
             .map(|ty| ty.instantiate(Some(placeholder)).map(Type::base))

@@ -1,6 +1,6 @@
 //! The schema that holds a session's temporary objects.
 
-use sql_planner::metadata::{Grants, Schema};
+use sql_planner::metadata::{Grants, Privilege, Schema};
 use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 
@@ -13,7 +13,7 @@ impl Editor {
     /// The name of the session's temporary schema, which is created on first use.
     pub(super) async fn temporary_schema(&mut self) -> Result<String> {
         self.context
-            .require_database_privilege(sql_planner::objects::TEMPORARY)?;
+            .require_database_privilege(Privilege::Temporary)?;
         let session = self.context.scope.session.clone();
         let own = match session.temporary_schema.get() {
             Some(own) => own,

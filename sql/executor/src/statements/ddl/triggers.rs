@@ -120,7 +120,7 @@ impl Editor {
                     object.oid,
                     &object.owner,
                     &object.grants,
-                    Privilege::Usage,
+                    Privilege::Execute,
                 );
                 ensure!(
                     may_call,

@@ -62,7 +62,7 @@ impl Editor {
     pub(super) fn columns_containing(&self, oid: Oid) -> Vec<(Oid, usize)> {
         let contains = |ty: Type| {
             ty.user_type().is_some()
-                && ty.contains(&|part| part.user_type().is_some_and(|user| user.oid == oid))
+                && ty.contains(&|part| part.user_type().is_some_and(|user| user.oid() == oid))
         };
         let users = self
             .context

@@ -84,7 +84,7 @@ pub(super) async fn verify_written(
             let row = layout::decode_row(&rules.table, key, &value, |position| {
                 wanted[position] || position == rules.table.key_position()
             })?;
-            budget.charge(&row)?;
+            budget.charge_row(&row)?;
             rows.push(row);
         }
     }

@@ -113,7 +113,7 @@ impl KeyChanges {
                     .or_default()
                     .insert(new.clone())
             {
-                self.budget.charge(&new)?;
+                self.budget.charge_row(&new)?;
             }
         }
         for (position, link) in self.rules.incoming.iter().enumerate() {
@@ -121,7 +121,7 @@ impl KeyChanges {
                 && new.as_ref().is_none_or(|new| !is_identical(new, &old))
                 && !old.iter().any(Datum::is_null)
             {
-                self.budget.charge(&old)?;
+                self.budget.charge_row(&old)?;
                 self.removed.entry(position).or_default().insert(old, new);
             }
         }
@@ -200,7 +200,11 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                 source,
                 work: Work::Index(index.definition.oid, keys),
             };
-            let due = context.session().variables().deferred.postpone(pending);
+            let due = context
+                .session()
+                .variables()
+                .deferred
+                .postpone(pending, context.types());
             if let Some(Work::Index(index, keys)) = due {
                 verify_written(context, &rules, index, &keys).await?;
             }
@@ -267,7 +271,11 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
             source,
             work: Work::ForeignKey(link.child.oid, event, values),
         };
-        let due = context.session().variables().deferred.postpone(pending);
+        let due = context
+            .session()
+            .variables()
+            .deferred
+            .postpone(pending, context.types());
         if let Some(Work::ForeignKey(.., values)) = due {
             link.verify(context, event, values).await?;
         }
@@ -509,7 +517,7 @@ impl Link {
                 if changed && context.transaction().isolation() != Isolation::ReadCommitted {
                     return Err(concurrent_update());
                 }
-                budget.charge(&old)?;
+                budget.charge_row(&old)?;
                 let replacement = replacements[&project(&old, &self.columns)].as_ref();
                 let new = if deletes {
                     None

@@ -201,7 +201,7 @@ impl Insert {
                     None => row.extend(default_values(context, &self.rules, *position, 1).await?),
                 }
             }
-            budget.charge(&row)?;
+            budget.charge_row(&row)?;
             rows.push(row);
         }
         Ok(rows)

@@ -69,7 +69,7 @@ impl<'a> Returning<'a> {
             if let Some(handoff) = &self.handoff {
                 handoff.send(values).await;
             } else {
-                self.budget.charge(&values)?;
+                self.budget.charge_row(&values)?;
                 self.rows.push(values);
             }
         }

@@ -241,7 +241,7 @@ impl Modify {
                 Some(assignments) => Some(assign(context, &self.rules, assignments, &old).await?),
                 None => None,
             };
-            budget.charge(new.as_ref().unwrap_or(&old))?;
+            budget.charge_row(new.as_ref().unwrap_or(&old))?;
             edits.push((old, new));
         }
         target.change(edits, returning).await

@@ -470,9 +470,9 @@ impl Target {
     ) -> Result<()> {
         if let Some(transitions) = self.trigger_event(event, None).transitions.cloned() {
             let table = &self.rules.table;
-            let ty = row_type(&self.rules.table);
+            let ty = row_type(table, self.context.types());
             for (list, row) in lock(&transitions).iter_mut().zip([&old, &new]) {
-                row.iter().try_for_each(|row| self.budget.charge(row))?;
+                row.iter().try_for_each(|row| self.budget.charge_row(row))?;
                 list.extend(row.as_ref().map(|row| {
                     ty.compose(
                         table

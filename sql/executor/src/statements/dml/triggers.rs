@@ -135,7 +135,7 @@ impl Context {
                     after
                         .budget
                         .get_or_insert_with(|| self.budget())
-                        .charge(row)
+                        .charge_row(row)
                 })?;
                 after.calls.push(call);
             }
@@ -170,7 +170,11 @@ impl Context {
                 source: call.table.oid,
                 work: Work::Trigger(call),
             };
-            let due = self.session().variables().deferred.postpone(pending);
+            let due = self
+                .session()
+                .variables()
+                .deferred
+                .postpone(pending, self.types());
             if let Some(Work::Trigger(call)) = due {
                 routines::fire(self, &call)?;
             }

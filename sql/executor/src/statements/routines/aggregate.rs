@@ -11,7 +11,8 @@ fn resolve(context: &Context, callee: &Callee, args: Vec<Type>) -> Result<Functi
         Callee::Builtin(name) => resolve_function(name, &args),
         Callee::Routine(oid) => {
             let (_, routine) = context.catalog().require_routine(*oid)?;
-            let result = routine.result_for(element_type(routine, &args))?.base();
+            let element = element_type(routine, &args);
+            let result = routine.result_for(element, context.types())?.base();
             Ok(Function::of_routine(
                 *oid,
                 args,

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use sql_planner::binder::Variables;
 use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::objects::{Language, Object, Routine};
-use sql_types::internal::{CastContext, Datum, NO_TYPMOD, Result, Type, can_cast, cast};
+use sql_types::internal::{CastContext, Datum, NO_TYPMOD, Result, Type, TypeArena, can_cast, cast};
 
 use crate::evaluation::Context;
 use crate::foundation::lock;
@@ -24,6 +24,8 @@ pub(super) struct Variable {
     pub(super) not_null: bool,
     /// The position of the variable for which this is another name.
     pub(super) alias: Option<usize>,
+    /// Set for a transition table, which may have the name of a variable.
+    is_table: bool,
 }
 
 #[derive(Clone)]
@@ -35,6 +37,9 @@ pub(super) struct Frame {
     pub(super) outputs: Vec<usize>,
     /// See [`Variables::hides_columns`].
     pub(super) hides_columns: Option<bool>,
+    pub(super) language: Language,
+    /// Keeps the types that `record` variables get.
+    types: TypeArena,
 }
 
 /// A frame as the binder sees it.
@@ -44,16 +49,15 @@ pub(super) struct Bindings {
     pub(super) used: Option<Mutex<Vec<usize>>>,
 }
 
-/// No identifier can be written with this, so a table and a variable may share a name.
-const TABLE_LABEL: &str = "\0";
-
 impl Frame {
-    pub(super) fn new(name: &str, language: Language) -> Self {
+    pub(super) fn new(context: &Context, name: &str, language: Language) -> Self {
         let mut frame = Self {
             variables: Vec::new(),
             label: name.to_owned(),
             outputs: Vec::new(),
             hides_columns: (language == Language::Sql).then_some(false),
+            language,
+            types: context.types().clone(),
         };
         frame.declare(
             if language == Language::Sql {
@@ -75,7 +79,7 @@ impl Frame {
         element: Option<Type>,
         args: &[Datum],
     ) -> Result<Self> {
-        let mut frame = Self::new(&object.name, routine.language);
+        let mut frame = Self::new(context, &object.name, routine.language);
         let mut args = args.iter();
         let visible = routine
             .parameters
@@ -105,11 +109,12 @@ impl Frame {
             label,
             name,
             declared,
-            ty: shape(ty.base(), &value),
+            ty: shape(ty.base(), &value, &self.types),
             value,
             is_constant: false,
             not_null: false,
             alias: None,
+            is_table: false,
         });
         self.variables.len() - 1
     }
@@ -121,7 +126,7 @@ impl Frame {
 
     pub(super) fn declare_table(&mut self, name: &str, ty: Type, rows: Datum) {
         let position = self.declare(name, ty, rows);
-        TABLE_LABEL.clone_into(&mut self.variables[position].label);
+        self.variables[position].is_table = true;
     }
 
     pub(super) fn set_found(&mut self, found: bool) {
@@ -135,7 +140,7 @@ impl Frame {
             .iter()
             .enumerate()
             .rev()
-            .filter(|(_, own)| own.label != TABLE_LABEL)
+            .filter(|(_, own)| !own.is_table)
             .find_map(|(position, own)| {
                 let position = own.alias.unwrap_or(position);
                 let is_bare = first == Some(&own.name)
@@ -202,7 +207,7 @@ impl Frame {
             variable.name
         );
         if variable.declared.0 == Type::Record && ty.is_row() {
-            variable.ty = shape(ty, &value);
+            variable.ty = shape(ty, &value, &self.types);
         }
         variable.value = value;
         Ok(())
@@ -210,15 +215,10 @@ impl Frame {
 }
 
 /// Gives an anonymous row a type with its fields.
-fn shape(ty: Type, value: &Datum) -> Type {
-    let is_anonymous = ty == Type::Record && !value.is_null() && Type::check_capacity().is_ok();
-    if is_anonymous {
-        Type::record_of(
-            value
-                .fields()
-                .iter()
-                .map(|field| (field.name.to_string(), field.ty)),
-        )
+fn shape(ty: Type, value: &Datum, types: &TypeArena) -> Type {
+    if ty == Type::Record && !value.is_null() {
+        let fields = value.fields().iter();
+        types.record_of(fields.map(|field| (field.name.clone(), field.ty)))
     } else {
         ty
     }
@@ -240,7 +240,7 @@ fn with_field(
     let found = ty.attributes().and_then(|attributes| {
         attributes
             .enumerate()
-            .find(|(_, attribute)| attribute.name == path[0])
+            .find(|(_, attribute)| *attribute.name == path[0])
     });
     let (position, attribute) =
         found.ok_or_else(|| error!(UNDEFINED_COLUMN, "record has no field \"{}\"", path[0]))?;
@@ -323,7 +323,7 @@ impl Variables for Bindings {
         self.frame
             .variables
             .iter()
-            .position(|own| own.label == TABLE_LABEL && own.name == name)
+            .position(|own| own.is_table && own.name == name)
             .map(|position| self.reference(position))
     }
 

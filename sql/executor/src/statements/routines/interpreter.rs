@@ -5,12 +5,15 @@ use std::sync::Arc;
 use sql_planner::Budget;
 use sql_planner::binder::bind_type;
 use sql_planner::objects::{Language, Routine};
-use sql_types::internal::{CastContext, Datum, Error, NO_TYPMOD, Result, Type, can_cast, sqlstate};
+use sql_types::internal::{
+    CastContext, Datum, Error, NO_TYPMOD, Result, Type, TypeArena, can_cast, sqlstate,
+};
 
 use super::frame::{Frame, convert};
 use super::loops::LoopRows;
 use super::program::{
-    Block, CASE_OPERAND, Declaration, DeclaredType, Path, Program, Source, Sql, Step, Steps,
+    Block, CASE_OPERAND, Declaration, DeclaredType, Path, Program, ResolvedType, Source, Sql, Step,
+    Steps,
 };
 use super::runner::{Consumer, Executed};
 use super::{Control, mismatch};
@@ -70,14 +73,29 @@ impl Control for Interpreter<'_> {
 }
 
 /// The type of a query's rows as values.
-pub(super) fn row_type(columns: &[Field]) -> Result<Type> {
-    Type::check_capacity().map(|()| {
-        Type::record_of(
-            columns
-                .iter()
-                .map(|column| (column.name.clone(), column.ty)),
-        )
-    })
+fn row_type(columns: &[Field], types: &TypeArena) -> Type {
+    types.record_of(columns.iter().map(|own| (own.name.as_str().into(), own.ty)))
+}
+
+/// Resolves the name of a type once for each catalog.
+fn resolve_type(declared: &DeclaredType, context: &Context) -> Result<(Type, i32)> {
+    let generation = context.catalog().generation;
+    let mut resolved = lock(&declared.resolved);
+    if let Some(known) = &*resolved
+        && known.generation == generation
+    {
+        // The variable may outlive this entry.
+        context.types().keep([known.ty]);
+        return Ok((known.ty, known.typmod));
+    }
+    let (ty, typmod) = bind_type(&declared.name, context)?;
+    *resolved = Some(ResolvedType {
+        generation,
+        ty,
+        typmod,
+        _types: TypeArena::from_iter([ty]),
+    });
+    Ok((ty, typmod))
 }
 
 impl<'a> Interpreter<'a> {
@@ -233,7 +251,7 @@ impl<'a> Interpreter<'a> {
             && sql_statements(program).all(|statement| is_planned(&statement))
         {
             let mut columns = None;
-            let result = routine.result_for(None)?;
+            let result = routine.result_for(None, &self.scope.types)?;
             for (_, sql) in sql_statements(program) {
                 columns = self.plan(&self.scope, sql, None)?.0.columns.clone();
             }
@@ -252,7 +270,7 @@ impl<'a> Interpreter<'a> {
         let packed = if is_whole(columns, self.result) {
             None
         } else {
-            Some(row_type(columns)?)
+            Some(row_type(columns, &self.scope.types))
         };
         let values = rows.map(|mut row| match packed {
             Some(ty) => convert(&self.context, ty.compose(row), ty, (self.result, NO_TYPMOD)),
@@ -308,7 +326,7 @@ impl<'a> Interpreter<'a> {
                 "cannot use RETURN NEXT or RETURN QUERY in a non-SETOF function"
             )
         })?;
-        budget.charge(&values).map(|()| rows.extend(values))
+        budget.charge_row(&values).map(|()| rows.extend(values))
     }
 
     /// Runs `run` with variables that end with it.
@@ -332,17 +350,9 @@ impl<'a> Interpreter<'a> {
             .frame
             .find(names)
             .filter(|(_, taken)| declared.name.pct_type && *taken == names.len());
-        let known = lock(&declared.resolved)
-            .filter(|(generation, _)| *generation == context.catalog().generation)
-            .map(|(_, ty)| ty);
-        let ty = match variable
-            .map(|(position, _)| self.frame.variables[position].declared)
-            .or(known)
-        {
-            Some(ty) => ty,
-            None => bind_type(&declared.name, &*context).inspect(|ty| {
-                *lock(&declared.resolved) = Some((context.catalog().generation, *ty))
-            })?,
+        let ty = match variable {
+            Some((position, _)) => self.frame.variables[position].declared,
+            None => resolve_type(declared, &context)?,
         };
         ensure!(
             !ty.0.is_pseudo() || ty.0 == Type::Record,
@@ -648,7 +658,7 @@ impl<'a> Interpreter<'a> {
             && taken == only.len()
             && self.frame.variables[position].ty.is_row()
         {
-            let ty = *packed.insert(packed.map_or_else(|| row_type(columns), Ok)?);
+            let ty = *packed.get_or_insert_with(|| row_type(columns, &self.scope.types));
             return self.frame.assign(&self.context, only, ty.compose(row), ty);
         }
         let values = row

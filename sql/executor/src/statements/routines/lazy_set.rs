@@ -25,7 +25,6 @@ struct LazySet {
 impl Context {
     /// Like [`Function::rows`], but a [lazy](Function::is_lazy) call has no side effects for the
     /// rows that are not read.
-    #[doc(hidden)]
     pub fn rows_of_call(
         &self,
         function: &Function,
@@ -91,7 +90,7 @@ impl LazySet {
             &context,
             object,
             routine,
-            Frame::new(&object.name, Language::Sql),
+            Frame::new(&context, &object.name, Language::Sql),
             None,
             |interpreter, _| {
                 let inner = interpreter.context();

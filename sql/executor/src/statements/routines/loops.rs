@@ -51,7 +51,8 @@ impl LoopRows {
         if rows.len() < count {
             self.end_query();
         }
-        rows.iter().try_for_each(|row| self.budget.charge(row))?;
+        rows.iter()
+            .try_for_each(|row| self.budget.charge_row(row))?;
         self.fetched.extend(rows);
         Ok(())
     }
@@ -292,7 +293,7 @@ impl Interpreter<'_> {
         session
             .variables()
             .cursors
-            .declare(&name, false, columns, window)?;
+            .declare(&name, false, columns, window, &self.scope.types)?;
         self.frame
             .assign(&self.context, cursor, name.into(), Type::RefCursor)
     }

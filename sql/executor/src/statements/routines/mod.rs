@@ -116,7 +116,7 @@ fn callable<'a>(
         object.oid,
         &object.owner,
         &object.grants,
-        Privilege::Usage,
+        Privilege::Execute,
     );
     ensure!(
         may_call,
@@ -268,7 +268,7 @@ pub(crate) fn run_block(
     let program = parser::parse(body, Language::PlPgSql, &context.session().memory)?;
     let mut interpreter = Interpreter::new(
         enter(context)?,
-        Frame::new("inline_code_block", Language::PlPgSql),
+        Frame::new(context, "inline_code_block", Language::PlPgSql),
         true,
         control,
     );

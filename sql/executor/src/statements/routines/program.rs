@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use sql_planner::Budget;
 use sql_syntax::ast::TypeName;
-use sql_types::Type;
+use sql_types::internal::{Type, TypeArena};
 
 use crate::statements::plan::Plan;
 use crate::syntax::{Direction, Statement};
@@ -63,8 +63,16 @@ pub(super) enum Declaration {
 
 pub(super) struct DeclaredType {
     pub(super) name: TypeName,
-    /// With the generation of the catalog.
-    pub(super) resolved: Mutex<Option<(u64, (Type, i32))>>,
+    pub(super) resolved: Mutex<Option<ResolvedType>>,
+}
+
+/// What a type's name means in one catalog.
+pub(super) struct ResolvedType {
+    pub(super) generation: u64,
+    pub(super) ty: Type,
+    pub(super) typmod: i32,
+    /// Keeps `ty`.
+    pub(super) _types: TypeArena,
 }
 
 /// A cursor that is declared with its query.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use sql_planner::internal::{AccessKind, ExprKind};
+use sql_planner::objects::Language;
 use sql_storage::Nested;
 use sql_syntax::ast::{Names, Node};
 use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
@@ -89,7 +90,7 @@ impl Interpreter<'_> {
         };
         if let Some(values) = values {
             let plan = Plan::new(
-                &scope.context(),
+                scope.clone(),
                 statement,
                 &values.iter().map(|(_, ty)| Some(*ty)).collect::<Vec<_>>(),
             )?;
@@ -99,6 +100,7 @@ impl Interpreter<'_> {
                 "there is no parameter ${}",
                 plan.parameters.len()
             );
+            scope.types.keep_all_of(&plan.types);
             return Ok((
                 Arc::new(plan),
                 values.iter().map(|(value, _)| value.clone()).collect(),
@@ -120,28 +122,20 @@ impl Interpreter<'_> {
                 frame: self.frame.clone(),
                 used: Some(Mutex::default()),
             });
-            let plan = Arc::new(Plan::new(
-                &Scope {
-                    bindings: Some(bindings.clone()),
-                    ..scope.clone()
-                }
-                .context(),
-                statement,
-                &[],
-            )?);
+            let scope = Scope {
+                bindings: Some(bindings.clone()),
+                ..scope.clone()
+            };
+            let plan = Arc::new(Plan::new(scope, statement, &[])?);
             let used = bindings.used.iter().flat_map(|used| lock(used).clone());
+            let variables = Vec::from_iter(used.map(|position| (position, variables[position].ty)));
+            plan.types.keep(variables.iter().map(|(_, ty)| *ty));
             plans.truncate(PLANS_PER_STATEMENT_MAX - 1);
-            plans.insert(
-                0,
-                CachedPlan {
-                    plan,
-                    variables: used
-                        .map(|position| (position, variables[position].ty))
-                        .collect(),
-                },
-            );
+            plans.insert(0, CachedPlan { plan, variables });
         }
         let cached = &plans[position.unwrap_or(0)];
+        // The result may outlive the plan.
+        scope.types.keep_all_of(&cached.plan.types);
         Ok((
             cached.plan.clone(),
             cached
@@ -444,7 +438,7 @@ impl Interpreter<'_> {
             } => {
                 let rows = source.take_at_least(rows_wanted, &self.context).await?;
                 let mut budget = scope.memory.budget();
-                rows.iter().try_for_each(|row| budget.charge(row))?;
+                rows.iter().try_for_each(|row| budget.charge_row(row))?;
                 let rest = (rows.len() >= rows_wanted).then_some(source);
                 Executed {
                     columns: Some(columns),
@@ -482,7 +476,7 @@ impl Interpreter<'_> {
             &arguments.rows[0],
             self.control(),
         )?;
-        if self.frame.variables[0].name.is_empty() {
+        if self.frame.language == Language::Sql {
             return Ok(Executed {
                 columns: plan.columns.clone(),
                 rows: vec![

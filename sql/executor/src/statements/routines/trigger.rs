@@ -17,7 +17,7 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
         .trigger()
         .ok_or_else(|| Error::internal("the object is not a trigger"))?;
     let table = &call.table;
-    let ty = row_type(&call.table);
+    let ty = row_type(&call.table, context.types());
     let record = |row: Option<&Row>| {
         row.map(|row| {
             ty.compose(
@@ -40,7 +40,7 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
         Timing::After => "AFTER",
         Timing::InsteadOf => "INSTEAD OF",
     };
-    let mut frame = Frame::new(&object.name, routine.language);
+    let mut frame = Frame::new(context, &object.name, routine.language);
     let arguments = Datum::Array(
         trigger
             .arguments

@@ -249,7 +249,7 @@ impl Chunk {
     fn push(&mut self, value: &Datum, env: &dyn Env) -> Result<usize> {
         let elements = match value {
             Datum::Array(elements) if self.is_list => &elements[..],
-            Datum::Record(_) if self.is_list => {
+            Datum::ShapedArray(_) if self.is_list => {
                 let error = Error::unsupported(
                     "an array with several dimensions or another lower bound than 1 in Parquet",
                 );
