@@ -113,7 +113,10 @@ pub(crate) fn without_restart(error: Error) -> Error {
 }
 
 pub(crate) fn asks_for_restart(error: &Error) -> bool {
-    error.message == RESTART_MESSAGE || is_stale_catalog(error)
+    // The error may come from another node's stage, which sends only what a client would get.
+    let is_restart =
+        error.code == sqlstate::SERIALIZATION_FAILURE && error.message == RESTART_MESSAGE;
+    is_restart || is_stale_catalog(error)
 }
 
 /// Whether the statement might have succeeded with newer definitions.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::mem::{replace, take};
 
 use sql_syntax::ast::{self, GroupingSetKind, Node as Ast};
-use sql_types::internal::{Datum, Error, FunctionKind, Result, Type, sqlstate};
+use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
 use super::Binder;
 use super::ordered_set::direct_arguments;
@@ -98,15 +98,11 @@ impl Binder<'_> {
             .map(|arg| self.resolve_unknown(arg))
             .collect::<Result<Vec<_>>>()?;
         self.reject_outer(args.iter(), "GROUPING")?;
-        let misplaced = |error: Error| {
-            grouping_error(
-                error
-                    .message
-                    .replace("aggregate functions", "grouping operations"),
-            )
-        };
-        self.check_allowed(FunctionKind::Aggregate)
-            .map_err(misplaced)?;
+        if let Clause::Sets(clause) | Clause::Plain(clause) = self.level.clause {
+            return Err(grouping_error(format!(
+                "grouping operations are not allowed in {clause}"
+            )));
+        }
         if let Some((id, _)) = self
             .level
             .groupings

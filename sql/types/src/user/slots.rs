@@ -19,7 +19,7 @@ use crate::Type;
 /// Each further segment has twice as many slots as the one before.
 const FIRST_SEGMENT_SLOTS: usize = 64;
 /// A vacant slot is used again only after this many others. A handle that has outlived its owner
-/// then finds its slot vacant, which fails an assertion in tests.
+/// then finds its slot vacant, which fails an assertion.
 const VACANT_SLOTS_MIN: usize = 1024;
 
 /// Slots never move, so reading one takes no global lock.
@@ -34,8 +34,9 @@ pub struct UserType(usize);
 struct Slot {
     /// What [`Type::Array`] points to for an array of this type.
     ty: Type,
-    // These three are read for each value, so they are outside the lock. They change only while
+    // These four are read for each value, so they are outside the lock. They change only while
     // no valid handle exists.
+    is_defined: AtomicBool,
     oid: AtomicU32,
     is_domain: AtomicBool,
     is_composite: AtomicBool,
@@ -133,6 +134,7 @@ impl Slot {
     fn new(number: usize) -> Self {
         Self {
             ty: Type::User(UserType(number)),
+            is_defined: AtomicBool::new(false),
             oid: AtomicU32::new(0),
             is_domain: AtomicBool::new(false),
             is_composite: AtomicBool::new(false),
@@ -141,9 +143,11 @@ impl Slot {
     }
 
     fn store(&self, oid: u32, definition: Definition) {
+        let is_defined = definition.owner.strong_count() > 0;
         let is_domain = matches!(definition.kind, UserKind::Domain(..));
         let is_composite = matches!(definition.kind, UserKind::Composite(_));
         // A handle reaches another thread only through a lock or a channel, which orders these.
+        self.is_defined.store(is_defined, Ordering::Relaxed);
         self.oid.store(oid, Ordering::Relaxed);
         self.is_domain.store(is_domain, Ordering::Relaxed);
         self.is_composite.store(is_composite, Ordering::Relaxed);
@@ -203,7 +207,9 @@ impl UserType {
 
     fn occupied_slot(self) -> &'static Slot {
         let slot = self.slot();
-        debug_assert!(slot.is_occupied(), "no arena keeps the type {}", self.0);
+        // A vacant slot would read as an empty enum, and give wrong results.
+        let is_defined = slot.is_defined.load(Ordering::Relaxed);
+        assert!(is_defined, "no arena keeps the type {}", self.0);
         slot
     }
 

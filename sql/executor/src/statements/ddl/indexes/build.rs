@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use sql_planner::metadata::{Index, Oid, Table};
 use sql_planner::objects::IndexOptions;
 use sql_storage::{Isolation, ScanOptions, SortedRows, View};
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::internal::{Datum, Error, Result, sqlstate};
 
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
@@ -125,9 +125,11 @@ impl Editor {
             dml::verify_rows(&self.context, &rules, index, &rows)
                 .await
                 .map_err(|mut error| {
-                    error.message = error
-                        .message
-                        .replace("conflicting key value violates", "could not create");
+                    if error.code == sqlstate::EXCLUSION_VIOLATION
+                        && let Some(name) = &error.constraint
+                    {
+                        error.message = format!("could not create exclusion constraint \"{name}\"");
+                    }
                     error
                 })?;
         }
