@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 pub use self::arena::TypeArena;
 pub use self::slots::UserType;
+use crate::codec::record::citext_field;
 use crate::error::error;
 use crate::internal::{Datum, Field, NO_TYPMOD, Result, Type};
 
@@ -295,6 +296,10 @@ impl Type {
                     }
                 });
                 Datum::Array(items.collect())
+            }
+            // Release 0.2.0 stored a partition bound as a row, which can decode as `citext`.
+            (ty, Datum::Citext(text)) if ty.all_attributes().is_some() => {
+                ty.to_stored(&Datum::Record([citext_field(text)].into()))
             }
             (Type::Array(element @ Type::User(_)), _) => value
                 .map_items(|item| Ok(element.to_stored(item)))

@@ -138,3 +138,14 @@ fn clearing_spares_a_collection_only_while_it_is_the_only_entry() {
     arena.keep_shared(&newer);
     assert_eq!(Arc::strong_count(&newer), 2);
 }
+
+#[test]
+fn a_released_partition_bound_that_decodes_as_citext_is_a_row() {
+    let ty = pair(&[Some(("a", Type::Text))]);
+    // The row ('a') of that type, as 0.2.0 encoded it.
+    let released = [0x28, 0x0c, 0x02, b'a', 0x32, 0x20, 0x02, b'a'];
+    let decoded = sql_types::codec::decode_value(&mut &released[..]).unwrap();
+    assert!(matches!(decoded, Datum::Citext(_)));
+    let bound = ty.restore(&ty.to_stored(&decoded));
+    assert_eq!(bound.to_text(ty, &DefaultEnv), "(a)");
+}
