@@ -16,7 +16,8 @@ def accepts(node: Node, *login: str) -> bool:
 def restart_with(nodes: list[Node], *users: str) -> None:
     for node in nodes:
         node.kill()
-        node.flags = [f"--user={user}" for user in users]
+        # Polling for a new user fails logins until a leader is elected, which would lock that user out.
+        node.flags = ["--login-failures-max=0", *(f"--user={user}" for user in users)]
     for node in nodes:
         node.start()
 
