@@ -44,7 +44,11 @@ class Place:
 def held(client):
     """Every key with its deadline. Of readers of streams Redis tells replicas neither those that were given nothing, nor how often the
     others have asked again."""
-    return {key: told_of(value) if value[0] == "stream" else value for key, value in everything(client).items()}
+    found = everything(client)
+    if "valkey_version" in resp.info(client, "server"):
+        # Valkey can go on listing a copied hash after all of its fields have expired.
+        found = {key: value for key, value in found.items() if value[:2] != ("hash", {})}
+    return {key: told_of(value) if value[0] == "stream" else value for key, value in found.items()}
 
 
 def told_of(words):
