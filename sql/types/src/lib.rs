@@ -71,7 +71,7 @@ pub mod internal {
     pub use crate::functions::{
         Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution, Rows,
         Signature, Volatility, function_kind, resolve_call, resolve_function, resolve_operator,
-        resolve_symbol, signatures, type_category,
+        resolve_procedure, resolve_symbol, signatures, type_category,
     };
     pub use crate::hash::partition_hash;
     pub use crate::json::Json;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{
     Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call,
-    sqlstate,
+    resolve_procedure, sqlstate,
 };
 
 use super::coerce::types_of;
@@ -177,48 +177,48 @@ impl<'a> Binder<'a> {
             self.given_arguments(&call.args)?
         };
         let signatures: Vec<_> = candidates.iter().map(Candidate::types).collect();
-        let (position, element) =
-            match resolve_call(name, &types_of(&args), &is_visible, &signatures) {
-                Ok(Resolution::Routine(position, element))
-                    if (candidates[position].routine.kind == RoutineKind::Procedure)
-                        == is_procedure =>
-                {
-                    (position, element)
+        let resolve = if is_procedure {
+            resolve_procedure
+        } else {
+            resolve_call
+        };
+        let (position, element) = match resolve(name, &types_of(&args), &is_visible, &signatures) {
+            Ok(Resolution::Routine(position, element))
+                if (candidates[position].routine.kind == RoutineKind::Procedure)
+                    == is_procedure =>
+            {
+                (position, element)
+            }
+            Ok(Resolution::Builtin(function)) if !is_procedure => {
+                if self.notes.is_some() {
+                    self.catalog.check_storable(&function)?;
                 }
-                Ok(Resolution::Builtin(function)) if !is_procedure => {
-                    if self.notes.is_some() {
-                        self.catalog.check_storable(&function)?;
-                    }
-                    let extension = function
-                        .extension()
-                        .and_then(|name| objects.extension(name));
-                    self.note(|notes| {
-                        notes.callees.extend(
-                            extension.map(|extension| (call.location.0, (extension.oid, true))),
-                        )
-                    });
-                    let function = function.packed(self.catalog.types());
-                    return Ok(Call {
-                        args: self.apply(function.clone(), args)?.args,
-                        function,
-                        outputs: Vec::new(),
-                    });
-                }
-                Ok(_) => {
-                    return Err(Error::new(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!(
-                            "{name} is {} procedure",
-                            if is_procedure { "not a" } else { "a" }
-                        ),
-                    ));
-                }
-                Err(mut error) if is_procedure => {
-                    error.message = error.message.replacen("function", "procedure", 1);
-                    return Err(error);
-                }
-                Err(error) => return Err(error),
-            };
+                let extension = function
+                    .extension()
+                    .and_then(|name| objects.extension(name));
+                self.note(|notes| {
+                    notes
+                        .callees
+                        .extend(extension.map(|extension| (call.location.0, (extension.oid, true))))
+                });
+                let function = function.packed(self.catalog.types());
+                return Ok(Call {
+                    args: self.apply(function.clone(), args)?.args,
+                    function,
+                    outputs: Vec::new(),
+                });
+            }
+            Ok(_) => {
+                return Err(Error::new(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    format!(
+                        "{name} is {} procedure",
+                        if is_procedure { "not a" } else { "a" }
+                    ),
+                ));
+            }
+            Err(error) => return Err(error),
+        };
         self.note(|notes| {
             _ = notes
                 .callees

@@ -40,7 +40,8 @@ pub use aggregate::{Accumulator, FrameExclusion, Partial};
 pub use listing::{Signature, signatures, type_category};
 use registry::{Body, Overload};
 pub use resolve::{
-    Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol,
+    Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_procedure,
+    resolve_symbol,
 };
 
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};

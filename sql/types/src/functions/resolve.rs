@@ -37,6 +37,27 @@ pub fn resolve_call(
     is_visible: &dyn Fn(Option<&str>) -> bool,
     routines: &[Vec<Type>],
 ) -> Result<Resolution> {
+    resolve_overload("function", name, args, is_visible, routines)
+}
+
+/// Like [`resolve_call`], for a `CALL` statement.
+pub fn resolve_procedure(
+    name: &str,
+    args: &[Type],
+    is_visible: &dyn Fn(Option<&str>) -> bool,
+    routines: &[Vec<Type>],
+) -> Result<Resolution> {
+    resolve_overload("procedure", name, args, is_visible, routines)
+}
+
+/// `noun` names the callee's kind in errors.
+fn resolve_overload(
+    noun: &str,
+    name: &str,
+    args: &[Type],
+    is_visible: &dyn Fn(Option<&str>) -> bool,
+    routines: &[Vec<Type>],
+) -> Result<Resolution> {
     let mut builtins: Vec<_> = REGISTRY
         .overloads(name)
         .iter()
@@ -48,7 +69,7 @@ pub fn resolve_call(
         && is_visible(None)
         && system::is_unsupported(name)
     {
-        return Err(Error::unsupported(format_args!("function {name}")));
+        return Err(Error::unsupported(format_args!("{noun} {name}")));
     }
     let routines: Vec<_> = routines
         .iter()
@@ -56,7 +77,7 @@ pub fn resolve_call(
         .collect();
     let call = || {
         format!(
-            "function {name}({})",
+            "{noun} {name}({})",
             args.iter()
                 .map(Type::to_string)
                 .collect::<Vec<_>>()
