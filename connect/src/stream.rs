@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
+use wire::host::check_host;
 
 /// How long a host may be silent before its connections fail, even while a read has no timeout.
 const DEAD_HOST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +53,7 @@ pub(crate) struct Stream {
 impl Stream {
     /// `timeout` applies to each of the host's addresses, and then to reads.
     pub(crate) fn connect(address: &Address, timeout: Duration) -> io::Result<Stream> {
+        check_host(&address.host).map_err(io::Error::other)?;
         let mut socket = Err(io::Error::other("the hostname has no address"));
         for address in (address.host.as_str(), address.port).to_socket_addrs()? {
             socket = socket.or_else(|_| TcpStream::connect_timeout(&address, timeout));

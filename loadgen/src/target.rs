@@ -34,6 +34,7 @@ impl Endpoint {
     /// Resolves `host` to its first address.
     pub(crate) fn resolve(host: &str, port: u16) -> Result<Endpoint, String> {
         let bare = host.trim_matches(['[', ']']);
+        wire::host::check_host(bare)?;
         let mut found = (bare, port)
             .to_socket_addrs()
             .map_err(|error| format!("cannot resolve '{host}': {error}"))?;

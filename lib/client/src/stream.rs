@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 use wire::error::{Redirect, split_address};
+use wire::host::check_host;
 
 /// A server's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +98,7 @@ impl<'a> Connector<'a> {
     pub fn connect(&self, endpoint: &Endpoint) -> Result<Stream, Error> {
         match endpoint {
             Endpoint::Tcp { host, port } => {
+                check_host(host).map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
                 let mut socket = Err(io::Error::new(
                     ErrorKind::NotFound,
                     "the hostname has no address",

@@ -17,6 +17,7 @@ pub mod borrowed;
 pub mod error;
 pub mod eviction;
 pub mod frame;
+pub mod host;
 pub mod number;
 pub mod reader;
 pub mod reply;
