@@ -9,6 +9,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::Duration;
+use wire::error::Code;
 use wire::{Value, put_request};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -198,6 +199,16 @@ impl<S: Read + Write> Peer<S> {
         self.answer()
     }
 
+    /// Like [`Peer::call`], for a command that the server may lack or deny. It fails if the server
+    /// has no leader, since that reply says nothing about the command.
+    #[doc(hidden)]
+    pub fn probe(&mut self, args: &[&[u8]]) -> Result<Answer, UpstreamError> {
+        match self.call(args)? {
+            Answer::Error(text) if Code::of(&text) == Code::ClusterDown => Err(self.refused(&text)),
+            answer => Ok(answer),
+        }
+    }
+
     /// Like [`Peer::call`], but fails on an error reply.
     pub fn demand(&mut self, args: &[&[u8]]) -> Result<Answer, UpstreamError> {
         match self.call(args)? {
@@ -279,5 +290,23 @@ impl<S: Read + Write> Peer<S> {
             )));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::net::UnixStream;
+
+    #[test]
+    fn a_probe_tolerates_an_unknown_command_but_not_a_missing_leader() {
+        let (client, mut server) = UnixStream::pair().unwrap();
+        server
+            .write_all(b"-ERR unknown command\r\n-CLUSTERDOWN no leader\r\n")
+            .unwrap();
+        let mut peer = Peer::over(client, "source");
+        assert!(matches!(peer.probe(&[b"X"]), Ok(Answer::Error(_))));
+        let error = peer.probe(&[b"X"]).unwrap_err();
+        assert_eq!(error.text, "the source replied: CLUSTERDOWN no leader");
     }
 }

@@ -26,7 +26,7 @@ const PROBES: [Probe; 5] = [
 pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolError> {
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {
-        match peer.call(&[b"SELECT", db.as_bytes()])? {
+        match peer.probe(&[b"SELECT", db.as_bytes()])? {
             Answer::Error(text) if ServerError::parse(&text) == ServerError::DatabaseDenied => {
                 continue;
             }
@@ -34,7 +34,7 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
             _ => {}
         }
         for (kind, command, shows_any) in PROBES {
-            match peer.call(&[command])? {
+            match peer.probe(&[command])? {
                 // Another group holds it, or the server lacks the feature.
                 Answer::Error(text)
                     if Code::of(&text) == Code::Moved || is_unknown_command(&text) => {}
@@ -51,10 +51,10 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
         false => format!("{kind}, if there are any; this user cannot list them"),
     };
     let mut lines: Vec<String> = databases.into_iter().map(describe).collect();
-    if format != Format::Rdb && is_nonempty(&peer.call(&[b"FUNCTION", b"LIST"])?) {
+    if format != Format::Rdb && is_nonempty(&peer.probe(&[b"FUNCTION", b"LIST"])?) {
         lines.push("function libraries, which only the rdb format holds".to_owned());
     }
-    let sql_port = peer.call(&[b"CONFIG", b"GET", b"sql-port"])?;
+    let sql_port = peer.probe(&[b"CONFIG", b"GET", b"sql-port"])?;
     if matches!(
         field(&sql_port, b"sql-port"),
         Some(Answer::Bulk(port)) if port.first().is_some_and(u8::is_ascii_digit)

@@ -108,7 +108,7 @@ impl ExpiryRules {
         let mut rules = ExpiryRules::default();
         for probe in [[&b"SCAN"[..], b"0"], [b"PEXPIRETIME", b""]] {
             // An error about the key only means that the user is limited to other keys.
-            if let Answer::Error(error) = peer.call(&probe)? {
+            if let Answer::Error(error) = peer.probe(&probe)? {
                 let is_denied = matches!(
                     ServerError::parse(&error),
                     ServerError::CommandDenied { .. }
@@ -118,7 +118,7 @@ impl ExpiryRules {
                 rules.denies_scan |= is_denied || is_unsupported;
             }
         }
-        let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else {
+        let Answer::Array(namespaces) = peer.probe(&[b"NAMESPACE", b"LIST"])? else {
             return Ok(rules);
         };
         for namespace in namespaces {
