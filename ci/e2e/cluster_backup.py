@@ -131,8 +131,8 @@ def check_http_needs_permission(cluster: ShardedCluster, store: Path) -> None:
 
 
 def check_data_directory_is_no_store(directory: Path) -> None:
-    for command in (["list"], ["prune", "--keep", "1"]):
-        done = subprocess.run([COREWHEEL, "backup", *command, "--from", directory], capture_output=True, text=True, check=False)
+    for command in (["list", "--from"], ["prune", "--keep", "1", "--from"], ["create", "--dir", str(directory), "--to"]):
+        done = subprocess.run([COREWHEEL, "backup", *command, directory], capture_output=True, text=True, check=False)
         assert done.returncode == 2 and "is a data directory, not a store" in done.stderr, done
 
 

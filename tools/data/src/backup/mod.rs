@@ -34,7 +34,7 @@ use prune::prune;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use store::Store;
+use store::{Store, refuse_data_directory};
 pub(super) use verify::verify;
 
 /// Flags of `corewheel backup`.
@@ -179,6 +179,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
              finished",
         ));
     }
+    refuse_data_directory(to)?;
     let store = Store::make(to)?;
     let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
