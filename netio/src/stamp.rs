@@ -4,21 +4,27 @@
 //! request may take 100 ns. It is used only if it is invariant (same rate on all CPUs at any
 //! frequency). Otherwise the monotonic clock is used.
 
-use std::sync::OnceLock;
+use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Nanoseconds since an arbitrary origin. Only the difference between two stamps is meaningful,
-/// with an error of up to 0.01%.
+/// with an error of up to 0.01%. Call [`calibrate`] first.
 #[inline]
 pub(crate) fn stamp_ns(monotonic_ns: impl FnOnce() -> u64) -> u64 {
-    match scale() {
-        Some(scale) => scale.ns(ticks()),
-        None => monotonic_ns(),
+    match NS_PER_TICK.load(Ordering::Relaxed) {
+        0 => monotonic_ns(),
+        ns_per_tick => Scale { ns_per_tick }.ns(ticks()),
     }
 }
 
 /// Measures the TSC frequency. Takes two milliseconds once per process, so call it at startup.
 pub(crate) fn calibrate() {
-    scale();
+    static MEASUREMENT: Once = Once::new();
+    MEASUREMENT.call_once(|| {
+        if let Some(scale) = measure() {
+            NS_PER_TICK.store(scale.ns_per_tick, Ordering::Relaxed);
+        }
+    });
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,12 +40,8 @@ impl Scale {
     }
 }
 
-static SCALE: OnceLock<Option<Scale>> = OnceLock::new();
-
-#[inline]
-fn scale() -> Option<Scale> {
-    *SCALE.get_or_init(measure)
-}
+/// The measured [`Scale`], or zero if the TSC is not used. One load is all that a stamp needs.
+static NS_PER_TICK: AtomicU64 = AtomicU64::new(0);
 
 #[cfg(target_arch = "x86_64")]
 fn measure() -> Option<Scale> {
@@ -106,6 +108,7 @@ mod tests {
 
     #[test]
     fn stamps_are_monotonic() {
+        calibrate();
         let mut last = stamp_ns(|| 0);
         for _ in 0..10_000 {
             let next = stamp_ns(|| last + 1);
