@@ -585,9 +585,11 @@ pub(super) fn mget_with<'k>(
     call: &mut Call<'_, '_>,
     mut key_at: impl FnMut(&Shard, usize) -> Key<'k>,
 ) {
+    // Read before any call, so that the compiler can drop the bounds checks of `key_at`.
+    let args_len = call.args.len();
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
-    call.reply.array(call.args.len() - 1);
-    for index in 1..call.args.len() {
+    call.reply.array(args_len - 1);
+    for index in 1..args_len {
         if limit.refuses(&mut call.reply) {
             return;
         }

@@ -336,6 +336,8 @@ impl Membership {
 impl Eviction {
     /// Converts a victim's score to a rank. Idle times become timestamps, so that ranks published
     /// at different times compare.
+    // Inlined, its branches would be prepared before every eviction, even on a single shard.
+    #[inline(never)]
     pub(super) fn rank(self, score: u64, now: u64) -> u64 {
         match self {
             Eviction::AllKeysLru | Eviction::VolatileLru => {

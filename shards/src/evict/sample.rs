@@ -144,9 +144,10 @@ impl Pool {
 
     #[inline(never)]
     fn offer(&mut self, candidate: Candidate) {
-        // A key that is here with an older score only wastes a place.
+        // A key that is here with an older score only wastes a place. Scores are often equal, so
+        // the handles are compared first.
         if !self.candidates.iter().any(|other| {
-            other.score == candidate.score && other.key.entry.handle == candidate.key.entry.handle
+            other.key.entry.handle == candidate.key.entry.handle && other.score == candidate.score
         }) {
             self.insert(candidate);
         }

@@ -35,6 +35,7 @@ impl Default for DeadSlots {
 
 impl DeadSlots {
     /// Adds the slot of an armed record. Its timer fires no later than `first_expiry`.
+    #[inline]
     pub(super) fn add(&mut self, heap: &mut Heap, handle: Handle, first_expiry: Option<Deadline>) {
         if heap.is_large(handle) {
             heap.free_body(handle);
