@@ -30,6 +30,9 @@ const THREAD_POLL_NS: u64 = 1_000_000;
 /// The interval of periodic maintenance: rates, idle clients, the memory budget.
 const PERIODIC_TICK_NS: u64 = 100_000_000;
 
+/// The longest sleep, which is just under a second.
+const SLEEP_NS_MAX: u64 = 999_999_999;
+
 /// After this long without I/O, a member's core may sleep through every other periodic tick.
 const IDLE_NS: u64 = 2_000_000_000;
 
@@ -374,7 +377,9 @@ impl<K: Kernel> Core<K> {
         if until_ns == 0 || spins || !self.mesh.may_sleep() {
             return Wait::Poll;
         }
-        Wait::AtMost(Duration::from_nanos(until_ns))
+        // The periodic tick is due sooner than this. The limit saves a division.
+        let until_ns = until_ns.min(SLEEP_NS_MAX);
+        Wait::AtMost(Duration::new(0, until_ns as u32))
     }
 
     /// When the subsystems that a quiet iteration skips next have work.

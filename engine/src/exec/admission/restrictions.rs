@@ -25,6 +25,24 @@ impl Restrictions {
     const AUDITED_COMMANDS: u8 = 1 << 3;
     /// Keys for the access log.
     const AUDITED_KEYS: u8 = 1 << 4;
+    /// Every request, except those that this replica receives from its primary.
+    const CLIENTS: u8 = 1 << 5;
+
+    /// Turns the [server's restrictions](Core::restrictions) into those of a connection.
+    #[inline]
+    pub(crate) fn of(self, conn: &Connection) -> Restrictions {
+        if !conn.authenticated || conn.modes.has(Modes::PER_REQUEST) {
+            return Restrictions(Self::ALL);
+        }
+        let mut bits = self.0;
+        if conn.modes.has(Modes::CHECKED) {
+            bits |= Self::ACL;
+        }
+        if conn.modes.has(Modes::SOURCE) {
+            bits &= !(Self::CLIENTS | Self::WRITES);
+        }
+        Restrictions(bits)
+    }
 
     /// Whether a single-shard request must take the general path.
     #[inline]
@@ -54,7 +72,7 @@ impl Restrictions {
                 || command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
                 || keys.any(|index| settings.access_prefixes.cover(args.get(index)))
         };
-        has(Self::ALL)
+        has(Self::ALL | Self::CLIENTS)
             || (has(Self::WRITES) && command.flags.has_any(Flags::WRITE | Flags::MAY_REPLICATE))
             // The general path records a denial, and resolves namespace names.
             || (has(Self::ACL) && conn.check(number, args, conn.db, &by_number).is_err())
@@ -68,36 +86,30 @@ impl Restrictions {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Every state in which [`Core::admit`] can stop a single-shard request must show here. Only
-    /// partitions that are not served do not: the parser changes the route of their requests.
+    /// Every state in which [`Core::admit`] can stop a single-shard request must show here or in
+    /// [`Restrictions::of`]. Only partitions that are not served do not: the parser changes the
+    /// route of their requests.
     ///
     /// Other cores change some of these states without a message, so the word is computed for each
     /// run of a connection's input. Without `may_write`, it omits the states that only stop writes.
     #[inline]
-    pub(crate) fn restrictions(&self, conn: &Connection, may_write: bool) -> Restrictions {
-        if !conn.authenticated || conn.modes.has(Modes::PER_REQUEST) {
-            return Restrictions(Restrictions::ALL);
-        }
+    pub(crate) fn restrictions(&self, may_write: bool) -> Restrictions {
         let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
-        let is_unavailable =
-            self.is_loading() || self.transfer.is_busy() || self.shared.busy_scripts.is_held();
-        let mut bits = bit(
-            Restrictions::ALL,
-            is_unavailable || self.monitors.is_active(),
-        ) | bit(Restrictions::ACL, conn.modes.has(Modes::CHECKED))
-            | bit(Restrictions::AUDITED_COMMANDS, self.shared.audit.is_on())
-            | bit(Restrictions::AUDITED_KEYS, self.shared.accesses.is_on());
-        if !conn.modes.has(Modes::SOURCE) {
-            let pause = self.clients.pause();
-            bits |= bit(
-                Restrictions::ALL,
-                self.read_restriction().is_some() || pause.is_some_and(|pause| !pause.writes_only),
-            ) | bit(
-                Restrictions::WRITES,
-                may_write
-                    && (pause.is_some() || self.is_read_only() || self.write_error().is_some()),
-            );
-        }
-        Restrictions(bits)
+        let pause = self.clients.pause();
+        let checks_all = self.is_loading()
+            || self.transfer.is_busy()
+            || self.shared.busy_scripts.is_held()
+            || self.monitors.is_active();
+        let checks_clients =
+            self.read_restriction().is_some() || pause.is_some_and(|pause| !pause.writes_only);
+        let checks_writes =
+            may_write && (pause.is_some() || self.is_read_only() || self.write_error().is_some());
+        Restrictions(
+            bit(Restrictions::ALL, checks_all)
+                | bit(Restrictions::CLIENTS, checks_clients)
+                | bit(Restrictions::WRITES, checks_writes)
+                | bit(Restrictions::AUDITED_COMMANDS, self.shared.audit.is_on())
+                | bit(Restrictions::AUDITED_KEYS, self.shared.accesses.is_on()),
+        )
     }
 }

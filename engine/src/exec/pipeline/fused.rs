@@ -82,19 +82,18 @@ impl Requests {
         let keys = &mut self.ahead.keys;
         let step = usize::from(fused.key_step);
         keys.push(first);
-        for span in self.spans[request.spans.clone()]
-            .iter()
-            .skip(1 + step)
-            .step_by(step)
-        {
+        let later_spans = &self.spans[request.spans.start + 1 + step..request.spans.end];
+        // The length of this iterator is known, so the capacity is checked once.
+        keys.extend(later_spans.chunks_exact(step).map(|spans| {
+            let span = spans[0];
             let Key { hash, slot, .. } =
                 shard.key(&input[span.start as usize..][..span.len as usize]);
-            keys.push(HashedKey {
+            HashedKey {
                 hash,
                 slot,
                 ..first
-            });
-        }
+            }
+        }));
         let from = request.first_key as usize;
         request.has_more_keys = keys.len() > from + 1;
         request.route = router.route_of_all(&keys[from..]);

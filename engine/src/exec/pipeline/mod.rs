@@ -32,13 +32,27 @@ mod tenants;
 const REQUESTS_PER_RUN_MAX: usize = 1024;
 
 /// The input of one iteration.
-#[derive(Default)]
 pub(crate) struct Batch {
-    runs: Vec<Run>,
     /// The namespaces with input in this batch.
     tenants: Tenants,
     /// Reused between batches, and absent while one runs.
-    parsed: Option<Box<Requests>>,
+    input: Option<Box<Input>>,
+}
+
+impl Default for Batch {
+    fn default() -> Batch {
+        Batch {
+            tenants: Tenants::default(),
+            input: Some(Box::default()),
+        }
+    }
+}
+
+/// Boxed, so that lending it to the request loop moves one pointer.
+#[derive(Default)]
+struct Input {
+    runs: Vec<Run>,
+    parsed: Requests,
 }
 
 /// The parsed requests of all runs.
@@ -132,36 +146,35 @@ pub(crate) enum Route {
 }
 
 impl Batch {
-    /// Whether nothing has arrived.
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.runs.is_empty()
-    }
-
     /// Adds a receive buffer of a connection that has no buffered input.
     #[inline]
     pub(crate) fn take_buffer(&mut self, conn: ConnId, db: Db, buffer: BufferId, came_ns: u64) {
-        self.tenants.note(db);
-        self.runs
-            .push(Run::new(conn, came_ns, Source::Buffer(buffer)));
+        self.add(db, Run::new(conn, came_ns, Source::Buffer(buffer)));
     }
 
     /// Adds a connection's buffered input.
     #[inline]
     pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: ReadBuffer) {
+        self.add(db, Run::new(conn, input.came_ns, Source::Input(input)));
+    }
+
+    #[inline(always)]
+    fn add(&mut self, db: Db, run: Run) {
         self.tenants.note(db);
-        self.runs
-            .push(Run::new(conn, input.came_ns, Source::Input(input)));
+        let input = self
+            .input
+            .as_mut()
+            .expect("no input arrives during a batch");
+        input.runs.push(run);
     }
 
     /// Parses and runs the core's batch.
     #[inline(never)]
     pub(crate) fn run<K: Kernel>(core: &mut Core<K>) {
-        if core.batch.is_empty() {
+        let Some(mut input) = core.batch.input.take_if(|input| !input.runs.is_empty()) else {
             return;
-        }
-        let mut parsed = core.batch.parsed.take().unwrap_or_default();
-        let mut runs = std::mem::take(&mut core.batch.runs);
+        };
+        let Input { runs, parsed } = &mut *input;
         let began_ns = if core.executor.times_requests {
             core.kernel.stamp_ns()
         } else {
@@ -179,7 +192,7 @@ impl Batch {
             parse_ns,
         };
         let is_one_of_many = runs.len() > 1;
-        for run in &mut runs {
+        for run in runs.iter_mut() {
             parsed.run_one(
                 core,
                 run,
@@ -212,12 +225,9 @@ impl Batch {
         parsed.spans.clear();
         parsed.ahead.clear();
         parsed.split_keys.clear();
-        // What these replace is empty, and not worth a destructor call.
-        debug_assert!(core.batch.runs.capacity() == 0 && core.batch.parsed.is_none());
-        std::mem::forget((
-            std::mem::replace(&mut core.batch.runs, runs),
-            core.batch.parsed.replace(parsed),
-        ));
+        // What it replaces is empty, and not worth a destructor call.
+        debug_assert!(core.batch.input.is_none());
+        std::mem::forget(core.batch.input.replace(input));
     }
 }
 

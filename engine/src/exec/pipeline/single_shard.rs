@@ -184,13 +184,11 @@ impl Requests {
                 ..
             }]
         );
-        let Some(((request, following), conn)) =
-            requests.split_first().zip(core.clients.get(run.conn))
-        else {
+        let Some((request, following)) = requests.split_first() else {
             return Pause::Done;
         };
         let now = core.now.wall.0;
-        let restrictions = core.restrictions(conn, !is_one_get);
+        let server_restrictions = core.restrictions(!is_one_get);
         let Core {
             clients,
             kernel,
@@ -206,6 +204,7 @@ impl Requests {
         let Some(conn) = clients.get_mut(run.conn) else {
             return Pause::Done;
         };
+        let restrictions = server_restrictions.of(conn);
         executor.noticed = None;
         let may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
         let kernel = &*kernel;
