@@ -53,7 +53,7 @@ impl<W: Wake, M: HasReleasedForm> Mesh<W, M> {
     }
 
     pub fn has_room(&mut self, core: CoreId) -> bool {
-        self.can_publish_to(core)
+        !self.is_congested(core)
     }
 
     pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch<M>)> {

@@ -144,3 +144,47 @@ thread_local! {
 pub fn spill_bug(bug: SpillBug) -> bool {
     SPILL_BUG.get() == Some(bug)
 }
+
+/// An injectable bug in the coordination of cores. [`Bug`] is released, and cannot grow.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CrossCoreBug {
+    /// A receiver returns credit without waking the sender that waits for it.
+    CreditReturnedSilently,
+}
+
+/// Whether this fault is in place on this thread.
+#[doc(hidden)]
+#[cfg(not(feature = "planted"))]
+#[inline]
+pub const fn cross_core_bug(_bug: CrossCoreBug) -> bool {
+    false
+}
+
+#[cfg(feature = "planted")]
+thread_local! {
+    static CROSS_CORE_BUG: std::cell::Cell<Option<CrossCoreBug>> =
+        const { std::cell::Cell::new(None) };
+}
+
+/// Whether this fault is in place on this thread.
+#[doc(hidden)]
+#[cfg(feature = "planted")]
+pub fn cross_core_bug(bug: CrossCoreBug) -> bool {
+    CROSS_CORE_BUG.get() == Some(bug)
+}
+
+/// Does something with this fault in place on this thread.
+#[doc(hidden)]
+#[cfg(feature = "planted")]
+pub fn with_cross_core_bug<T>(bug: CrossCoreBug, what: impl FnOnce() -> T) -> T {
+    struct Restore(Option<CrossCoreBug>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            CROSS_CORE_BUG.set(self.0);
+        }
+    }
+    let _restore = Restore(CROSS_CORE_BUG.replace(Some(bug)));
+    what()
+}

@@ -182,8 +182,31 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     }
 
     /// Whether a publisher should wait for the next event-loop iteration.
-    pub(super) fn is_publishing_backlogged(&mut self) -> bool {
-        self.core.pubsub.is_delivery_budget_spent() || self.core.mesh.any_congested()
+    pub(super) fn is_delivery_budget_spent(&self) -> bool {
+        self.core.pubsub.is_delivery_budget_spent()
+    }
+
+    /// Stalls the caller while a core with subscribers to this channel is congested with pushes.
+    pub(super) fn stall_for_subscribers(&mut self, is_shard: bool, channel: &[u8]) {
+        let Core {
+            id,
+            mesh,
+            shared,
+            executor,
+            clients,
+            ..
+        } = self.core;
+        if !mesh.any_congested() {
+            return;
+        }
+        let congested = shared
+            .interest
+            .remote_cores(*id, &executor.shard, is_shard, channel)
+            .chain([*id])
+            .find(|core| mesh.has_push_backlog(*core));
+        if let Some(core) = congested {
+            clients.stall_for_core(self.conn, core);
+        }
     }
 
     pub(super) fn start_monitoring(&mut self) {
@@ -217,12 +240,12 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     }
 
     pub(super) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
-        self.core.shared.interest.has_remote_subscribers(
-            self.core.id,
-            &self.core.executor.shard,
-            is_shard,
-            channel,
-        )
+        self.core
+            .shared
+            .interest
+            .remote_cores(self.core.id, &self.core.executor.shard, is_shard, channel)
+            .next()
+            .is_some()
     }
 
     /// Compiles the script or finds the function that `request` runs, and returns its flags.

@@ -120,7 +120,8 @@ pub(super) fn publish<K: Kernel>(
         let receivers = ctx.publish(publication, None);
         Reply::new(out, request.proto).integer(receivers as i64);
     }
-    let is_backlogged = ctx.is_publishing_backlogged();
+    ctx.stall_for_subscribers(is_shard, channel);
+    let is_backlogged = ctx.is_delivery_budget_spent();
     if ctx
         .connection()
         .is_some_and(|conn| is_backlogged || !conn.window_is_open())

@@ -96,10 +96,11 @@ impl CommitQueue {
         self.waiting.len()
     }
 
-    /// Whether to stop accepting requests from other cores. Only a commit clears this, so it does
-    /// not depend on the mesh.
-    pub(crate) fn is_full(&self) -> bool {
-        self.answer_bytes > ANSWER_BYTES_MAX
+    /// Whether to stop accepting requests from other cores, because this queue or the WAL is full.
+    /// Only a commit clears this, so it does not depend on the mesh.
+    #[inline]
+    pub(crate) fn has_backpressure(&self, wal: &impl CommitLog) -> bool {
+        self.answer_bytes > ANSWER_BYTES_MAX || wal.is_backlogged()
     }
 
     /// Memory used, in bytes.
@@ -189,7 +190,7 @@ mod tests {
             },
             sequence: 0,
         };
-        while !queue.is_full() {
+        while !queue.has_backpressure(&log) {
             queue.enqueue(
                 &mut log,
                 Lsn(1),
@@ -199,6 +200,6 @@ mod tests {
         assert!(queue.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
         log.note_synced(Lsn(1));
         queue.release(&log);
-        assert!(!queue.is_full() && queue.is_empty());
+        assert!(!queue.has_backpressure(&log) && queue.is_empty());
     }
 }

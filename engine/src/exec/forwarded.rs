@@ -10,6 +10,7 @@ use crate::mesh::channels::Channel;
 use crate::mesh::message::{CoreMessage, MessageBatch};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::task::ShardTask;
 use crate::txn::task::named_keys;
@@ -243,8 +244,7 @@ impl<K: Kernel> Core<K> {
         loop {
             self.retry_waiters();
             self.follow_request_order();
-            // A commit may need a barrier, and placing one needs requests to run on every core.
-            if self.has_wal_backpressure() && !self.shared.barrier.is_being_placed() {
+            if !accepts_requests(&self.executor, &self.commit_queue, &self.shared) {
                 return;
             }
             let Some((from, batch)) = self.mesh.next_requests() else {
@@ -677,6 +677,17 @@ impl<K: Kernel> Core<K> {
             ),
         }
     }
+}
+
+/// Whether a core may take another request batch, which it may not under WAL backpressure.
+#[inline]
+pub(crate) fn accepts_requests(
+    executor: &Executor,
+    commit_queue: &CommitQueue,
+    shared: &SharedState,
+) -> bool {
+    // A commit may need a barrier, and placing one needs requests to run on every core.
+    !commit_queue.has_backpressure(&executor.journal) || shared.barrier.is_being_placed()
 }
 
 /// Empties a list in which only messages that own nothing are left, without a destructor call for

@@ -42,8 +42,10 @@ pub(crate) struct Clients {
     ready: Vec<ConnId>,
     /// Connections with output to send.
     dirty: Vec<ConnId>,
-    /// Connections stalled by backpressure from the mesh or the WAL.
+    /// Connections stalled by backpressure from their reply window or the WAL.
     backpressured: Vec<ConnId>,
+    /// Connections stalled by backpressure from the mesh, by the core that they need.
+    awaiting_cores: BTreeMap<CoreId, Vec<ConnId>>,
     pause: Option<Pause>,
     /// The active connections, and some that were closed since the last periodic tick. The census
     /// has all others.
@@ -190,13 +192,40 @@ impl Clients {
         }
     }
 
-    /// Whether any connection is stalled by backpressure.
+    /// Stalls a connection until `core` has caught up with the messages for it.
+    pub(crate) fn stall_for_core(&mut self, id: ConnId, core: CoreId) {
+        let is_running = |conn: &&mut Connection| !conn.stalls.has(Stalls::LANE);
+        if let Some(conn) = self.get_mut(id).filter(is_running) {
+            conn.stalls.set(Stalls::LANE, true);
+            self.awaiting_cores.entry(core).or_default().push(id);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn awaits_any_core(&self) -> bool {
+        !self.awaiting_cores.is_empty()
+    }
+
+    /// Ends the wait for each core that has caught up. Its connections remain stalled until
+    /// [`Clients::resume_backpressured`].
+    #[cold]
+    pub(crate) fn review_awaited_cores(&mut self, mut is_backlogged: impl FnMut(CoreId) -> bool) {
+        self.awaiting_cores.retain(|core, waiting| {
+            let must_wait = is_backlogged(*core);
+            if !must_wait {
+                self.backpressured.append(waiting);
+            }
+            must_wait
+        });
+    }
+
+    /// Whether any connection is stalled by its reply window or the WAL.
     #[inline]
     pub(crate) fn has_backpressured(&self) -> bool {
         !self.backpressured.is_empty()
     }
 
-    /// Call when backpressure has ended. Resumes the connections that have capacity for more
+    /// Call when the WAL has capacity. Resumes the connections that have capacity for more
     /// pending replies.
     pub(crate) fn resume_backpressured(&mut self) {
         for id in std::mem::take(&mut self.backpressured) {

@@ -360,10 +360,11 @@ impl<K: Kernel> Core<K> {
         if self.clients.large_buffers.has_waiting() {
             self.sessions().resume_next_upload();
         }
-        if self.clients.has_backpressured()
-            && !self.mesh.any_congested()
-            && !self.has_wal_backpressure()
-        {
+        if self.clients.awaits_any_core() {
+            self.clients
+                .review_awaited_cores(|core| self.mesh.is_backlogged(core));
+        }
+        if self.clients.has_backpressured() && !self.has_wal_backpressure() {
             self.clients.resume_backpressured();
         }
     }

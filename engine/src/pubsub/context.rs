@@ -19,7 +19,7 @@ use std::sync::Arc;
 use telemetry::metrics::Metrics;
 
 /// The context of one pub/sub or tracking step. No other subsystem runs during a step.
-pub(crate) struct Context<'a, K: Kernel, M> {
+pub(crate) struct Context<'a, K: Kernel, M: Send> {
     pub(crate) id: CoreId,
     pub(crate) placement: SlotMap,
     pub(crate) now: Now,

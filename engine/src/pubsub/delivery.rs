@@ -123,7 +123,9 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.state.table.read().covers(channel)
             || self
                 .interest
-                .has_remote_subscribers(self.id, self.shard, false, channel)
+                .remote_cores(self.id, self.shard, false, channel)
+                .next()
+                .is_some()
             || self.peers.is_some()
     }
 

@@ -72,22 +72,20 @@ impl Interest {
             .collect()
     }
 
-    /// Whether cores other than `me` may have subscribers to this channel.
-    pub(crate) fn has_remote_subscribers(
+    /// The cores other than `me` that may have subscribers to this channel.
+    pub(crate) fn remote_cores(
         &self,
         me: CoreId,
         shard: &Shard,
         is_shard: bool,
         channel: &[u8],
-    ) -> bool {
+    ) -> impl Iterator<Item = CoreId> + use<'_> {
         let kind = if is_shard {
             ChannelKind::Shard
         } else {
             ChannelKind::Channel
         };
         self.cores(me, bucket_of(kind, &shard.key(channel)), !is_shard)
-            .next()
-            .is_some()
     }
 
     /// The number of subscriptions on all cores that a publication would reach.

@@ -47,7 +47,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether WAL backpressure should stop execution.
     pub(crate) fn has_wal_backpressure(&self) -> bool {
-        self.commit_queue.is_full() || self.executor.journal.is_backlogged()
+        self.commit_queue.has_backpressure(&self.executor.journal)
     }
 
     /// Delivers the waiters whose LSN is committed.

@@ -307,6 +307,12 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Lets a test reach mesh backpressure with little data.
+    #[doc(hidden)]
+    pub fn set_mesh_credit_bytes(&mut self, bytes: u64) {
+        self.mesh.set_credit_bytes(bytes);
+    }
+
     /// Whether clients are served.
     pub fn is_serving(&self) -> bool {
         !self.is_loading() && self.stop == Stop::Running

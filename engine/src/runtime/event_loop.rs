@@ -7,6 +7,7 @@
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
+use crate::exec::forwarded::accepts_requests;
 use crate::exec::pipeline::Batch;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
@@ -349,9 +350,12 @@ impl<K: Kernel> Core<K> {
         self.timers.expiry_ms = expiry_ms;
         if others_due <= now
             || self.clients.has_work()
-            || self
-                .replication
-                .has_work(&self.executor.effects, &self.executor.journal)
+            || self.replication.has_work(
+                self.id,
+                &self.executor.effects,
+                &self.executor.journal,
+                &mut self.mesh,
+            )
             || self.has_index_work()
             || self.has_quota_work()
             || self.executor.shard.has_ledger_work() && self.may_reclaim_memory(Reclaim::Evict)
@@ -374,7 +378,9 @@ impl<K: Kernel> Core<K> {
         until_ns = until_ns.min(self.corks.due().map_or(u64::MAX, |due| due.since(now)));
         let spins =
             now.since(self.timers.worked_at) < u64::from(self.executor.settings.spin_us) * 1000;
-        if until_ns == 0 || spins || !self.mesh.may_sleep() {
+        let accepts_requests =
+            || accepts_requests(&self.executor, &self.commit_queue, &self.shared);
+        if until_ns == 0 || spins || !self.mesh.may_sleep_with(accepts_requests) {
             return Wait::Poll;
         }
         // The periodic tick is due sooner than this. The limit saves a division.

@@ -62,6 +62,8 @@ mod serve;
 mod shares;
 /// The snapshot that precedes a shutdown.
 mod shutdown;
+/// Backpressure between cores.
+mod slow_shard;
 /// The slow log across cores.
 mod slowlog;
 /// Snapshots: concurrent writes, retention, recovery and WAL truncation.

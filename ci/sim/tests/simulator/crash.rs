@@ -210,3 +210,17 @@ fn durability_guarantees_hold_with_every_value_cold() {
         }
     }
 }
+
+/// Every other life has 16 cores, so recovery also changes the number of WALs in both directions.
+#[test]
+fn durability_guarantees_hold_on_many_cores() {
+    for seed in seeds(2) {
+        let mut plan = without_eviction(seed, CRASHES);
+        for life in plan.lives.iter_mut().step_by(2) {
+            life.cores = 16;
+        }
+        if let Err(finding) = CrashWorld::run(&plan, true) {
+            panic!("{finding}");
+        }
+    }
+}

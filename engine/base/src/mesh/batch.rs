@@ -22,7 +22,7 @@ const BATCH_MESSAGES_TARGET: usize = 4096;
 /// The largest allocation that an emptied batch keeps for reuse.
 const REUSED_BYTES_MAX: usize = 2 * BATCH_BYTES_TARGET;
 
-/// Batches in flight on one queue before backpressure applies.
+/// Full batches in flight on one queue before backpressure applies. Smaller ones count by size.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
 
 /// What cores send to each other. A batch builds the two kinds of message whose data it holds
@@ -57,6 +57,10 @@ pub struct MessageBatch<M> {
     pub departure: Option<Departure>,
     /// The position of a published request batch in the global order.
     pub(super) stamp: Option<Stamp>,
+    /// The credit that its queue has used in total, up to and including this batch.
+    pub(super) sent_bytes: u64,
+    /// The sender may be waiting for this batch's credit.
+    pub(super) wakes_sender: bool,
 }
 
 #[derive(Default)]
@@ -77,6 +81,8 @@ impl<M> Default for MessageBatch<M> {
             external_bytes: 0,
             departure: None,
             stamp: None,
+            sent_bytes: 0,
+            wakes_sender: false,
         }
     }
 }
@@ -109,6 +115,14 @@ impl<M: Message> MessageBatch<M> {
             + self.external_bytes
             + self.spans.capacity() * size_of::<Span>()
             + self.messages.capacity() * size_of::<M>()
+    }
+
+    /// Frees the unused capacity.
+    #[cold]
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.bytes.shrink_to_fit();
+        self.spans.shrink_to_fit();
+        self.messages.shrink_to_fit();
     }
 
     /// Appends a self-contained message.

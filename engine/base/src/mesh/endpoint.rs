@@ -10,9 +10,11 @@
 //! | --- | --- |
 //! | `receive` | Takes responses from each sender in turn, and requests in the request order |
 //! | `send` | Fills the outboxes, and publishes them at the end |
+//! | `credit` | Accounts for the queued bytes, and tells which destinations are congested |
 //! | `push` | Sends and receives pub/sub messages and invalidations, which bypass the batches |
 //! | `sleep` | Decides whether the core may block in the kernel |
 
+mod credit;
 mod push;
 mod receive;
 mod send;
@@ -20,15 +22,16 @@ mod sleep;
 
 pub use push::Push;
 
-use crate::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, Message, MessageBatch};
+use crate::mesh::batch::{BATCH_BYTES_TARGET, Message, MessageBatch};
 use crate::mesh::core_set::{AtomicCoreSet, CoreSet};
+use crate::mesh::linked::{self, Receiver, Sender};
 use crate::mesh::sequencer::Sequencer;
-use crate::mesh::spsc::{self, Receiver, Sender};
 use crate::slot_map::{CoreId, SlotMap};
+use credit::{CREDIT_BYTES, Credit};
 use netio::Wake;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, mpsc};
 
 /// One of the two queues to a core. The engine refers to them as `Channel::REQUESTS` and
@@ -50,7 +53,7 @@ impl Channel {
 }
 
 /// One core's view of the others.
-pub struct Mesh<W: Wake, M> {
+pub struct Mesh<W: Wake, M: Send> {
     me: CoreId,
     /// By core, including this one.
     links: Vec<Link<W, M>>,
@@ -59,16 +62,20 @@ pub struct Mesh<W: Wake, M> {
     pushes: mpsc::Receiver<Push<M>>,
     /// Indexed by [`Channel`].
     polls: [Poll; 2],
-    /// Destinations with unsent messages, a pending wakeup or a push backlog.
+    /// Destinations with unsent messages or a pending wakeup.
     dirty: CoreSet,
+    /// Includes the destinations that this core's requests or pushes have congested.
+    backlogged: CoreSet,
+    /// The credit of each queue.
+    credit_bytes: u64,
     sequencer: Arc<Sequencer>,
     /// The number of the newest request batch to receive before the next publication. `None` until
     /// it is read, once per iteration.
     horizon: Option<u64>,
     /// The senders whose oldest request batch is within the horizon, by its number.
     backlog: BinaryHeap<Reverse<(u64, CoreId)>>,
-    /// The last publication of requests failed, because one of its queues was full.
-    is_blocked: bool,
+    /// The sender of the oldest request batch, if that last had to wait for response credit.
+    unanswerable: Option<CoreId>,
     /// This core has set its [`Inbox::is_sleeping`].
     has_announced_sleep: bool,
     /// This is the only core, and it has sent itself nothing since it last had no messages.
@@ -89,17 +96,23 @@ struct Inbox<M> {
     pushes: mpsc::Sender<Push<M>>,
     /// The size of the queued pushes.
     push_bytes: AtomicUsize,
+    /// The cores to notify when the pushes are no longer congested.
+    push_waiters: AtomicCoreSet,
+    /// By sender and channel, the total credit that the core has returned. Only it writes these.
+    returned_bytes: Box<[[AtomicU64; 2]]>,
     /// An emptied batch of this core; see [`Mesh::return_batch`]. No core waits for the lock.
     returned: Mutex<Option<MessageBatch<M>>>,
 }
 
 impl<M> Inbox<M> {
-    fn new(pushes: mpsc::Sender<Push<M>>) -> Inbox<M> {
+    fn new(pushes: mpsc::Sender<Push<M>>, placement: SlotMap) -> Inbox<M> {
         Inbox {
             is_sleeping: AtomicBool::new(false),
             ready: Default::default(),
             pushes,
             push_bytes: AtomicUsize::new(0),
+            push_waiters: AtomicCoreSet::default(),
+            returned_bytes: placement.cores().map(|_| Default::default()).collect(),
             returned: Mutex::default(),
         }
     }
@@ -117,7 +130,7 @@ struct Poll {
 }
 
 /// This core's connection to one core.
-struct Link<W: Wake, M> {
+struct Link<W: Wake, M: Send> {
     /// Set once every kernel exists. A core has none for itself.
     waker: Option<W>,
     /// Indexed by [`Channel`].
@@ -126,8 +139,6 @@ struct Link<W: Wake, M> {
     head: Option<MessageBatch<M>>,
     /// Something was sent since the last publication, which must wake that core if it sleeps.
     needs_wake: bool,
-    /// That core may be congested with pushes from this one.
-    has_pushed: bool,
 }
 
 impl<W: Wake, M: Message> Link<W, M> {
@@ -137,7 +148,6 @@ impl<W: Wake, M: Message> Link<W, M> {
             queues: [requests, responses],
             head: None,
             needs_wake: false,
-            has_pushed: false,
         }
     }
 
@@ -149,11 +159,13 @@ impl<W: Wake, M: Message> Link<W, M> {
 }
 
 /// Both directions of one channel.
-struct Queues<M> {
+struct Queues<M: Send> {
     sender: Sender<MessageBatch<M>>,
     receiver: Receiver<MessageBatch<M>>,
     /// The batch being filled in this iteration.
     outbox: MessageBatch<M>,
+    /// Of the outgoing queue.
+    credit: Credit,
 }
 
 impl<M: Message> Queues<M> {
@@ -162,19 +174,20 @@ impl<M: Message> Queues<M> {
             sender,
             receiver,
             outbox: MessageBatch::default(),
+            credit: Credit::default(),
         }
     }
 
     /// A channel from a core to itself.
     fn loopback() -> Self {
-        let (sender, receiver) = spsc::queue(BATCHES_IN_FLIGHT_MAX);
+        let (sender, receiver) = linked::queue();
         Queues::new(sender, receiver)
     }
 
     /// The ends of a channel between two cores.
     fn pair() -> (Self, Self) {
-        let (to_b, from_a) = spsc::queue(BATCHES_IN_FLIGHT_MAX);
-        let (to_a, from_b) = spsc::queue(BATCHES_IN_FLIGHT_MAX);
+        let (to_b, from_a) = linked::queue();
+        let (to_a, from_b) = linked::queue();
         (Queues::new(to_b, from_b), Queues::new(to_a, from_a))
     }
 }
@@ -184,7 +197,10 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     pub fn all(placement: SlotMap) -> Vec<Self> {
         let (senders, receivers): (Vec<_>, Vec<_>) =
             placement.cores().map(|_| mpsc::channel()).unzip();
-        let inboxes: Arc<[Inbox<M>]> = senders.into_iter().map(Inbox::new).collect();
+        let inboxes: Arc<[Inbox<M>]> = senders
+            .into_iter()
+            .map(|pushes| Inbox::new(pushes, placement))
+            .collect();
         let sequencer = Arc::new(Sequencer::default());
         let unconnected = |(me, pushes)| Mesh {
             me,
@@ -193,10 +209,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             pushes,
             polls: Default::default(),
             dirty: CoreSet::default(),
+            backlogged: CoreSet::default(),
+            credit_bytes: CREDIT_BYTES,
             sequencer: sequencer.clone(),
             horizon: None,
             backlog: BinaryHeap::new(),
-            is_blocked: false,
+            unanswerable: None,
             has_announced_sleep: false,
             is_unused: false,
             spare: Vec::new(),
@@ -258,10 +276,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         &self.inboxes[usize::from(core.0)]
     }
 
+    #[inline]
     fn queues(&mut self, core: CoreId, channel: Channel) -> &mut Queues<M> {
         &mut self.link(core).queues[channel as usize]
     }
 
+    #[inline]
     fn link(&mut self, core: CoreId) -> &mut Link<W, M> {
         &mut self.links[usize::from(core.0)]
     }

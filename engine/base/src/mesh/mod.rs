@@ -2,7 +2,7 @@
 //!
 //! | Module | Role |
 //! | --- | --- |
-//! | [`spsc`] | A bounded queue from one core to another |
+//! | `linked` | An unbounded queue from one core to another, made of [`spsc`] rings |
 //! | [`batch`] | The element of such a queue: one event-loop iteration's messages to one core |
 //! | `sequencer` | The request order, in which every core executes request batches |
 //! | [`endpoint`] | One core's queues, with backpressure and wakeups |
@@ -23,15 +23,17 @@
 //! # Invariants
 //!
 //! 1. All cores execute request batches in the same order.
-//! 2. A publication is all or nothing: if one request queue is full, no request batch is sent.
-//! 3. No message is dropped. An outbox grows until its queue has capacity, and the core stops
-//!    reading from the sockets that fill it.
+//! 2. A publication always sends every outbox, so a slow core holds up no batch for another.
+//! 3. No message is dropped. Credits bound the queues: a core stops running the connections that
+//!    need a destination without credit.
 //! 4. Receiving responses never waits for anything, so two congested cores cannot deadlock.
-//! 5. A core does not sleep while a message for it is queued.
+//! 5. A core does not sleep while it could receive a queued message, and is woken when the credit
+//!    that it waits for returns.
 
 pub mod batch;
 mod core_set;
 pub mod direct_reply;
 pub mod endpoint;
+mod linked;
 mod sequencer;
 pub mod spsc;

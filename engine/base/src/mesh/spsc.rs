@@ -1,9 +1,9 @@
 //! A bounded, lock-free single-producer single-consumer queue.
 //!
-//! A full queue rejects the element, and the sender applies backpressure to its sockets. This is
-//! Lamport's ring buffer with cached indices, as in the SPSC queues of folly and rigtorp. Each side
-//! reloads the other's index only when its cached copy indicates full or empty, so the cores
-//! exchange one cache line per batch instead of one per element.
+//! A full queue rejects the element. This is Lamport's ring buffer with cached indices, as in the
+//! SPSC queues of folly and rigtorp. Each side reloads the other's index only when its cached copy
+//! indicates full or empty, so the cores exchange one cache line per batch instead of one per
+//! element.
 
 use std::cell::UnsafeCell;
 use std::mem::MaybeUninit;
@@ -99,11 +99,17 @@ impl<T: Send> Sender<T> {
 
     /// Whether the next [`Sender::send`] would be refused.
     pub fn is_full(&mut self) -> bool {
+        !self.has_free_slots(1)
+    }
+
+    /// Whether the next `count` elements would be accepted.
+    #[inline]
+    pub(super) fn has_free_slots(&mut self, count: usize) -> bool {
         let capacity = self.ring.slots.len();
-        if self.tail.wrapping_sub(self.head_seen) == capacity {
+        if self.tail.wrapping_sub(self.head_seen) + count > capacity {
             self.head_seen = self.ring.head.0.load(Ordering::Acquire);
         }
-        self.tail.wrapping_sub(self.head_seen) == capacity
+        self.tail.wrapping_sub(self.head_seen) + count <= capacity
     }
 }
 

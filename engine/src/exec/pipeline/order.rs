@@ -4,6 +4,7 @@
 //! local request that follows it is sent through this core's queue to itself, and so gets the same
 //! or a later position.
 
+use super::single_shard::Pause;
 use super::{ParsedRequest, Route};
 use crate::exec::blocking::only_carries_caller;
 use crate::exec::executor::Executor;
@@ -25,7 +26,7 @@ impl Connection {
         me: CoreId,
         mesh: &mut Mesh<W>,
         executor: &mut Executor,
-    ) -> Result<Route, Stalls> {
+    ) -> Result<Route, Pause> {
         let must_queue = || {
             (self.in_flight > 0
                 && (executor.settings.strict_pipeline_order
@@ -39,26 +40,49 @@ impl Connection {
         } else {
             request.route
         };
-        let is_congested = match route {
-            Route::Own => false,
-            Route::Hop(to) => mesh.is_congested(to) || !self.window_is_open(),
+        let window_is_open = self.window_is_open();
+        let backpressure = match route {
+            Route::Own => None,
+            Route::Hop(to) => backpressure_of(to, window_is_open, mesh),
             Route::Wait(Some(to)) if only_carries_caller(request.command, args()) => {
-                mesh.is_congested(to) || !self.window_is_open()
+                backpressure_of(to, window_is_open, mesh)
             }
-            Route::Wait(Some(to)) if to == me && self.in_flight > 0 => return Err(Stalls::ORDER),
-            Route::Wait(Some(to)) if to == me => mesh.has_backlog(),
-            _ if self.in_flight == 0 => false,
+            Route::Wait(Some(to)) if to == me && self.in_flight > 0 => {
+                return Err(Pause::Stall(Stalls::ORDER));
+            }
+            Route::Wait(Some(to)) if to == me => {
+                mesh.has_backlog().then_some(Pause::Stall(Stalls::LANE))
+            }
+            // One request per connection needs no credit, since `maxclients` bounds them.
+            _ if self.in_flight == 0 => None,
             Route::Engine if !self.modes.has(Modes::MULTI) && !is_pipelined(request.command) => {
-                return Err(Stalls::ORDER);
+                return Err(Pause::Stall(Stalls::ORDER));
             }
-            _ => mesh.any_congested() || !self.window_is_open(),
+            _ if !window_is_open => Some(Pause::Stall(Stalls::LANE)),
+            // Its shards are not known here, and need not include the congested one. So it waits
+            // for the connection's earlier requests, and not for credit.
+            _ if mesh.any_congested() && self.awaits_effects() => Some(Pause::Stall(Stalls::ORDER)),
+            _ => None,
         };
-        executor.metrics.lane_pushbacks += u64::from(is_congested);
-        if is_congested {
-            Err(Stalls::LANE)
-        } else {
-            Ok(route)
+        match backpressure {
+            None => Ok(route),
+            Some(pause) => {
+                executor.metrics.lane_pushbacks += 1;
+                Err(pause)
+            }
         }
+    }
+}
+
+/// What a request for the core `to` must wait for.
+#[inline]
+fn backpressure_of<W: Wake>(to: CoreId, window_is_open: bool, mesh: &mut Mesh<W>) -> Option<Pause> {
+    if mesh.is_congested(to) {
+        Some(Pause::Congested(to))
+    } else if window_is_open {
+        None
+    } else {
+        Some(Pause::Stall(Stalls::LANE))
     }
 }
 

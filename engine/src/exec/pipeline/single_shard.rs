@@ -32,6 +32,8 @@ pub(super) enum Pause {
     Split,
     /// The next request must wait.
     Stall(Stalls),
+    /// The next request must wait for credit from this core.
+    Congested(CoreId),
 }
 
 /// A position in a connection's requests.
@@ -230,7 +232,7 @@ impl Requests {
                 cursor.may_queue = true;
                 match cursor.conn.order(request, args, *id, mesh, executor) {
                     Ok(ordered) => route = ordered,
-                    Err(reason) => break Pause::Stall(reason),
+                    Err(pause) => break pause,
                 }
             }
             let is_split = || {

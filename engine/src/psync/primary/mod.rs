@@ -216,8 +216,16 @@ impl Replication {
 
     /// Whether the next iteration has replication work.
     #[inline]
-    pub(crate) fn has_work(&self, effects: &Effects, wal: &WalBuffer) -> bool {
-        !effects.is_empty()
+    pub(crate) fn has_work(
+        &self,
+        me: CoreId,
+        effects: &Effects,
+        wal: &WalBuffer,
+        queues: &mut impl Queues,
+    ) -> bool {
+        // Without capacity, this core is woken when there is some again.
+        let mut can_send = || me == COORDINATOR_CORE || queues.has_capacity(COORDINATOR_CORE);
+        (!effects.is_empty() && can_send())
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
             || self

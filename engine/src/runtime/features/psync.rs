@@ -250,7 +250,7 @@ impl Connections for Clients {
 
 impl<W: Wake> Queues for Mesh<W> {
     fn has_capacity(&mut self, to: CoreId) -> bool {
-        self.can_publish_to(to)
+        !self.is_congested(to)
     }
 
     fn send(&mut self, to: CoreId, message: PsyncMessage) {

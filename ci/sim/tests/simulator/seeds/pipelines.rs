@@ -32,6 +32,14 @@ enum Mix {
     Contended,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// Two to four cores.
+    Few,
+    /// Sixteen cores. In most seeds, one or two batches use up a queue's credit.
+    Many,
+}
+
 #[derive(Debug)]
 struct Call {
     words: Vec<String>,
@@ -205,9 +213,10 @@ fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Ve
 }
 
 /// Runs one history. The error describes it if no serial order explains it.
-fn run(seed: u64, mix: Mix) -> Result<(), String> {
+fn run(seed: u64, mix: Mix, shape: Shape) -> Result<(), String> {
     let mut rng = Rng::new(seed ^ 0x91BE);
-    let cores = 2 + rng.below(3) as u16;
+    let few_cores = 2 + rng.below(3) as u16;
+    let cores = if shape == Shape::Many { 16 } else { few_cores };
     let is_relaxed = rng.one_in(4);
     let is_logged = !rng.one_in(5);
     let network = SimOptions {
@@ -230,6 +239,11 @@ fn run(seed: u64, mix: Mix) -> Result<(), String> {
         ..DiskOptions::default()
     });
     world.recover();
+    if shape == Shape::Many && !rng.one_in(4) {
+        for core in &mut world.cores {
+            core.set_mesh_credit_bytes(1 + rng.below(1000));
+        }
+    }
     let calls = serve(&mut world, &mut rng, mix, is_relaxed);
 
     world.power_cycle(1 + rng.below(2) as u16);
@@ -274,12 +288,23 @@ fn run(seed: u64, mix: Mix) -> Result<(), String> {
     ))
 }
 
+fn check_seeds(seeds: impl Iterator<Item = u64>, shape: Shape) {
+    for seed in seeds {
+        let mix = [Mix::Plain, Mix::Contended, Mix::Plain, Mix::WithScripts][seed as usize % 4];
+        run(seed, mix, shape).unwrap_or_else(|history| panic!("{history}"));
+    }
+}
+
 #[test]
 fn pipelined_histories_with_crashes_are_linearizable() {
-    for seed in seeds() {
-        let mix = [Mix::Plain, Mix::Contended, Mix::Plain, Mix::WithScripts][seed as usize % 4];
-        run(seed, mix).unwrap_or_else(|history| panic!("{history}"));
-    }
+    check_seeds(seeds(), Shape::Few);
+}
+
+#[test]
+fn pipelined_histories_on_many_cores_are_linearizable() {
+    // These are slower, so a long run takes a fifth of its seeds.
+    let count = (seeds().count() / 5).max(8);
+    check_seeds(seeds().take(count), Shape::Many);
 }
 
 #[test]
@@ -300,7 +325,8 @@ fn injected_ordering_bugs_are_found() {
         ),
         (Bug::HoldsReleasedEarly, "not linearizable", 114),
     ];
-    let check = |seed| run(seed, Mix::Contended).unwrap_or_else(|history| panic!("{history}"));
+    let check =
+        |seed| run(seed, Mix::Contended, Shape::Few).unwrap_or_else(|history| panic!("{history}"));
     for (bug, symptom, first_seed) in bugs {
         let seed = fault_injection::with(Some(bug), || {
             detecting_seed(bug, symptom, first_seed..first_seed + 200, check)

@@ -4,14 +4,15 @@
 //! once. A push is therefore queued before any client or core can learn of the write that caused
 //! it, and a receiver that drains its pushes before each batch delivers them in causal order.
 //!
-//! The queue itself is unbounded. A sender that finds it congested stops reading from its sockets.
+//! The queue itself is unbounded. A sender that finds it congested stalls the publisher.
 
 use super::Mesh;
 use crate::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, Message};
+use crate::mesh::core_set::CoreSet;
 use crate::request::ReplyHandle;
 use crate::slot_map::CoreId;
 use netio::Wake;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{Ordering, fence};
 
 /// Queued push bytes above which a core counts as congested: as much as a full queue of batches.
 const PUSH_BYTES_CONGESTED: usize = BATCHES_IN_FLIGHT_MAX * BATCH_BYTES_TARGET;
@@ -33,7 +34,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         let inbox = self.inbox(core);
         let bytes = bytes + size_of::<Push<M>>();
         // Before the push is visible, so that the receiver's subtraction cannot underflow.
-        inbox.push_bytes.fetch_add(bytes, Ordering::SeqCst);
+        let queued_bytes = inbox.push_bytes.fetch_add(bytes, Ordering::SeqCst) + bytes;
         let push = Push {
             from: self.me,
             message,
@@ -47,7 +48,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         let link = &mut self.links[usize::from(core.0)];
         let is_remote = core != self.me;
         link.needs_wake = is_remote;
-        link.has_pushed = true;
+        if queued_bytes > PUSH_BYTES_CONGESTED {
+            self.backlogged.insert(core);
+        }
         self.is_unused = false;
         self.dirty.insert(core);
         self.messages_sent += u64::from(is_remote);
@@ -67,12 +70,32 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         let push = self.pushes.try_recv().ok()?;
         *bytes_left = bytes_left.saturating_sub(push.bytes);
         let inbox = self.inbox(self.me);
-        inbox.push_bytes.fetch_sub(push.bytes, Ordering::SeqCst);
+        let bytes_before = inbox.push_bytes.fetch_sub(push.bytes, Ordering::SeqCst);
+        if bytes_before > PUSH_BYTES_CONGESTED && bytes_before - push.bytes <= PUSH_BYTES_CONGESTED
+        {
+            self.notify_push_waiters();
+        }
         Some(push)
     }
 
-    /// Whether `core` is congested with pushes. Only the cores that push to it are slowed.
-    pub(super) fn has_push_backlog(&mut self, core: CoreId) -> bool {
-        self.link(core).has_pushed && self.push_bytes(core) > PUSH_BYTES_CONGESTED
+    /// Whether `core` is congested with pushes. If so, it notifies this core when that ends.
+    #[doc(hidden)]
+    pub fn has_push_backlog(&mut self, core: CoreId) -> bool {
+        if self.push_bytes(core) <= PUSH_BYTES_CONGESTED {
+            return false;
+        }
+        self.inbox(core).push_waiters.insert(self.me);
+        // Pairs with the fence below: either this core sees that the congestion has ended, or the
+        // receiver sees the waiter.
+        fence(Ordering::SeqCst);
+        self.push_bytes(core) > PUSH_BYTES_CONGESTED
+    }
+
+    #[cold]
+    fn notify_push_waiters(&mut self) {
+        fence(Ordering::SeqCst);
+        let mut waiters = CoreSet::default();
+        self.inbox(self.me).push_waiters.drain_into(&mut waiters);
+        waiters.iter().for_each(|core| self.notify(core));
     }
 }

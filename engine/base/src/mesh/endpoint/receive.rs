@@ -67,13 +67,14 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             }
             poll.cursor = core.0 + 1;
             poll.charge(&batch);
+            self.return_credit(core, Channel::RESPONSES, &batch);
             return Some((core, batch));
         }
         None
     }
 
     /// The next request batch in the request order, within the same budget. It waits while its
-    /// sender's response queue is backed up.
+    /// sender's response queue has no credit.
     #[inline]
     #[doc(hidden)]
     pub fn next_requests(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
@@ -86,18 +87,23 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         if self.polls[REQUESTS].bytes >= POLL_BYTES_MAX {
             return None;
         }
-        // More requests would grow the response outbox without limit. Other senders wait too,
+        if self.queues(core, Channel::RESPONSES).outbox.is_full() {
+            self.flush(core, Channel::RESPONSES);
+        }
+        // More requests would grow the response queue without limit. Other senders wait too,
         // because their batches come later in the order. The wait ends, since `core` always
         // receives responses.
-        let has_full_outbox = self.queues(core, Channel::RESPONSES).outbox.is_full();
-        if has_full_outbox && !self.flush(core, Channel::RESPONSES) {
+        if self.lacks_response_credit(core) {
+            self.unanswerable = Some(core);
             return None;
         }
+        self.unanswerable = None;
         let batch = self.link(core).head.take()?;
         let oldest = self.backlog.pop();
         debug_assert!(oldest.is_some_and(|Reverse((_, sender))| sender == core));
         self.load_head(core);
         self.polls[REQUESTS].charge(&batch);
+        self.return_credit(core, Channel::REQUESTS, &batch);
         Some((core, batch))
     }
 

@@ -1,11 +1,11 @@
 //! Collects an event-loop iteration's messages in outboxes, and publishes them together.
 //!
-//! Response batches are independent, and each leaves as soon as its queue has capacity. Request
-//! batches leave all at once or not at all. If core 0 sent the part of an `MSET` for core 1 while
-//! the part for core 2 stayed behind a full queue, the two would get different numbers, and an
-//! `MGET` of a third core could run between them.
+//! The request batches of one publication share a stamp. If core 0 sent the part of an `MSET` for
+//! core 1 and kept the part for core 2, the two would get different numbers, and an `MGET` of a
+//! third core could run between them. So backpressure applies before a request enters an outbox,
+//! and never afterwards.
 
-use super::{Channel, Mesh, Queues};
+use super::{Channel, Mesh};
 use crate::mesh::batch::{Message, MessageBatch};
 use crate::mesh::core_set::CoreSet;
 use crate::mesh::sequencer::Stamp;
@@ -40,7 +40,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     #[inline]
     pub fn skip_if_empty(&mut self, core: CoreId) {
         let link = &self.links[usize::from(core.0)];
-        if !link.needs_wake && !link.has_pushed && link.is_flushed() {
+        if !link.needs_wake && link.is_flushed() {
             self.dirty.remove(core);
         }
     }
@@ -49,26 +49,6 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     #[inline]
     pub fn has_local_requests(&mut self) -> bool {
         !self.queues(self.me, Channel::REQUESTS).outbox.is_empty()
-    }
-
-    /// Whether the request queue to `core` can take this iteration's batch.
-    #[doc(hidden)]
-    pub fn can_publish_to(&mut self, core: CoreId) -> bool {
-        !self.is_blocked && !self.queues(core, Channel::REQUESTS).sender.is_full()
-    }
-
-    /// Whether backpressure applies: both the request batch and the queue to `core` are full.
-    #[inline]
-    pub fn is_congested(&mut self, core: CoreId) -> bool {
-        self.queues(core, Channel::REQUESTS).outbox.is_full() && !self.can_publish_to(core)
-    }
-
-    /// Whether any core is congested with this core's requests or pushes.
-    #[inline]
-    pub fn any_congested(&mut self) -> bool {
-        self.dirty
-            .iter()
-            .any(|core| self.is_congested(core) || self.has_push_backlog(core))
     }
 
     /// Ends an iteration: sends the batches, wakes sleeping receivers, and renews the budget for
@@ -83,20 +63,18 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     fn flush_all<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
-        let dirty = self.dirty;
+        let dirty = std::mem::take(&mut self.dirty);
         let mut request_targets = CoreSet::default();
-        self.is_blocked = false;
         for core in dirty.iter() {
-            let [requests, responses] = &mut self.links[usize::from(core.0)].queues;
+            let [requests, responses] = &self.links[usize::from(core.0)].queues;
             if !requests.outbox.is_empty() {
                 request_targets.insert(core);
-                self.is_blocked |= requests.sender.is_full();
             }
             if !responses.outbox.is_empty() {
                 self.flush(core, Channel::RESPONSES);
             }
         }
-        if !self.is_blocked && !request_targets.is_empty() {
+        if !request_targets.is_empty() {
             let departure = arrival.map(|arrival| Departure {
                 arrival,
                 sent_ns: kernel.stamp_ns(),
@@ -107,14 +85,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         // the receiver sees what was sent.
         fence(Ordering::SeqCst);
         for core in dirty.iter() {
-            let has_push_backlog = self.has_push_backlog(core);
             let link = &mut self.links[usize::from(core.0)];
-            // Otherwise the destination stays dirty. That keeps this core awake to try again,
-            // because a receiver does not report that its queue has capacity.
-            if !has_push_backlog && link.is_flushed() {
-                link.has_pushed = false;
-                self.dirty.remove(core);
-            }
             if std::mem::take(&mut link.needs_wake) {
                 let inbox = &self.inboxes[usize::from(core.0)];
                 if inbox.is_sleeping.load(Ordering::Relaxed) {
@@ -125,40 +96,34 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
-    /// Sends the request batches for `targets` under one stamp. None of their queues may be full.
+    /// Sends the request batches for `targets` under one stamp.
     fn flush_requests(&mut self, targets: CoreSet, departure: Option<Departure>) {
         let stamp = Stamp::open();
         for core in targets.iter() {
             let batch = &mut self.queues(core, Channel::REQUESTS).outbox;
             batch.stamp = Some(stamp.clone());
             batch.departure = departure;
-            // Only this core fills the queue, so it still has the capacity that the caller saw.
-            let is_sent = self.flush(core, Channel::REQUESTS);
-            debug_assert!(is_sent, "a publication is all or nothing");
+            self.flush(core, Channel::REQUESTS);
         }
         self.sequencer.mark_queued(&stamp);
     }
 
-    /// Sends an outbox, unless it is empty. Returns `false` if it must wait because the queue is
-    /// full.
-    pub(super) fn flush(&mut self, core: CoreId, channel: Channel) -> bool {
-        let queues = self.queues(core, channel);
-        if queues.outbox.is_empty() || queues.sender.is_full() {
-            return queues.outbox.is_empty();
-        }
-        let count = queues.outbox.len() as u64;
-        self.messages_sent += if core == self.me { 0 } else { count };
+    /// Sends an outbox that is not empty.
+    pub(super) fn flush(&mut self, core: CoreId, channel: Channel) {
         let spare = self
             .spare
             .pop()
             .or_else(|| self.inbox(self.me).returned.try_lock().ok()?.take())
             .unwrap_or_default();
-        let Queues { sender, outbox, .. } = self.queues(core, channel);
-        let batch = std::mem::replace(outbox, spare);
-        assert!(sender.send(batch).is_ok(), "the queue is not full");
+        let mut batch = std::mem::replace(&mut self.queues(core, channel).outbox, spare);
+        debug_assert!(!batch.is_empty());
+        if core != self.me {
+            self.messages_sent += batch.len() as u64;
+        }
+        self.charge(core, channel, &mut batch);
+        self.queues(core, channel).sender.send(batch);
         self.inbox(core).ready[channel as usize].insert(self.me);
         self.link(core).needs_wake = core != self.me;
-        true
     }
 
     /// Takes the number of messages sent since the last call.
