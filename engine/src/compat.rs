@@ -10,6 +10,7 @@ pub(crate) mod in_forward;
 mod key_locks;
 pub(crate) mod messages;
 pub(crate) mod moved;
+pub(crate) mod outcome;
 mod renamed;
 
 pub use moved::{auth, clock, config, fault_injection, persistence, telemetry};

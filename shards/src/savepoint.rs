@@ -5,6 +5,7 @@
 
 pub use crate::shard::savepoint::Savepoint;
 
+use crate::command::properties::Transfer;
 use crate::command::{Command, Flags, Spread, keys_of, validate};
 use crate::key::Db;
 use crate::shard::Shard;
@@ -28,6 +29,22 @@ impl Savepoint {
         db: Db,
         now: u64,
     ) -> bool {
+        self.prepare_part(shard, command, args, db, now, |_| true)
+    }
+
+    /// Like [`Savepoint::prepare`], on one of the shards of a command's keys. It also returns
+    /// `false` if a large collection would move from this shard to another, and take its undo log
+    /// along.
+    #[doc(hidden)]
+    pub fn prepare_part(
+        &mut self,
+        shard: &mut Shard,
+        command: &Command,
+        args: Args<'_>,
+        db: Db,
+        now: u64,
+        is_owned: impl Fn(&[u8]) -> bool,
+    ) -> bool {
         if !Savepoint::must_prepare(command) {
             return true;
         }
@@ -37,11 +54,19 @@ impl Savepoint {
             return true;
         };
         let overwritten = || (command.properties().overwritten_ranges)(args);
-        for index in keys_of(command, args) {
+        let keys = keys_of(command, args).map(|index| args.get(index));
+        for key in keys.filter(|key| is_owned(key)) {
             for db in [db].into_iter().chain(target_db) {
-                self.save(shard, (db, args.get(index).into()), overwritten, now);
+                self.save(shard, (db, key.into()), overwritten, now);
             }
         }
-        command.spread != Spread::Everywhere
+        let is_large = |key| {
+            let found = shard.peek_metadata(db, &shard.key(key), now);
+            found.is_some_and(|found| found.is_large)
+        };
+        let moves_away = command.properties().transfer == Transfer::Rename
+            && !is_owned(args.get(2))
+            && is_large(args.get(1));
+        command.spread != Spread::Everywhere && !moves_away
     }
 }

@@ -152,6 +152,8 @@ pub fn spill_bug(bug: SpillBug) -> bool {
 pub enum CrossCoreBug {
     /// A receiver returns credit without waking the sender that waits for it.
     CreditReturnedSilently,
+    /// A script that must be rerun keeps its writes on all of its shards but one.
+    OnlyFirstShardRolledBack,
 }
 
 /// Whether this fault is in place on this thread.

@@ -3,6 +3,7 @@
 //! They cannot gain variants, so the engine has enums of its own. A message is converted only when
 //! a program uses the released methods of the mesh or of the lock table.
 
+use super::outcome::{Outcome, current_outcome, released_outcome};
 use crate::exec::blocking::{UnblockReason, WaitStep};
 use crate::mesh::message::CoreMessage;
 use crate::mesh::scatter_gather::{
@@ -15,7 +16,7 @@ use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
 use crate::pubsub::{ChannelKind, Publication};
 use crate::txn::locks::{Commit, LockReply, LockRequest};
-use crate::txn::multi::{Outcome, Transaction};
+use crate::txn::multi::Transaction;
 use crate::txn::one_hop::OneHopTxn;
 use crate::txn::task::ShardTask;
 use crate::watches::Watched;
@@ -291,7 +292,6 @@ conversions! {
         Noticed = TraceSample(a, b),
         Fate = TraceCompletion(a),
         Transaction = Transaction(a, b),
-        Outcome = Outcome(a, b),
         Unwatch = Unwatch(a),
         Hold = Lock(a),
         Held = LockReply(a),
@@ -320,6 +320,9 @@ conversions! {
         Move = Move(a),
     }
     from_released {
+        MeshMessage::Outcome(handle, outcome) => {
+            CoreMessage::Outcome(handle, Box::new(current_outcome(*outcome)))
+        }
         MeshMessage::Settled { joint, reply, .. } => {
             CoreMessage::Committed { txn: joint, output: reply }
         }
@@ -337,6 +340,9 @@ conversions! {
         }
     }
     into_released {
+        CoreMessage::Outcome(handle, outcome) => {
+            MeshMessage::Outcome(handle, Box::new(released_outcome(*outcome)))
+        }
         CoreMessage::Committed { txn, output } => {
             MeshMessage::Settled { joint: txn, reply: output, late: false }
         }

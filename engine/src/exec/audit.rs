@@ -3,7 +3,7 @@
 use crate::exec::context::WorkerContext;
 use crate::net::connection::Connection;
 use crate::shared_state::SharedState;
-use crate::txn::multi::Outcome;
+use crate::txn::multi::outcome::Outcome;
 use auth::Caller;
 use auth::audit::{WORDS_MAX, cut, is_audited_command};
 use base::request::{ReplyHandle, Request};

@@ -9,7 +9,7 @@ use crate::net::connection::{Connection, Pending};
 use crate::pubsub::Publication;
 use crate::pubsub::group::{KeyPush, PushGroup};
 use crate::scripting::functions::Sources;
-use crate::txn::multi::Outcome;
+use crate::txn::multi::outcome::Outcome;
 use base::request::{DbKey, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use netio::ConnId;

@@ -164,9 +164,9 @@ impl ScriptCache {
 /// Explains why a script is slow.
 pub(crate) fn log_restart(request: &Request) {
     tracing::info!(
-        "script {} needs other shards than that of its declared keys and must lock all shards, \
-         which is slower; give its keys a common {{hash tag}}. Further cases are counted in \
-         script_restarts in INFO",
+        "script {} needs other shards than those of its declared keys and must run again, which \
+         is slower; declare its keys, or give them a common {{hash tag}}. Further cases are \
+         counted in script_restarts in INFO",
         String::from_utf8_lossy(&digest_of_request(request))
     );
 }

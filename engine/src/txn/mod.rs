@@ -47,7 +47,7 @@ use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
-use coordinator::CrossShardOp;
+use coordinator::{CrossShardOp, ScriptShards};
 use one_hop::OneHop;
 use std::collections::HashMap;
 use telemetry::metrics::CommandCount;
@@ -64,6 +64,7 @@ pub(crate) struct Transactions {
     /// Transactions whose script has yielded to the event loop.
     suspended: Vec<Suspended>,
     interrupted: multi::session::InterruptedPipelines,
+    script_shards: ScriptShards,
     pub(crate) barriers: Barriers,
     scratch: ScratchShard,
     one_hop: OneHop,

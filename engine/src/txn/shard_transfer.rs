@@ -113,6 +113,11 @@ impl TransferredShard {
         self.effects.forget_group()
     }
 
+    /// Discards the group's WAL entries for a rollback, and returns them.
+    pub(super) fn take_entries(&mut self) -> WalBuffer {
+        self.transcript.take_entries()
+    }
+
     /// Runs `access` with this shard swapped into the executor.
     pub(crate) fn with<R>(
         &mut self,

@@ -5,7 +5,7 @@
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::net::clients::Clients;
-use crate::txn::multi::Outcome;
+use crate::txn::multi::outcome::Outcome;
 use crate::txn::runner::Runner;
 use base::request::Request;
 use netio::{ConnId, Kernel};

@@ -54,6 +54,8 @@ mod replay_clock;
 mod replica_clients;
 /// Replication to Redis replicas.
 mod replicas;
+/// The shards that a script takes.
+mod script_shards;
 /// Scripts.
 mod scripts;
 /// Connection and server commands.

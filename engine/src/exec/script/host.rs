@@ -9,6 +9,7 @@ use crate::exec::context::WorkerContext;
 use crate::pubsub::Publication;
 use crate::scripting::host::log;
 use crate::scripting::vm::{Named, Vm};
+use crate::txn::multi::outcome::ShardSet;
 use crate::txn::multi::{Pause, Progress, counters, visible_shards};
 use crate::txn::runner::Runner;
 use crate::txn::shard_transfer::CoreShard;
@@ -116,7 +117,7 @@ fn run_slice(
     };
     let ns = host.stamp_ns().saturating_sub(host.begun_ns);
     replies.script_ns += ns;
-    if scope.used_undeclared_shards {
+    if scope.needed.is_some() {
         return Pause::NeedsOtherShard;
     }
     if let Step::Suspended(run) = step {
@@ -274,17 +275,22 @@ impl<S: Server> Host for ScriptHost<'_, S> {
     }
 
     fn pulse(&mut self) -> Pulse {
-        if self.scope.is_killed {
+        if self.scope.is_killed || self.scope.needed.is_some() {
             return Pulse::Kill;
         }
         self.pulses += 1;
         let is_slice_over =
             self.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
-        if is_slice_over {
-            Pulse::Suspend
-        } else {
-            Pulse::Go
+        if !is_slice_over {
+            return Pulse::Go;
         }
+        let id = self.worker().id;
+        if self.has_shard(id) {
+            return Pulse::Suspend;
+        }
+        // Without this core's shard, other scripts would run in the same VM meanwhile.
+        self.scope.needed = Some(ShardSet::Cores(vec![id]));
+        Pulse::Kill
     }
 }
 
@@ -343,19 +349,24 @@ impl<S: Server> ScriptHost<'_, S> {
             }
             return Answer::Done;
         }
-        let may_run_here = self.scope.undo.is_none() || self.is_local(request);
+        if self.scope.undo.is_some()
+            && let Some(missing) = self.missing_shards(request)
+        {
+            return self.restart(missing);
+        }
         let Context {
             worker, txn, mesh, ..
         } = self.server.context();
-        if !may_run_here
-            || !worker.executor.prepare_undo(
-                &mut self.scope.undo,
+        if let Some(undo) = &mut self.scope.undo
+            && !undo.prepare(
+                &mut worker.executor.shard,
                 self.transferred_shards,
+                worker.placement,
                 request,
                 self.now,
             )
         {
-            return self.restart();
+            return self.restart(ShardSet::All);
         }
         // A script that has written is not left half done for lack of memory, unless it exhausts
         // the reserve too.
@@ -412,23 +423,41 @@ impl<S: Server> ScriptHost<'_, S> {
         Answer::Done
     }
 
-    /// Whether a request needs only this core's shard.
-    fn is_local(&mut self, request: &Request) -> bool {
-        let WorkerContext { id, placement, .. } = self.worker();
-        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let args: Args<'_> = request.args();
-        let mut owners = keys_of(command, args)
-            .map(|index| placement.core_of(Slot::of(args.get(index))))
-            .peekable();
-        self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
-        (command.spread != Spread::Everywhere || self.node.is_some())
-            && !request.may_read_undeclared_keys()
-            && owners.all(|owner| owner == id)
+    /// Whether the transaction has the shard of `core`.
+    fn has_shard(&mut self, core: CoreId) -> bool {
+        if self.transferred_shards.is_empty() {
+            return core == self.worker().id;
+        }
+        self.transferred_shards
+            .iter()
+            .any(|(held, _)| *held == core)
     }
 
-    /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.
-    pub(super) fn restart(&mut self) -> Answer {
-        self.scope.used_undeclared_shards = true;
+    /// The shards that a request needs and the transaction does not have.
+    fn missing_shards(&mut self, request: &Request) -> Option<ShardSet> {
+        let placement = self.worker().placement;
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args: Args<'_> = request.args();
+        let mut missing = Vec::new();
+        for index in keys_of(command, args) {
+            let owner = placement.core_of(Slot::of(args.get(index)));
+            self.scope.first_owner.get_or_insert(owner);
+            if !self.has_shard(owner) && !missing.contains(&owner) {
+                missing.push(owner);
+            }
+        }
+        // For the client of a per-core port, the whole keyspace is that core's shard.
+        let sees_own_node = self.node.is_some_and(|node| self.has_shard(node));
+        let uses_keyspace = command.spread == Spread::Everywhere && !sees_own_node;
+        if uses_keyspace || request.may_read_undeclared_keys() {
+            return Some(ShardSet::All);
+        }
+        (!missing.is_empty()).then_some(ShardSet::Cores(missing))
+    }
+
+    /// Aborts the script, so that it is rolled back and rerun with these shards too.
+    pub(super) fn restart(&mut self, needed: ShardSet) -> Answer {
+        self.scope.needed = Some(needed);
         Answer::Kill
     }
 
@@ -443,7 +472,7 @@ impl<S: Server> ScriptHost<'_, S> {
         if undo.monitor(request) {
             Answer::Done
         } else {
-            self.restart()
+            self.restart(ShardSet::All)
         }
     }
 

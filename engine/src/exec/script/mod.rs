@@ -18,6 +18,7 @@ use crate::scripting::reads::ScriptReads;
 use crate::scripting::vm::{Vm, declared_flags};
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
+use crate::txn::multi::outcome::ShardSet;
 use crate::txn::multi::{Progress, Undo};
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -167,11 +168,11 @@ pub(crate) struct ScriptScope {
     pub(crate) has_written: bool,
     /// A kill was requested.
     pub(crate) is_killed: bool,
-    /// The script accessed undeclared keys on other shards.
-    used_undeclared_shards: bool,
+    /// Set if the script was aborted because it needs these shards besides its own.
+    pub(crate) needed: Option<ShardSet>,
     /// The owner of the first key that a script accessed.
     pub(crate) first_owner: Option<CoreId>,
-    /// Present while the transaction has only one of several shards.
+    /// Present while the transaction does not have all shards.
     pub(crate) undo: Option<Undo>,
     /// The keys read so far, if the client tracks them.
     pub(crate) reads: Option<ScriptReads>,
@@ -181,6 +182,16 @@ pub(crate) struct ScriptScope {
     pub(crate) metrics: Vec<CustomSample>,
     /// The reply to `TIME`, which is the same throughout the transaction.
     time_us: Option<u64>,
+}
+
+impl ScriptScope {
+    /// What it takes to revert and rerun a script that needs more shards.
+    pub(crate) fn into_rollback(self) -> (Undo, ShardSet) {
+        let undo = self
+            .undo
+            .expect("a transaction with all shards never restarts");
+        (undo, self.needed.expect("the script has asked for shards"))
+    }
 }
 
 impl Progress {

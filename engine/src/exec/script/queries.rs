@@ -4,6 +4,7 @@ use super::host::ScriptHost;
 use super::{Context, ScriptQuery, Server};
 use crate::exec::context::WorkerContext;
 use crate::mesh::scatter_gather::{CoreResponse, CoreStats};
+use crate::txn::multi::outcome::ShardSet;
 use base::request::Request;
 use scripts::Answer;
 use shards::{Db, Shard};
@@ -45,7 +46,7 @@ impl<S: Server> ScriptHost<'_, S> {
             return Answer::Done;
         };
         if self.scope.undo.is_some() {
-            return self.restart();
+            return self.restart(ShardSet::All);
         }
         self.server.context().scripts.query = ScriptQuery::Sent(Vec::new());
         for core in placement.cores() {

@@ -6,7 +6,7 @@ use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{Concern, TrackingClient};
 use crate::pubsub::{Action, Context, Envelope, FLUSHES_PER_ITERATION, PubsubMessage};
 use crate::runtime::core::Core;
-use crate::txn::multi::Outcome;
+use crate::txn::multi::outcome::Outcome;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};

@@ -10,7 +10,8 @@ use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
 use crate::txn::locks::{Commit, Work};
-use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies};
+use crate::txn::multi::outcome::Outcome;
+use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Replies};
 use crate::txn::shard_transfer::CoreShard;
 use base::request::TxnId;
 use base::slot_map::CoreId;
@@ -38,6 +39,9 @@ impl<K: Kernel> Core<K> {
             op.locked.keys().eq(shards.iter().map(|(core, _)| core)),
             "every shard returns to its owner"
         );
+        if op.transaction.has_script() && shards.len() < usize::from(self.placement.core_count()) {
+            self.txn.script_shards.note_success(&op.transaction);
+        }
         let is_logged =
             self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
         op.outcome = Some(match replies {

@@ -8,8 +8,9 @@ use crate::namespaces::rules::adds_to;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, db_keys, keys_by_core, needs_shard};
 use crate::txn::locks::{KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind};
-use crate::txn::multi::{Outcome, Suspended, Transaction};
-use crate::txn::shard_transfer::BUSY;
+use crate::txn::multi::outcome::{Outcome, ShardSet};
+use crate::txn::multi::{Suspended, Transaction};
+use crate::txn::shard_transfer::{BUSY, CoreShard};
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -220,6 +221,40 @@ impl<K: Kernel> Core<K> {
         );
     }
 
+    /// Returns the shards of a script that was rolled back, and starts it again with more.
+    pub(in crate::txn) fn rerun_with_more_shards(
+        &mut self,
+        number: u64,
+        shards: Vec<CoreShard>,
+        needed: ShardSet,
+    ) {
+        let mut op = self
+            .txn
+            .operations
+            .remove(&number)
+            .expect("the operation is in progress");
+        for (core, shard) in shards {
+            op.locked.insert(core, Some(shard));
+        }
+        self.widen(op, needed);
+    }
+
+    /// Every shard is released first: waiting for another while holding one would wait for later
+    /// work.
+    fn widen(&mut self, mut op: CrossShardOp, needed: ShardSet) {
+        let needed = needed.with(op.locked.keys().copied());
+        let script_shards = &mut self.txn.script_shards;
+        let cores = script_shards.after_rollback(&op.transaction, needed, self.placement);
+        assert!(cores.len() > op.locked.len(), "a rerun adds a shard");
+        self.unlock_all(&mut op);
+        self.request_locks(
+            op.handle,
+            op.transaction,
+            op.origin,
+            Strategy::Transfer(cores),
+        );
+    }
+
     /// Runs a dependent command on the excerpts of its keys.
     fn decide_dependent(
         &mut self,
@@ -253,6 +288,11 @@ impl<K: Kernel> Core<K> {
     /// Starts the transaction on the participants' shards. It ends in [`Core::return_shards`],
     /// which may be many iterations later.
     fn execute_transferred(&mut self, mut op: CrossShardOp) {
+        // This core's Lua VM is in use. The suspended script holds this core's shard, so asking for
+        // that waits for its end.
+        if self.txn.has_suspended() && op.transaction.has_script() {
+            return self.widen(op, ShardSet::Cores(vec![self.id]));
+        }
         let shards: Vec<_> = op
             .locked
             .iter_mut()
@@ -270,7 +310,8 @@ impl<K: Kernel> Core<K> {
             self.merge_clock(now);
         }
         let is_tracked = self.clients.read_tracker(self.id, conn).is_some();
-        let suspended = Suspended::on_transferred(number, transaction, shards, now, is_tracked);
+        let suspended =
+            Suspended::on_transferred(number, transaction, shards, now, is_tracked, self.placement);
         self.resume(suspended);
     }
 }

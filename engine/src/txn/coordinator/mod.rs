@@ -18,6 +18,7 @@
 //! | `lock_round` | Requests the locks, and decides on each participant's work |
 //! | `commit_round` | Sends the work, and replies to the client |
 //! | `participant` | A shard's side of both rounds |
+//! | `script_shards` | Chooses the shards for each run of a script |
 //!
 //! The lock requests share a position in the request order, so operations cannot deadlock. A
 //! participant that rejects its request makes the coordinator unlock the others, before anything
@@ -26,12 +27,16 @@
 mod commit_round;
 mod lock_round;
 mod participant;
+mod script_shards;
+
+pub(super) use script_shards::ScriptShards;
 
 use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts};
-use crate::txn::multi::{Outcome, Transaction};
+use crate::txn::multi::Transaction;
+use crate::txn::multi::outcome::{Outcome, ShardSet};
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::split::SplitPlan;
 use base::request::{ReplyHandle, Request, TxnId};
@@ -138,16 +143,19 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Starts a transaction that may use several shards. Its connection is already stalled.
+    /// `needed` has the shards that an earlier run of its script has asked for.
     pub(super) fn begin_cross_shard_multi(
         &mut self,
         handle: ReplyHandle,
         transaction: Transaction,
+        needed: ShardSet,
     ) {
         let slots = self.placement;
         let strategy = match SplitPlan::of(&transaction.requests, 0, slots, &self.executor.shard) {
             Some(plan) => Strategy::Split(plan),
-            // A script may use keys that it has not declared.
-            None if transaction.has_script() => Strategy::Transfer(slots.cores().collect()),
+            None if transaction.has_script() => {
+                Strategy::Transfer(self.txn.script_shards.first(&transaction, needed, slots))
+            }
             None => Strategy::Transfer(transaction.cores(slots)),
         };
         self.request_locks(handle, transaction, Origin::Transaction, strategy);

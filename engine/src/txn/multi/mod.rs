@@ -3,14 +3,17 @@
 //! A single-shard transaction runs on the owning core, and is forwarded if necessary. One that
 //! spans shards goes through `one_hop` or, if it needs locks, `coordinator`.
 //!
-//! If a single-shard script accesses an undeclared key on another shard, it is rolled back
-//! ([`undo`]) and rerun with all shards. Long scripts yield to the event loop ([`progress`]).
+//! If a script accesses an undeclared key on a shard that it does not have, it is rolled back
+//! ([`undo`]) and rerun with more shards. Long scripts yield to the event loop ([`progress`]).
 
+#[doc(hidden)]
+pub mod outcome;
 mod progress;
 mod routing;
 pub(crate) mod session;
 mod undo;
 
+pub use crate::compat::outcome::Outcome;
 pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, Suspended, Yielded};
 pub(crate) use undo::{Undo, counters};
 
@@ -55,51 +58,8 @@ pub enum Start {
     Declared,
     /// Likewise, but only if the connection's previous script has completed there.
     Pipelined,
-    /// On this core, after [`Outcome::RerunOn`].
+    /// On this core, after [`outcome::Outcome::RerunOn`].
     On(CoreId),
-}
-
-/// The result of a transaction.
-#[derive(Clone, Debug)]
-pub enum Outcome {
-    /// All commands ran.
-    Done(Replies),
-    /// A watched key changed. Nothing ran.
-    Changed,
-    /// Rejected with this error for lack of capacity. Nothing ran.
-    Refused(&'static [u8]),
-    /// No longer produced: a transaction waits for locks.
-    Busy,
-    /// A script accessed another shard's keys and was rolled back.
-    Roams,
-    /// Nothing ran. The script must be sent to this core once the earlier ones have finished.
-    RerunOn(CoreId),
-}
-
-impl Outcome {
-    pub(crate) fn needs_rerun(&self) -> bool {
-        matches!(self, Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_))
-    }
-
-    /// The total size of the replies.
-    pub(crate) fn bytes(&self) -> usize {
-        if let Outcome::Done(replies) = self {
-            replies.bytes.len()
-        } else {
-            0
-        }
-    }
-
-    /// The reply to a standalone command that ran as its own transaction.
-    pub(crate) fn standalone_reply(&self) -> &[u8] {
-        match self {
-            Outcome::Done(replies) => replies.bytes(),
-            Outcome::Refused(why) => why,
-            _ => unreachable!(
-                "a standalone command watches no keys, and is rerun until it completes"
-            ),
-        }
-    }
 }
 
 /// Concatenated replies.
@@ -186,7 +146,7 @@ impl Transaction {
 
     /// Whether it is one script that no key ties to a shard.
     pub(crate) fn is_unplaced(&self, placement: SlotMap) -> bool {
-        self.requests.len() == 1 && self.node.is_none() && self.cores_declared(placement).is_empty()
+        self.requests.len() == 1 && self.node.is_none() && self.cores(placement).is_empty()
     }
 
     /// Whether it contains a script.
@@ -194,8 +154,8 @@ impl Transaction {
         self.requests.iter().any(is_script)
     }
 
-    /// The cores that the declared and watched keys call for, ascending.
-    fn cores_declared(&self, placement: SlotMap) -> Vec<CoreId> {
+    /// The cores that the declared and watched keys call for, ascending; empty if there are none.
+    pub(crate) fn cores(&self, placement: SlotMap) -> Vec<CoreId> {
         if let Start::On(core) = self.start {
             return vec![core];
         }
@@ -273,7 +233,7 @@ pub(crate) fn is_script(request: &Request) -> bool {
 /// The result of running a transaction on one core.
 pub(crate) enum Ran {
     /// Finished; the reply must wait for this LSN.
-    Finished(Outcome, Lsn),
+    Finished(outcome::Outcome, Lsn),
     /// Suspended in a long-running script.
     Yielded(Box<Yielded>),
 }

@@ -3,7 +3,9 @@
 //! A script that exceeds its time slice is suspended, and resumes for one slice per event-loop
 //! iteration. Nothing else may use its shards meanwhile. So a script that started directly on this
 //! core's shard then locks it and takes it out of the executor, as if it had been
-//! [transferred](crate::txn::shard_transfer).
+//! [transferred](crate::txn::shard_transfer). One that has only other cores' shards is rerun with
+//! this core's too. A suspended script thus always holds its core's shard, and a core has at most
+//! one.
 //!
 //! | A transaction ends because | Its changes |
 //! | --- | --- |
@@ -11,10 +13,10 @@
 //! | A script needs another shard | Are [rolled back](super::undo), and it runs again |
 //! | The server stops | Are not logged, and the shard serves nothing more |
 
-use super::{Outcome, Ran, Replies, Transaction, Undo, counters, is_script, visible_shards};
+use super::outcome::{Outcome, ShardSet};
+use super::{Ran, Replies, Transaction, Undo, counters, is_script, visible_shards};
 use crate::condition::Condition;
 use crate::exec::admission::shard::Demand;
-use crate::exec::executor::Executor;
 use crate::exec::script::{self, ScriptScope};
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
@@ -25,7 +27,7 @@ use crate::txn::Transactions;
 use crate::txn::locks::LockScope;
 use crate::txn::shard_transfer::{BUSY, CoreShard, TransferredShard};
 use base::request::{DbKey, ReplyHandle, Request, TxnId};
-use base::slot_map::CoreId;
+use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 use persistence::wal::buffer::WalBuffer;
 use scripts::Run;
@@ -61,7 +63,7 @@ pub(crate) enum Pause {
     Done,
     /// The script used up its time slice.
     Suspended,
-    /// The script accessed another shard's keys.
+    /// The script needs a shard that it does not have; see [`ScriptScope::needed`].
     NeedsOtherShard,
 }
 
@@ -152,9 +154,14 @@ impl Suspended {
         mut shards: Vec<CoreShard>,
         now: u64,
         is_tracked: bool,
+        placement: SlotMap,
     ) -> Suspended {
         TransferredShard::begin_groups(&mut shards);
-        let progress = Progress::new(transaction, now, shards, is_tracked);
+        let may_need_more =
+            transaction.has_script() && shards.len() < usize::from(placement.core_count());
+        let undo = may_need_more.then(|| Undo::of_transferred(&mut shards));
+        let mut progress = Progress::new(transaction, now, shards, is_tracked);
+        progress.scope.undo = undo;
         Suspended::new(progress, Owner::CrossShard(number))
     }
 }
@@ -166,36 +173,6 @@ impl Transactions {
             .yielded
             .get_or_insert_with(|| shared.suspended_scripts.clone());
         self.suspended.push(suspended);
-    }
-}
-
-impl Executor {
-    /// See [`Undo::prepare`]. Always true for a transaction that is never rolled back.
-    pub(crate) fn prepare_undo(
-        &mut self,
-        undo: &mut Option<Undo>,
-        shards: &mut [CoreShard],
-        request: &Request,
-        now: u64,
-    ) -> bool {
-        undo.as_mut().is_none_or(|undo| {
-            self.with_own_shard(shards, |executor| {
-                undo.prepare(&mut executor.shard, request, now)
-            })
-        })
-    }
-
-    /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the
-    /// transaction was suspended.
-    fn with_own_shard<R>(
-        &mut self,
-        transferred_shards: &mut [CoreShard],
-        access: impl FnOnce(&mut Executor) -> R,
-    ) -> R {
-        match transferred_shards.first_mut() {
-            None => access(self),
-            Some((_, transferred)) => transferred.with(self, access),
-        }
     }
 }
 
@@ -303,6 +280,13 @@ impl<K: Kernel> Core<K> {
             }
         }
         match owner {
+            Owner::CrossShard(number) if pause == Pause::NeedsOtherShard && !is_aborted => {
+                let mut shards = progress.transferred_shards;
+                let (undo, needed) = progress.scope.into_rollback();
+                undo.roll_back_transferred(&mut self.executor, &mut shards, progress.now);
+                self.count_restart(&progress.transaction);
+                self.rerun_with_more_shards(number, shards, needed);
+            }
             Owner::CrossShard(number) => {
                 let mut shards = progress.transferred_shards;
                 for (_, transferred) in &mut shards {
@@ -404,12 +388,16 @@ impl<K: Kernel> Core<K> {
                 }
                 continue;
             }
-            if !self.executor.prepare_undo(
-                &mut progress.scope.undo,
-                &mut progress.transferred_shards,
-                request,
-                progress.now,
-            ) {
+            if let Some(undo) = &mut progress.scope.undo
+                && !undo.prepare(
+                    &mut self.executor.shard,
+                    &mut progress.transferred_shards,
+                    self.placement,
+                    request,
+                    progress.now,
+                )
+            {
+                progress.scope.needed = Some(ShardSet::All);
                 return Pause::NeedsOtherShard;
             }
             stamp_ns = self.run_command(progress, request, stamp_ns);
@@ -468,12 +456,8 @@ impl<K: Kernel> Core<K> {
     #[inline]
     fn finish_transaction(&mut self, progress: &mut Progress) {
         if let Some(undo) = progress.scope.undo.take() {
-            let commit = |executor: &mut Executor| {
-                executor.indexed(progress.now, |executor| undo.commit(&mut executor.shard))
-            };
-            let monitored = self
-                .executor
-                .with_own_shard(&mut progress.transferred_shards, commit);
+            let shards = &mut progress.transferred_shards;
+            let monitored = undo.commit(&mut self.executor, shards, progress.now);
             for request in &monitored {
                 self.monitors.record(self.now, "lua", request);
             }
@@ -498,19 +482,23 @@ impl<K: Kernel> Core<K> {
         removed: &[DbKey],
         now: u64,
     ) -> Outcome {
-        let undo = scope
-            .undo
-            .expect("a transaction with all shards never restarts");
+        let first_owner = scope.first_owner;
+        let (undo, needed) = scope.into_rollback();
         undo.roll_back(&mut self.executor, transcript, removed, now);
         self.run_key_hooks();
         // A script without declared keys ran here only because its connection is here. The owner of
-        // its first key may have all that it needs, which is much cheaper than taking every shard.
-        if let Some(owner) = scope.first_owner
+        // its first key may have all that it needs, which is much cheaper than transferring shards.
+        if let Some(owner) = first_owner
             && owner != self.id
             && transaction.is_unplaced(self.placement)
         {
             return Outcome::RerunOn(owner);
         }
+        self.count_restart(transaction);
+        Outcome::RerunWith(needed.with([self.id]))
+    }
+
+    fn count_restart(&mut self, transaction: &Transaction) {
         self.executor.metrics.script_restarts += 1;
         let is_first_restart = self.executor.metrics.script_restarts == 1;
         if is_first_restart
@@ -521,6 +509,5 @@ impl<K: Kernel> Core<K> {
         {
             log_restart(script);
         }
-        Outcome::Roams
     }
 }

@@ -1,6 +1,7 @@
 //! Runs a transaction here if this core owns its keys, and otherwise sends it on.
 
-use super::{Outcome, Ran, Transaction};
+use super::outcome::{Outcome, ShardSet};
+use super::{Ran, Transaction};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
@@ -19,7 +20,13 @@ impl<K: Kernel> Core<K> {
         let core = match transaction.cores(self.placement)[..] {
             [] => self.id,
             [core] if !transaction.empties_node() => core,
-            _ => return self.begin_cross_shard_multi(handle, transaction),
+            _ => {
+                return self.begin_cross_shard_multi(
+                    handle,
+                    transaction,
+                    ShardSet::Cores(Vec::new()),
+                );
+            }
         };
         if self.clients.read_tracker(self.id, handle.conn).is_some() {
             self.with_pubsub(|pubsub| pubsub.mark_tracked(core, handle));
@@ -101,16 +108,5 @@ impl Transaction {
                 || (executor.shard.spills() && self.awaits_disk(executor))
         };
         !is_elsewhere && !must_wait()
-    }
-
-    /// The participating cores, ascending; empty if no command has a key.
-    pub(crate) fn cores(&self, placement: SlotMap) -> Vec<CoreId> {
-        let cores = self.cores_declared(placement);
-        // A script whose keys span several cores may access any key.
-        if self.has_script() && cores.len() > 1 {
-            placement.cores().collect()
-        } else {
-            cores
-        }
     }
 }

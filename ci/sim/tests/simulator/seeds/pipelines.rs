@@ -8,7 +8,7 @@
 use super::{command, key, mixed_command, seeds, send};
 use crate::detection::detecting_seed;
 use base::fault_injection;
-use base::fault_injection::Bug;
+use base::fault_injection::{Bug, CrossCoreBug, with_cross_core_bug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::history::{State, apply};
 use simulation::{Client, Recipe, World};
@@ -334,4 +334,18 @@ fn injected_ordering_bugs_are_found() {
         // Without the bug, the same seed passes.
         check(seed);
     }
+}
+
+#[test]
+fn an_incomplete_rollback_of_a_script_is_found() {
+    let bug = CrossCoreBug::OnlyFirstShardRolledBack;
+    let check = |seed| {
+        run(seed, Mix::WithScripts, Shape::Many).unwrap_or_else(|history| panic!("{history}"))
+    };
+    // The seed to start from only saves time.
+    let seeds = 1..201;
+    let seed = with_cross_core_bug(bug, || {
+        detecting_seed(bug, "not linearizable", seeds, check)
+    });
+    check(seed);
 }

@@ -149,6 +149,15 @@ impl WalBuffer {
         transcript
     }
 
+    /// Empties this transcript for a rollback, and returns what it held. Keys that were found
+    /// expired stay so, and their expiry must still become durable.
+    pub fn take_entries(&mut self) -> WalBuffer {
+        let mut empty = self.transcript();
+        empty.expiry = std::mem::take(&mut self.expiry);
+        empty.expiry.settled_ms = 0;
+        std::mem::replace(self, empty)
+    }
+
     /// The keys that this transcript records as evicted.
     pub fn evicted(&self) -> Vec<DbKey> {
         let Payload {

@@ -3,7 +3,8 @@
 use super::{Rest, RunningExec, Step, script_owner};
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::{Core, context};
-use crate::txn::multi::{Outcome, Ran, Replies, Start, Transaction, exec_abort, is_script};
+use crate::txn::multi::outcome::Outcome;
+use crate::txn::multi::{Ran, Replies, Start, Transaction, exec_abort, is_script};
 use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::command::properties::{Action, properties_of};
@@ -182,7 +183,10 @@ impl<K: Kernel> Core<K> {
                         ..transaction
                     },
                 ),
-                _ => self.begin_cross_shard_multi(handle, transaction),
+                Outcome::RerunWith(needed) => {
+                    self.begin_cross_shard_multi(handle, transaction, needed)
+                }
+                _ => unreachable!("no other outcome needs a rerun"),
             }
             return None;
         }
@@ -247,7 +251,7 @@ impl<K: Kernel> Core<K> {
                 reply.array(steps.len());
                 replies = done;
             }
-            Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_) => {
+            Outcome::RerunWith(_) | Outcome::RerunOn(_) => {
                 unreachable!("the caller reruns these outcomes")
             }
         }
