@@ -7,10 +7,13 @@ use crate::cluster::report as cluster_report;
 use crate::commands::memory::Usage;
 use crate::commands::{CommandContext, REDIS_VERSION, merged_dbs, stats_of};
 use crate::mesh::scatter_gather::{CoreQuery, CoreStats, DbStats};
-use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
+use crate::psync::primary::{
+    COORDINATOR_CORE, PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts,
+};
 use crate::psync::replica::{Report, Stage};
 use base::host_memory::{available_bytes, machine_bytes};
 use base::request::Request;
+use base::slot_map::{CoreId, SlotMap};
 use config::replica_set::topology::connected_followers;
 use config::settings::Origin;
 use netio::Kernel;
@@ -46,6 +49,9 @@ const SECTIONS: &[&str] = &[
 /// Sections returned only by name or with `all` or `everything`.
 const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 
+/// Sections that need no core's statistics.
+const WITHOUT_STATISTICS: &[&str] = &["server", "cpu", "modules", "cluster", "spill"];
+
 /// `INFO [section ...]`
 pub(super) fn info<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
@@ -54,7 +60,9 @@ pub(super) fn info<K: Kernel>(
 ) {
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
-    ctx.scatter(
+    let cores = cores_to_ask(&wanted, ctx.core_id(), ctx.slot_map());
+    ctx.scatter_to(
+        &cores,
         CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| {
             let view = View::new(ctx, stats_of(responses));
@@ -68,6 +76,20 @@ pub(super) fn info<K: Kernel>(
             reply.verbatim(&text);
         }),
     );
+}
+
+/// The cores whose statistics these sections show, or else this one. Clients and health checks poll
+/// `server` and `replication`, which must not wait for every shard.
+fn cores_to_ask(sections: &[&str], me: CoreId, placement: SlotMap) -> Vec<CoreId> {
+    let mut core = me;
+    for section in sections {
+        if *section == "replication" {
+            core = COORDINATOR_CORE;
+        } else if !WITHOUT_STATISTICS.contains(section) {
+            return placement.cores().collect();
+        }
+    }
+    vec![core]
 }
 
 /// Formats a capacity forecast: -1 if the resource is not expected to run out.
@@ -87,7 +109,7 @@ fn wanted_sections<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Vec<&'stati
         .collect()
 }
 
-/// The statistics gathered for one `INFO` reply.
+/// The statistics gathered for one `INFO` reply, from the [cores that it needs](cores_to_ask).
 struct View {
     cores: Vec<CoreStats>,
     metrics: Metrics,
@@ -246,7 +268,7 @@ impl View {
             "lru_clock": (self.now_us / 1_000_000) & 0xFF_FFFF,
             "executable": path(std::env::current_exe().ok().as_deref()),
             "config_file": path(settings.config_file.as_deref()),
-            "io_threads_active": u8::from(self.cores.len() > 1),
+            "io_threads_active": u8::from(ctx.slot_map().core_count() > 1),
             "listener0": format_args!("name=tcp{bind},port={port}"),
         );
         if let Some(socket) = &settings.unix_socket {

@@ -664,6 +664,8 @@ fn messages_per_request_do_not_grow_with_cores() {
             ("MSET b 1 d 1", 10),
             ("MGET b d", 6),
             ("PUBLISH c m", 0),
+            ("INFO server cpu modules cluster", 0),
+            ("INFO replication", 2),
             (ZADD, 2),
             (&format!("{TOUCH} {{a}}n"), 2),
             (&format!("MULTI; ZCARD a; {ZADD}; EXEC"), 2),

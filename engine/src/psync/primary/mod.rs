@@ -365,7 +365,7 @@ impl Replication {
 }
 
 /// The core that runs the coordinator.
-const COORDINATOR_CORE: CoreId = CoreId(0);
+pub(crate) const COORDINATOR_CORE: CoreId = CoreId(0);
 /// As in Redis, a smaller `repl-backlog-size` is accepted and has this effect.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
 
