@@ -15,7 +15,7 @@
 //! This module knows nothing about keys. It treats values as untrusted, because a client can write
 //! them with `SET`.
 
-use std::ops::ControlFlow;
+mod kernels;
 
 /// The number of hash bits that select a register.
 const INDEX_BITS: u32 = 14;
@@ -29,7 +29,8 @@ const ENCODING_AT: usize = 4;
 const COUNT_AT: usize = 8;
 const HEADER_BYTES: usize = 16;
 const REGISTER_BITS: usize = 6;
-const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
+const PACKED_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
+const DENSE_BYTES: usize = HEADER_BYTES + PACKED_BYTES;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 /// The flag in the last byte of the cached cardinality that marks it as stale.
@@ -44,6 +45,9 @@ const SPARSE_RANK_MAX: u8 = 32;
 /// The maximum size of a sparse value, including the header. Redis's default for
 /// `hll-sparse-max-bytes`.
 pub(crate) const SPARSE_BYTES_DEFAULT: usize = 3000;
+
+/// The number of registers with each value.
+type Histogram = [u32; 1 << REGISTER_BITS];
 
 /// The effect of adding one element: a register is raised to at least `rank`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,31 +122,89 @@ pub(crate) struct Run {
     pub(crate) rank: u8,
 }
 
+/// The start of a run of a sparse value.
+#[derive(Clone, Copy)]
+struct Cursor {
+    /// The run's byte offset in the value.
+    at: usize,
+    /// The index of its first register.
+    first: usize,
+}
+
+impl Cursor {
+    const START: Cursor = Cursor {
+        at: HEADER_BYTES,
+        first: 0,
+    };
+
+    /// Skips the runs that end at or before register `index`. Stops early at the end of the value,
+    /// and at a truncated run.
+    fn seek(self, value: &[u8], index: usize) -> Cursor {
+        self.seek_with_previous(value, index).1
+    }
+
+    /// Like [`Cursor::seek`], but first returns the last run skipped, or `self` if there is none.
+    #[inline]
+    fn seek_with_previous(mut self, value: &[u8], index: usize) -> (Cursor, Cursor) {
+        let mut previous = self;
+        while let Some((bytes, len)) = run_size(value, self.at)
+            && self.first + len <= index
+        {
+            previous = self;
+            self.at += bytes;
+            self.first += len;
+        }
+        (previous, self)
+    }
+}
+
+/// The encoded size and the number of registers of the run at byte `at`, if it is complete.
+#[inline]
+fn run_size(value: &[u8], at: usize) -> Option<(usize, usize)> {
+    /// The length of a one-byte run by its opcode, and zero for the first byte of a two-byte run.
+    const LENS: [u8; 256] = {
+        let mut lens = [0; 256];
+        let mut head = 0;
+        while head < lens.len() {
+            lens[head] = match head >> 6 {
+                0 => head as u8 + 1,
+                1 => 0,
+                _ => (head as u8 & 0x03) + 1,
+            };
+            head += 1;
+        }
+        lens
+    };
+    let head = usize::from(*value.get(at)?);
+    match LENS[head] {
+        0 => Some((
+            2,
+            ((head & 0x3f) << 8 | usize::from(*value.get(at + 1)?)) + 1,
+        )),
+        len => Some((1, usize::from(len))),
+    }
+}
+
 /// The runs of a sparse value, up to its last byte. Does not check their total length.
 fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
-    let mut at = HEADER_BYTES;
-    let mut first = 0;
+    runs_from(value, Cursor::START)
+}
+
+fn runs_from(value: &[u8], mut cursor: Cursor) -> impl Iterator<Item = Run> + '_ {
     std::iter::from_fn(move || {
-        let head = *value.get(at)?;
-        let (bytes, len, rank) = match head >> 6 {
-            0 => (1, usize::from(head & 0x3f) + 1, 0),
-            1 => (
-                2,
-                (usize::from(head & 0x3f) << 8 | usize::from(*value.get(at + 1)?)) + 1,
-                0,
-            ),
-            _ => (1, usize::from(head & 0x03) + 1, (head >> 2 & 0x1f) + 1),
-        };
-        let run = Run {
+        let Cursor { at, first } = cursor;
+        let (bytes, len) = run_size(value, at)?;
+        let head = value[at];
+        let is_zero = head & 0x80 == 0;
+        cursor.at += bytes;
+        cursor.first += len;
+        Some(Run {
             at,
             bytes,
             first,
             len,
-            rank,
-        };
-        at += bytes;
-        first += len;
-        Some(run)
+            rank: if is_zero { 0 } else { (head >> 2 & 0x1f) + 1 },
+        })
     })
 }
 
@@ -158,10 +220,8 @@ impl<'a> Sketch<'a> {
         match value[ENCODING_AT] {
             DENSE if value.len() == DENSE_BYTES => Ok(Sketch::Dense(value)),
             SPARSE => {
-                let (end, registers) = runs(value).fold((HEADER_BYTES, 0), |_, run| {
-                    (run.at + run.bytes, run.first + run.len)
-                });
-                if end == value.len() && registers == REGISTERS {
+                let end = Cursor::START.seek(value, usize::MAX);
+                if end.at == value.len() && end.first == REGISTERS {
                     Ok(Sketch::Sparse(value))
                 } else {
                     Err(SketchError::Corrupt)
@@ -181,29 +241,10 @@ impl<'a> Sketch<'a> {
         match self {
             Sketch::Dense(value) => dense_rank(&value[HEADER_BYTES..], index),
             Sketch::Sparse(value) => {
-                runs(value)
-                    .find(|run| index < run.first + run.len)
+                runs_from(value, Cursor::START.seek(value, index))
+                    .next()
                     .expect("the runs cover every register")
                     .rank
-            }
-        }
-    }
-
-    /// Visits the registers in order, as run lengths and values. Dense registers are runs of one.
-    fn visit(&self, visit: &mut dyn FnMut(usize, u8)) {
-        match self {
-            Sketch::Sparse(value) => runs(value).for_each(|run| visit(run.len, run.rank)),
-            // Three bytes hold four registers.
-            Sketch::Dense(value) => {
-                value[HEADER_BYTES..]
-                    .as_chunks::<3>()
-                    .0
-                    .iter()
-                    .for_each(|&[a, b, c]| {
-                        let four = u32::from_le_bytes([a, b, c, 0]);
-                        (0..4)
-                            .for_each(|nth| visit(1, (four >> (nth * REGISTER_BITS) & 0x3f) as u8));
-                    })
             }
         }
     }
@@ -240,24 +281,50 @@ impl Default for Registers {
 impl Registers {
     /// Sets each register to the maximum of its own value and that in `sketch`.
     pub(crate) fn merge(&mut self, sketch: &Sketch<'_>) {
-        let mut at = 0;
-        sketch.visit(&mut |len, rank| {
-            if rank > 0 {
-                self.0[at..at + len]
-                    .iter_mut()
-                    .for_each(|other| *other = rank.max(*other));
+        match sketch {
+            Sketch::Dense(value) => {
+                let packed = value.last_chunk().expect("the size was checked");
+                kernels::merge(&mut self.0, packed);
             }
-            at += len;
-        });
+            Sketch::Sparse(value) => {
+                for run in runs(value).filter(|run| run.rank > 0) {
+                    // A slice of this length would get the prologue of a vectorized loop.
+                    for offset in 0..run.len.min(VALUE_RUN_MAX) {
+                        let rank = &mut self.0[run.first + offset];
+                        *rank = run.rank.max(*rank);
+                    }
+                }
+            }
+        }
     }
 
-    /// The updates that rebuild these registers in an empty sketch.
-    pub(crate) fn updates(&self) -> impl Iterator<Item = Update> + '_ {
-        self.0
-            .iter()
-            .enumerate()
-            .filter(|(_, rank)| **rank > 0)
-            .map(|(index, rank)| Update { index, rank: *rank })
+    /// The dense encoding of these registers, with the rest of its header taken from `previous`.
+    pub(crate) fn to_dense(&self, previous: &[u8]) -> Vec<u8> {
+        let mut dense = vec![0; DENSE_BYTES];
+        dense[..HEADER_BYTES].copy_from_slice(&previous[..HEADER_BYTES]);
+        dense[ENCODING_AT] = DENSE;
+        kernels::pack(&self.0, dense.last_chunk_mut().expect("a dense value"));
+        dense
+    }
+
+    /// Raises a validated sparse value, which has been merged into these registers, to their
+    /// values. The result is that of calling [`raise`] for each register in order.
+    pub(crate) fn raise_all(&self, mut sparse: Vec<u8>, sparse_bytes_max: usize) -> Vec<u8> {
+        const GROUP: usize = 8;
+        let mut cursor = Cursor::START;
+        for (number, group) in self.0.as_chunks::<GROUP>().0.iter().enumerate() {
+            if *group == [0; GROUP] {
+                continue;
+            }
+            for (offset, &rank) in group.iter().enumerate().filter(|(_, rank)| **rank > 0) {
+                let index = number * GROUP + offset;
+                let update = Update { index, rank };
+                if raise_sparse(&mut sparse, &mut cursor, update, sparse_bytes_max).is_err() {
+                    return self.to_dense(&sparse);
+                }
+            }
+        }
+        sparse
     }
 
     /// The register values, in order.
@@ -267,23 +334,26 @@ impl Registers {
 
     /// The estimated cardinality.
     pub(crate) fn count(&self) -> u64 {
-        let mut histogram = [0; 64];
-        self.0
-            .iter()
-            .for_each(|rank| histogram[usize::from(*rank)] += 1);
-        estimate(&histogram)
+        estimate(&kernels::histogram(&self.0))
     }
 }
 
 /// The estimated cardinality of `sketch`. Reads every register.
 pub(crate) fn count(sketch: &Sketch<'_>) -> u64 {
+    if sketch.is_dense() {
+        let mut registers = Registers::default();
+        registers.merge(sketch);
+        return registers.count();
+    }
     let mut histogram = [0; 64];
-    sketch.visit(&mut |len, rank| histogram[usize::from(rank)] += len as u32);
+    for run in sketch.runs() {
+        histogram[usize::from(run.rank)] += run.len as u32;
+    }
     estimate(&histogram)
 }
 
 /// Algorithm 6 of Ertl's paper, applied to the histogram of register values.
-fn estimate(histogram: &[u32; 64]) -> u64 {
+fn estimate(histogram: &Histogram) -> u64 {
     /// 1 / (2 ln 2)
     const ALPHA: f64 = 0.721_347_520_444_481_7;
     let registers = REGISTERS as f64;
@@ -341,23 +411,26 @@ pub(crate) fn empty() -> Vec<u8> {
 }
 
 /// Applies an update to a validated value. Converts it to dense if the sparse encoding cannot hold
-/// the result in `sparse_bytes_max`.
-pub(crate) fn raise(value: &mut Vec<u8>, update: Update, sparse_bytes_max: usize) {
+/// the result in `sparse_bytes_max`. Returns whether the register changed.
+pub(crate) fn raise(value: &mut Vec<u8>, update: Update, sparse_bytes_max: usize) -> bool {
     if value[ENCODING_AT] == SPARSE {
-        if raise_sparse(value, update, sparse_bytes_max).is_continue() {
-            return;
+        let mut cursor = Cursor::START;
+        match raise_sparse(value, &mut cursor, update, sparse_bytes_max) {
+            Ok(is_changed) => return is_changed,
+            Err(NeedsDense) => make_dense(value),
         }
-        make_dense(value);
     }
-    raise_dense(value, update);
+    raise_dense(value, update)
 }
 
-/// Applies an update to a validated dense value, in place.
-pub(crate) fn raise_dense(value: &mut [u8], update: Update) {
+/// Applies an update to a validated dense value, in place. Returns whether the register changed.
+pub(crate) fn raise_dense(value: &mut [u8], update: Update) -> bool {
     let registers = &mut value[HEADER_BYTES..];
-    if dense_rank(registers, update.index) < update.rank {
+    let is_higher = dense_rank(registers, update.index) < update.rank;
+    if is_higher {
         set_dense(registers, update.index, update.rank);
     }
+    is_higher
 }
 
 /// Caches a cardinality, or marks the cache as stale for `None`.
@@ -373,14 +446,9 @@ pub(crate) fn make_dense(value: &mut Vec<u8>) {
     if value[ENCODING_AT] == DENSE {
         return;
     }
-    let mut dense = vec![0; DENSE_BYTES];
-    dense[..HEADER_BYTES].copy_from_slice(&value[..HEADER_BYTES]);
-    dense[ENCODING_AT] = DENSE;
-    for run in runs(value).filter(|run| run.rank > 0) {
-        (run.first..run.first + run.len)
-            .for_each(|index| set_dense(&mut dense[HEADER_BYTES..], index, run.rank));
-    }
-    *value = dense;
+    let mut registers = Registers::default();
+    registers.merge(&Sketch::Sparse(value));
+    *value = registers.to_dense(value);
 }
 
 fn dense_rank(registers: &[u8], index: usize) -> u8 {
@@ -401,24 +469,31 @@ fn set_dense(registers: &mut [u8], index: usize, rank: u8) {
     }
 }
 
-/// Raises one register of a sparse value. Returns `Break` without changes if the value must become
-/// dense.
-fn raise_sparse(value: &mut Vec<u8>, update: Update, bytes_max: usize) -> ControlFlow<()> {
-    let mut merge_from = HEADER_BYTES;
-    let mut found = None;
-    for run in runs(value) {
-        if update.index < run.first + run.len {
-            found = Some(run);
-            break;
-        }
-        merge_from = run.at;
+/// The sparse encoding cannot hold an update. The value is unchanged.
+struct NeedsDense;
+
+/// Raises one register of a sparse value, and returns whether it changed. The search starts at
+/// `cursor`, which is left at a valid start for any higher register.
+fn raise_sparse(
+    value: &mut Vec<u8>,
+    cursor: &mut Cursor,
+    update: Update,
+    bytes_max: usize,
+) -> Result<bool, NeedsDense> {
+    let (previous, own) = cursor.seek_with_previous(value, update.index);
+    let run = runs_from(value, own)
+        .next()
+        .expect("the runs cover every register");
+    // The next search must start before its register's run, to find the previous one. Merging can
+    // lengthen `previous`, but to no more than `VALUE_RUN_MAX`.
+    if previous.first + VALUE_RUN_MAX <= update.index {
+        *cursor = previous;
     }
-    let run = found.expect("the runs cover every register");
     if run.rank >= update.rank {
-        return ControlFlow::Continue(());
+        return Ok(false);
     }
     if update.rank > SPARSE_RANK_MAX {
-        return ControlFlow::Break(());
+        return Err(NeedsDense);
     }
     // The run is split into up to three.
     let mut pieces = Vec::with_capacity(5);
@@ -427,11 +502,11 @@ fn raise_sparse(value: &mut Vec<u8>, update: Update, bytes_max: usize) -> Contro
     push_run(&mut pieces, 1, update.rank);
     push_run(&mut pieces, run.len - before - 1, run.rank);
     if pieces.len() > run.bytes && value.len() + pieces.len() - run.bytes > bytes_max {
-        return ControlFlow::Break(());
+        return Err(NeedsDense);
     }
     value.splice(run.at..run.at + run.bytes, pieces);
-    merge_runs(value, merge_from);
-    ControlFlow::Continue(())
+    merge_runs(value, previous.at);
+    Ok(true)
 }
 
 /// Appends a run of equal registers, unless `len` is zero.
@@ -512,7 +587,16 @@ pub fn self_test() -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
+    use crate::simd::testing::with_each_instruction_set;
     use proptest::prelude::*;
+
+    /// Updates that are mostly close together and of few ranks, so that runs split and merge.
+    fn clustered_updates() -> impl Strategy<Value = Vec<Update>> {
+        let index = prop_oneof![8 => 0..60usize, 1 => 0..REGISTERS, 1 => REGISTERS - 9..REGISTERS];
+        let update = (index, 1..4u8).prop_map(|(index, rank)| Update { index, rank });
+        prop::collection::vec(update, 0..120)
+    }
 
     /// The unpacked registers of a value.
     fn ranks(value: &[u8]) -> Vec<u8> {
@@ -579,15 +663,69 @@ mod tests {
             make_dense(&mut dense);
             for (index, rank) in near.into_iter().chain(updates) {
                 let update = Update { index, rank };
+                let is_higher = rank > plain[index];
                 plain[index] = rank.max(plain[index]);
-                raise(&mut sparse, update, bytes_max);
-                raise_dense(&mut dense, update);
+                prop_assert_eq!(raise(&mut sparse, update, bytes_max), is_higher);
+                prop_assert_eq!(raise_dense(&mut dense, update), is_higher);
                 let sketch = Sketch::check(&sparse).unwrap();
                 prop_assert_eq!(sketch.rank(index), plain[index]);
                 prop_assert!(sketch.is_dense() || sparse.len() <= bytes_max.max(empty().len()));
             }
             prop_assert_eq!(&ranks(&sparse), &plain);
             prop_assert_eq!(&ranks(&dense), &plain);
+        }
+
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn kernels_match_a_loop_over_registers(seed: u64, lowest in 0..64u8, span in 1..=64u8) {
+            let mut rng = Rng::new(seed);
+            let mut random = || (lowest + rng.next() as u8 % span).min(63);
+            let left: [u8; REGISTERS] = std::array::from_fn(|_| random());
+            let right: [u8; REGISTERS] = std::array::from_fn(|_| random());
+            let mut expected_packed = [0; PACKED_BYTES];
+            let mut expected_union = left;
+            let mut expected_histogram = [0; 64];
+            for index in 0..REGISTERS {
+                set_dense(&mut expected_packed, index, right[index]);
+                expected_union[index] = left[index].max(right[index]);
+                expected_histogram[usize::from(left[index])] += 1;
+            }
+            with_each_instruction_set(|| {
+                let mut packed = [0xff; PACKED_BYTES];
+                kernels::pack(&right, &mut packed);
+                assert!(packed == expected_packed);
+                let mut union = left;
+                kernels::merge(&mut union, &packed);
+                assert!(union == expected_union);
+                assert_eq!(kernels::histogram(&left), expected_histogram);
+            });
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn raising_all_registers_matches_raising_each(
+            own in clustered_updates(),
+            others in clustered_updates(),
+            bytes_max in prop_oneof![16..120usize, Just(SPARSE_BYTES_DEFAULT)],
+        ) {
+            let mut value = empty();
+            let mut registers = Registers::default();
+            for update in &own {
+                raise(&mut value, *update, usize::MAX);
+            }
+            for update in own.iter().chain(&others) {
+                registers.0[update.index] = update.rank.max(registers.0[update.index]);
+            }
+            let mut expected = value.clone();
+            for (index, &rank) in registers.0.iter().enumerate().filter(|(_, rank)| **rank > 0) {
+                raise(&mut expected, Update { index, rank }, bytes_max);
+            }
+            prop_assert_eq!(registers.raise_all(value, bytes_max), expected);
         }
 
         #[test]

@@ -40,6 +40,7 @@ pub mod savepoint;
 pub mod shard;
 #[doc(hidden)]
 pub mod share;
+mod simd;
 pub mod snapshot;
 mod storage;
 mod store_host;

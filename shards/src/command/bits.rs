@@ -2,10 +2,15 @@
 //!
 //! Long strings are processed in machine words or wider, never bit by bit.
 
+mod kernels;
+#[cfg(test)]
+mod tests;
+
 use super::strings::{clamped_range, string_len};
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::number;
 use crate::shard::{Expiry, Kind, Shard};
+use kernels::{add_common, combine, first_other_byte, popcount};
 use wire::Reply;
 
 /// `SETBIT key offset value`
@@ -120,20 +125,6 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(count as i64);
 }
 
-/// The number of set bits.
-fn popcount(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let in_words: u64 = words
-        .iter()
-        .map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()))
-        .sum();
-    in_words
-        + rest
-            .iter()
-            .map(|byte| u64::from(byte.count_ones()))
-            .sum::<u64>()
-}
-
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`
 pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let wanted = match call.integer_at(2) {
@@ -195,23 +186,6 @@ fn first_bit(value: &[u8], wanted: bool, bits: std::ops::Range<usize>) -> Option
     };
     let position = index * 8 + hits.leading_zeros() as usize;
     (position < bits.end).then_some(position)
-}
-
-fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
-    const BLOCK_BYTES: usize = 64;
-    let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
-    // Tests a whole block at a time so that the loop is vectorized.
-    let same_blocks = blocks
-        .iter()
-        .take_while(|block| block.iter().fold(0, |other, found| other | found ^ byte) == 0)
-        .count();
-    let candidates = blocks
-        .get(same_blocks)
-        .map_or(rest, |block| block.as_slice());
-    candidates
-        .iter()
-        .position(|found| *found != byte)
-        .map(|position| same_blocks * BLOCK_BYTES + position)
 }
 
 /// `BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destination key [key ...]`
@@ -302,9 +276,7 @@ impl BitOp {
             BitOp::Diff | BitOp::Diff1 | BitOp::AndOr => combine(mask, source, |a, b| a | b),
             BitOp::One => {
                 mask.resize(result.len(), 0);
-                mask.iter_mut()
-                    .zip(result.iter().zip(source))
-                    .for_each(|(repeated, (seen, new))| *repeated |= seen & new);
+                add_common(mask, result, source);
                 combine(result, source, |a, b| a | b);
             }
             BitOp::Not => unreachable!("NOT has one source"),
@@ -314,26 +286,12 @@ impl BitOp {
     fn finish(self, result: &mut Vec<u8>, mask: &[u8]) {
         match self {
             BitOp::And | BitOp::Or | BitOp::Xor => {}
-            BitOp::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
+            BitOp::Not => combine(result, &[], |a, _| !a),
             BitOp::Diff | BitOp::One => combine(result, mask, |a, b| a & !b),
             BitOp::Diff1 => combine(result, mask, |a, b| !a & b),
             BitOp::AndOr => combine(result, mask, |a, b| a & b),
         }
     }
-}
-
-/// Applies `operator` bytewise, padding the shorter operand with zeros. Generic so that each
-/// operator's loop is vectorized.
-fn combine(target: &mut Vec<u8>, source: &[u8], operator: impl Fn(u8, u8) -> u8) {
-    target.resize(target.len().max(source.len()), 0);
-    let (common, beyond) = target.split_at_mut(source.len());
-    common
-        .iter_mut()
-        .zip(source)
-        .for_each(|(byte, other)| *byte = operator(*byte, *other));
-    beyond
-        .iter_mut()
-        .for_each(|byte| *byte = operator(*byte, 0));
 }
 
 /// `BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET type offset value | INCRBY

@@ -27,8 +27,8 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let args = call.args;
     let sparse_bytes_max = shard.pack_limits().hyperloglog;
     let updates = || args.iter_from(2).map(Update::of);
-    let mut value = match shard.peek_key(call.db, &call.key, call.now) {
-        None => sketches::empty(),
+    let (mut value, mut is_changed) = match shard.peek_key(call.db, &call.key, call.now) {
+        None => (sketches::empty(), true),
         Some(found) => {
             let Some(value) = call.string_of(&found) else {
                 return;
@@ -36,20 +36,28 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
             let Some(sketch) = call.sketch(value) else {
                 return;
             };
-            if !updates().any(|update| sketch.rank(update.index) < update.rank) {
-                return call.reply.integer(0);
-            }
             if sketch.is_dense() {
+                if !updates().any(|update| sketch.rank(update.index) < update.rank) {
+                    return call.reply.integer(0);
+                }
                 let bytes = value.len();
                 let value = shard.resize(call.db, &call.key, bytes, call.now);
-                updates().for_each(|update| sketches::raise_dense(value, update));
+                for update in updates() {
+                    sketches::raise_dense(value, update);
+                }
                 sketches::set_cached_count(value, None);
                 return call.reply.integer(1);
             }
-            value.to_vec()
+            // Copying a sparse value costs less than searching it to see whether it will change.
+            (value.to_vec(), false)
         }
     };
-    updates().for_each(|update| sketches::raise(&mut value, update, sparse_bytes_max));
+    for update in updates() {
+        is_changed |= sketches::raise(&mut value, update, sparse_bytes_max);
+    }
+    if !is_changed {
+        return call.reply.integer(0);
+    }
     sketches::set_cached_count(&mut value, None);
     shard.put(
         call.db,
@@ -123,15 +131,15 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
         registers.merge(&sketch);
         any_dense |= sketch.is_dense();
     }
-    let mut value = shard
+    let empty = sketches::empty();
+    let previous = shard
         .peek_key(call.db, &call.key, call.now)
-        .map_or_else(sketches::empty, |found| found.value.to_vec());
-    if any_dense {
-        sketches::make_dense(&mut value);
-    }
-    registers
-        .updates()
-        .for_each(|update| sketches::raise(&mut value, update, shard.pack_limits().hyperloglog));
+        .map_or(empty.as_slice(), |found| found.value);
+    let mut value = if any_dense {
+        registers.to_dense(previous)
+    } else {
+        registers.raise_all(previous.to_vec(), shard.pack_limits().hyperloglog)
+    };
     sketches::set_cached_count(&mut value, None);
     shard.put(
         call.db,
@@ -213,4 +221,64 @@ fn decoded(sketch: &Sketch<'_>) -> Vec<u8> {
         text.extend_from_slice(Digits::of_u64(run.len as u64).as_bytes());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::test_support::{empty_shard, execute, run};
+    use crate::key::Db;
+    use crate::simd::testing::with_each_instruction_set;
+    use std::ops::Range;
+
+    fn add(shard: &mut Shard, key: &str, elements: Range<u32>) {
+        let elements: String = elements.map(|element| format!(" {element}")).collect();
+        run(shard, &format!("PFADD {key}{elements}"), 0);
+    }
+
+    fn registers(shard: &Shard, key: &str) -> Vec<u8> {
+        let found = shard.peek_key(Db(0), &shard.key(key.as_bytes()), 0);
+        let sketch = Sketch::check(found.unwrap().value).unwrap();
+        let mut registers = Registers::default();
+        registers.merge(&sketch);
+        registers.ranks().to_vec()
+    }
+
+    #[test]
+    fn union_equals_adding_all_elements_to_one_key() {
+        // Empty, sparse, sparse with a dense union, and dense inputs.
+        for (left, right) in [(0, 0), (50, 70), (1100, 1100), (50, 2500), (2500, 50)] {
+            with_each_instruction_set(|| {
+                let mut shard = empty_shard();
+                add(&mut shard, "left", 0..left);
+                add(&mut shard, "right", left..left + right);
+                add(&mut shard, "all", 0..left + right);
+                let count = execute(&mut shard, "PFCOUNT all", 0);
+                assert_eq!(execute(&mut shard, "PFCOUNT left missing right", 0), count);
+                for destination in ["new", "left"] {
+                    run(&mut shard, &format!("PFMERGE {destination} left right"), 0);
+                    assert!(registers(&shard, destination) == registers(&shard, "all"));
+                    let line = format!("PFCOUNT {destination}");
+                    assert_eq!(execute(&mut shard, &line, 0), count);
+                }
+            });
+        }
+    }
+
+    #[test]
+    fn corrupt_input_is_rejected_and_changes_nothing() {
+        let mut shard = empty_shard();
+        add(&mut shard, "valid", 0..10);
+        let before = registers(&shard, "valid");
+        // One register too many, and half of a two-byte run.
+        for (key, suffix) in [("long", "0"), ("cut", "A")] {
+            add(&mut shard, key, 10..20);
+            run(&mut shard, &format!("APPEND {key} {suffix}"), 0);
+            for command in ["PFADD", "PFCOUNT", "PFCOUNT valid", "PFMERGE valid"] {
+                let reply = execute(&mut shard, &format!("{command} {key}"), 0);
+                assert!(reply.starts_with(b"-INVALIDOBJ"), "{command} {key}");
+            }
+        }
+        assert!(registers(&shard, "valid") == before);
+    }
 }

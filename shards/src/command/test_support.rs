@@ -1,8 +1,8 @@
 //! Builds and runs requests from lines of text, for this crate's unit tests.
 
 use super::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
-use crate::key::Db;
-use crate::shard::Shard;
+use crate::key::{Db, KeySeed};
+use crate::shard::{Shard, ShardConfig};
 use wire::{Args, Limits, Parsed, Proto, Reply, Span, parse, split_words};
 
 /// The arguments of `line` between single spaces, for `Args::new(line.as_bytes(), ..)`.
@@ -42,6 +42,15 @@ pub(crate) fn number_of(args: Args<'_>) -> u16 {
 
 pub(crate) fn command_of(args: Args<'_>) -> &'static Command {
     COMMANDS_BY_NUMBER[usize::from(number_of(args))]
+}
+
+/// A shard with one database.
+pub(crate) fn empty_shard() -> Shard {
+    Shard::new(ShardConfig {
+        key_seed: KeySeed::new(1),
+        chance_seed: 1,
+        db_count: 1,
+    })
 }
 
 /// Runs a shard command in database 0, and returns its RESP2 reply.

@@ -117,6 +117,7 @@ const UNSAFE_PATHS: &[&str] = &[
     "lib/lua/src/memory",        // Lua's allocator
     "lib/lua/src/coroutine",     // native stacks for scripts
     "lib/wire/src/short_copy",   // copies of short strings
+    "shards/src/simd.rs",        // calls of code that needs AVX2
     "shards/src/storage/arena",  // mapped memory
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place

@@ -17,6 +17,7 @@ pub(super) const STACK: Stack = Stack {
                 "ownership",
                 "rng",
                 "share",
+                "simd",
                 "wal",
             ],
         },
