@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use wire::number::parse_u64;
 
 /// `mantissa * 2^exponent`, with the mantissa's top bit set unless the value is zero or infinite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,17 +124,41 @@ fn parse_decimal(text: &[u8]) -> Option<LongDouble> {
     if !(-DECIMAL_EXPONENT_MAX..=DECIMAL_EXPONENT_MAX).contains(&magnitude) {
         return None;
     }
-    let mut numerator = Natural::of_decimal(&digits.significant);
-    let mut denominator = Natural::one();
     let power = exponent - digits.after_point;
+    let value = scale_short(&digits.significant, power)
+        .unwrap_or_else(|| scale_long(&digits.significant, power));
+    (value.mantissa != 0).then_some(value)
+}
+
+/// `digits * 10^power`, computed in 128 bits. `None` unless both factors fit in 64 bits. The first
+/// digit must not be zero.
+fn scale_short(digits: &[u8], power: i64) -> Option<LongDouble> {
+    let number = u128::from(parse_u64(digits)?);
+    let factor = u128::from(10u64.checked_pow(u32::try_from(power.unsigned_abs()).ok()?)?);
+    if power >= 0 {
+        return Some(rounded(number * factor, false, 0));
+    }
+    // The numerator gets 128 bits and the factor has at most 64, so the quotient has at least 64.
+    // Rounding needs one more, which a second division gives. A factor of ten leaves space for it.
+    let shift = number.leading_zeros();
+    let numerator = number << shift;
+    let remainder = (numerator % factor) << 1;
+    let quotient = (numerator / factor) << 1 | (remainder / factor);
+    let is_inexact = !remainder.is_multiple_of(factor);
+    Some(rounded(quotient, is_inexact, -(shift as i32) - 1))
+}
+
+/// `digits * 10^power`, for any number of digits.
+fn scale_long(digits: &[u8], power: i64) -> LongDouble {
+    let mut numerator = Natural::of_decimal(digits);
+    let mut denominator = Natural::one();
     if power >= 0 {
         &mut numerator
     } else {
         &mut denominator
     }
     .mul_pow10(power.unsigned_abs());
-    let value = numerator.divide(denominator);
-    (value.mantissa != 0).then_some(value)
+    numerator.divide(denominator)
 }
 
 /// Parses hexadecimal digits with an optional point and an optional binary exponent.
@@ -419,6 +444,21 @@ impl Natural {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn short_scaling_matches_long_division(
+            bits in any::<u64>(),
+            dropped in 0..64u32,
+            power in -19..=19i64,
+        ) {
+            for number in [1, u64::MAX, (bits >> dropped).max(1)] {
+                let digits = number.to_string().into_bytes();
+                prop_assert_eq!(scale_short(&digits, power), Some(scale_long(&digits, power)));
+            }
+        }
+    }
 
     /// The expected values were printed by C's `long double` on x86.
     #[test]

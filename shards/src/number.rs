@@ -50,6 +50,44 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     }
 }
 
+/// The text of `format!("{value:.PLACES$}")`. Computed exactly in 128 bits, if the digits fit in a
+/// `u64`.
+pub(crate) fn fixed_text<const PLACES: usize>(value: f64) -> Vec<u8> {
+    let Some(units) = rounded_product(value.abs(), const { 10u64.pow(PLACES as u32) }) else {
+        return format!("{value:.PLACES$}").into_bytes();
+    };
+    let digits = Digits::of_u64(units);
+    let digits = digits.as_bytes();
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(PLACES));
+    let mut text = Vec::with_capacity(I64_BYTES_MAX + "-0.".len());
+    if value.is_sign_negative() {
+        text.push(b'-');
+    }
+    text.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
+    text.push(b'.');
+    text.resize(text.len() + PLACES - fraction.len(), b'0');
+    text.extend_from_slice(fraction);
+    text
+}
+
+/// The integer nearest to `value * factor`, with ties to even. `None` if it is too large, or if
+/// `value` is not between `2^-75` and `2^52`.
+fn rounded_product(value: f64, factor: u64) -> Option<u64> {
+    const STORED_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+    // The value is `mantissa / 2^fraction_bits`.
+    let mantissa = value.to_bits() & ((1 << STORED_BITS) - 1) | 1 << STORED_BITS;
+    let fraction_bits = 1075_u32.checked_sub((value.to_bits() >> STORED_BITS) as u32)?;
+    if !(1..u128::BITS).contains(&fraction_bits) {
+        return None;
+    }
+    let product = u128::from(mantissa) * u128::from(factor);
+    let whole = product >> fraction_bits;
+    let remainder = product - (whole << fraction_bits);
+    let half = 1 << (fraction_bits - 1);
+    let rounds_up = remainder > half || (remainder == half && whole % 2 == 1);
+    u64::try_from(whole + u128::from(rounds_up)).ok()
+}
+
 /// Truncates `text` at its first NUL, like a C string.
 pub fn until_nul(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
@@ -97,7 +135,42 @@ mod tests {
         }
     }
 
+    fn check_fixed_text(value: f64) {
+        assert_eq!(fixed_text::<4>(value), format!("{value:.4}").as_bytes());
+        assert_eq!(fixed_text::<17>(value), format!("{value:.17}").as_bytes());
+    }
+
+    #[test]
+    fn fixed_text_matches_formatting_of_special_values() {
+        for value in [
+            0.0,
+            0.99995,
+            180.0,
+            185.0,
+            5e-324,
+            f64::MAX,
+            f64::INFINITY,
+            f64::NAN,
+        ] {
+            check_fixed_text(value);
+            check_fixed_text(-value);
+        }
+    }
+
     proptest! {
+        #[test]
+        fn fixed_text_matches_formatting(
+            degrees in -180.0..180.0f64,
+            exponent in -90..60,
+            numerator in 0..10_000_000u32,
+        ) {
+            check_fixed_text(degrees);
+            check_fixed_text(degrees * 2f64.powi(exponent));
+            // Ties at four and at 17 places.
+            check_fixed_text(f64::from(numerator) / f64::from(1 << 5));
+            check_fixed_text(f64::from(numerator) / f64::from(1 << 18));
+        }
+
         #[test]
         fn floats_round_trip(fraction: f64) {
             if !fraction.is_nan() {

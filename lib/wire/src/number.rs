@@ -3,6 +3,10 @@
 //! Integers are parsed strictly (no `+`, whitespace or leading zeros), so every accepted string is
 //! the canonical text of its value.
 
+mod decimal;
+
+use decimal::Decimal;
+
 /// The maximum length of an `i64` as text: a sign and 19 digits.
 pub const I64_BYTES_MAX: usize = 20;
 
@@ -213,17 +217,13 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
     if value.abs() <= INTEGER_MAX && value as i64 as f64 == value {
         return write_i64(out, value as i64);
     }
-    let mut shortest = Shortest::default();
-    // Gets the shortest digits and the exponent without allocating. The longest form is
-    // `-d.ddde-ddd`.
-    std::fmt::Write::write_fmt(&mut shortest, format_args!("{:e}", value.abs()))
-        .expect("17 digits and an exponent fit");
-    let (digits, exponent) = shortest.parts();
+    let Decimal { significand, scale } = Decimal::shortest(value.abs());
+    let digits = Digits::of_u64(significand);
+    let digits = digits.as_bytes();
     if value < 0.0 {
         out.push(b'-');
     }
-    // The value is `digits * 10^scale`.
-    let scale = exponent - (digits.len() as i32 - 1);
+    let exponent = scale + digits.len() as i32 - 1;
     let magnitude = exponent.abs();
     if scale >= 0 && magnitude < digits.len() as i32 + 7 {
         out.extend_from_slice(digits);
@@ -250,52 +250,6 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
         }
         out.extend_from_slice(if exponent < 0 { b"e-" } else { b"e+" });
         write_u64(out, magnitude as u64);
-    }
-}
-
-/// Collects the digits and the exponent from `{:e}` output.
-#[derive(Default)]
-struct Shortest {
-    digits: [u8; 24],
-    digit_count: usize,
-    exponent: i32,
-    exponent_negative: bool,
-    in_exponent: bool,
-}
-
-impl Shortest {
-    fn parts(&self) -> (&[u8], i32) {
-        (
-            &self.digits[..self.digit_count],
-            if self.exponent_negative {
-                -self.exponent
-            } else {
-                self.exponent
-            },
-        )
-    }
-}
-
-impl std::fmt::Write for Shortest {
-    fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        for byte in text.bytes() {
-            match byte {
-                b'e' => self.in_exponent = true,
-                b'-' => self.exponent_negative = true,
-                b'0'..=b'9' if self.in_exponent => {
-                    self.exponent = self.exponent * 10 + i32::from(byte - b'0')
-                }
-                b'0'..=b'9' => {
-                    *self
-                        .digits
-                        .get_mut(self.digit_count)
-                        .ok_or(std::fmt::Error)? = byte;
-                    self.digit_count += 1;
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 }
 

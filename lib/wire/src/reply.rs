@@ -257,12 +257,16 @@ impl<'a> Reply<'a> {
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The length prefix is known only after formatting, so it is rotated into place.
-                let from = self.out.len();
+                // The length is known only after formatting. It has one or two digits.
+                let length_at = self.out.len() + 1;
+                self.out.extend_from_slice(b"$0\r\n");
+                let text_at = self.out.len();
                 number::write_f64(self.out, value);
-                let text_bytes = self.out.len() - from;
-                self.length(b'$', text_bytes);
-                self.out[from..].rotate_left(text_bytes);
+                let text_bytes = (self.out.len() - text_at) as u8;
+                self.out[length_at] += text_bytes % 10;
+                if text_bytes >= 10 {
+                    self.out.insert(length_at, b'0' + text_bytes / 10);
+                }
                 self.out.extend_from_slice(b"\r\n");
             }
             Proto::Resp3 => {
@@ -446,6 +450,13 @@ mod tests {
             "|1|",
         );
         check(|reply| reply.double(1.5), "$3|1.5|", ",1.5|");
+        check(|reply| reply.double(1e8), "$9|100000000|", ",100000000|");
+        check(|reply| reply.double(1e9), "$10|1000000000|", ",1000000000|");
+        check(
+            |reply| reply.double(f64::MIN),
+            "$24|-1.7976931348623157e+308|",
+            ",-1.7976931348623157e+308|",
+        );
         check(
             |reply| reply.double(f64::NEG_INFINITY),
             "$4|-inf|",

@@ -6,6 +6,7 @@ pub mod search;
 
 use super::sorted_sets::{AddOptions, put_scored};
 use super::{Call, errors};
+use crate::number::fixed_text;
 use crate::shard::Shard;
 use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Position, STEP_MAX};
 use wire::Proto;
@@ -47,18 +48,23 @@ impl Call<'_, '_> {
 
     /// Replies with a distance to four decimal places.
     fn distance(&mut self, distance: f64) {
-        self.reply.bulk(format!("{distance:.4}").as_bytes());
+        self.reply.bulk(&fixed_text::<4>(distance));
     }
 
     /// Replies with a longitude and a latitude.
     fn coordinates(&mut self, position: Position) {
         self.reply.array(2);
         for degrees in [position.longitude, position.latitude] {
-            let text = format!("{degrees:.17}");
-            let text = text.trim_end_matches('0').trim_end_matches('.');
+            let mut text = fixed_text::<17>(degrees);
+            while text.pop_if(|byte| *byte == b'0').is_some() {}
+            text.pop_if(|byte| *byte == b'.');
             match self.reply.proto() {
-                Proto::Resp2 => self.reply.bulk(text.as_bytes()),
-                Proto::Resp3 => self.reply.raw(format!(",{text}\r\n").as_bytes()),
+                Proto::Resp2 => self.reply.bulk(&text),
+                Proto::Resp3 => {
+                    self.reply.raw(b",");
+                    self.reply.raw(&text);
+                    self.reply.raw(b"\r\n");
+                }
             }
         }
     }
