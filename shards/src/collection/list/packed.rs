@@ -86,7 +86,8 @@ impl PackedList {
             End::Head => 0..count,
             End::Tail => self.len - count..self.len,
         };
-        let elements = self.pack().iter().skip(popped.start).take(count);
+        let cut = self.byte_range(popped);
+        let elements = Pack::of(count, &self.bytes[cut.clone()]).iter();
         match end {
             End::Tail if count > 1 => elements
                 .collect::<Vec<_>>()
@@ -95,7 +96,7 @@ impl PackedList {
                 .for_each(visit),
             _ => elements.for_each(visit),
         }
-        self.splice(popped, 0, 0);
+        self.splice_bytes(cut, self.len - count, 0);
     }
 
     /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
@@ -137,13 +138,14 @@ impl PackedList {
     /// Replaces the elements in `cut` with a gap of `gap_bytes` for `count` elements. Returns the
     /// gap's byte offset.
     fn splice(&mut self, cut: Range<usize>, count: usize, gap_bytes: usize) -> usize {
-        let at = self.offset(cut.start);
-        let end = if cut.is_empty() {
-            at
-        } else {
-            self.offset(cut.end)
-        };
-        self.len = self.len - cut.len() + count;
+        let len = self.len - cut.len() + count;
+        self.splice_bytes(self.byte_range(cut), len, gap_bytes)
+    }
+
+    /// Like [`PackedList::splice`], for a range of bytes. `len` is the new number of elements.
+    fn splice_bytes(&mut self, cut: Range<usize>, len: usize, gap_bytes: usize) -> usize {
+        let Range { start: at, end } = cut;
+        self.len = len;
         let head_bytes = varint::len(self.len as u64);
         // Layout: count, prefix, gap, suffix. Each piece shifts by the growth of those before it.
         let from = at - self.head_bytes + head_bytes;
@@ -165,16 +167,34 @@ impl PackedList {
         from
     }
 
-    /// The byte offset of element `index`.
-    fn offset(&self, index: usize) -> usize {
-        if index == self.len {
-            return self.bytes.len();
+    /// The bytes of a range of elements. Scans the list at most once.
+    fn byte_range(&self, elements: Range<usize>) -> Range<usize> {
+        let total = self.bytes.len();
+        if elements.start == self.len {
+            return total..total;
         }
-        let mut elements = self.pack().iter();
-        for _ in 0..index {
-            elements.next();
+        let start = self.skip(self.head_bytes, elements.start);
+        if elements.end == self.len {
+            start..total
+        } else {
+            start..self.skip(start, elements.len())
         }
-        self.bytes.len() - elements.bytes()
+    }
+
+    /// The byte offset after `count` elements that start at the offset `at`.
+    fn skip(&self, mut at: usize, count: usize) -> usize {
+        for _ in 0..count {
+            match self.bytes[at] {
+                // Most elements are short, with a one-byte length.
+                length @ ..0x80 => at += 1 + usize::from(length),
+                _ => {
+                    let mut rest = Pack::of(1, &self.bytes[at..]).iter();
+                    rest.next();
+                    at = self.bytes.len() - rest.bytes();
+                }
+            }
+        }
+        at
     }
 }
 
