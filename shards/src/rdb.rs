@@ -257,7 +257,7 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
 pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
     let (mut body, version) = open(payload)?;
     if let [structure::OPCODE_KEY_METADATA, rest @ ..] = body {
-        let mut source = source::Source::new(rest, 0, 0);
+        let mut source = source::Source::without_checksum(rest);
         structure::skip_key_metadata(&mut source).map_err(|_| RdbError::Format)?;
         body = source.input;
     }
@@ -287,7 +287,7 @@ pub(crate) fn is_module_value(payload: &[u8]) -> bool {
 /// Decodes a collection, which must consume all of `encoded`.
 fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let (kind, form) = collection::form_of(number, family)?;
-    let mut source = source::Source::new(encoded, 0, 0);
+    let mut source = source::Source::without_checksum(encoded);
     match collection::read(&mut source, kind, form, &mut Vec::new()) {
         Ok(collection::Read::Packed(packed)) if source.input.is_empty() => {
             Some((Type::of_kind(kind), packed))

@@ -158,3 +158,37 @@ impl RestoreOptions {
         Some(options)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::test_support::{empty_shard, run};
+    use crate::value::Type;
+
+    #[test]
+    fn stream_has_the_payload_of_its_packed_form() {
+        let mut shard = empty_shard();
+        for id in 1..=250 {
+            run(
+                &mut shard,
+                &format!("XADD key {id}-0 field{} {id}", id / 40),
+                0,
+            );
+        }
+        for line in [
+            "XGROUP CREATE key readers 0",
+            "XREADGROUP GROUP readers alice COUNT 5 STREAMS key >",
+            "XDEL key 1-0 3-0 150-0",
+            "XTRIM key MAXLEN 0",
+        ] {
+            run(&mut shard, line, 0);
+            let key = shard.key(b"key");
+            let packed = shard.stored(Db(0), &key, 0).unwrap().packed();
+            let mut expected = b"earlier bytes".to_vec();
+            let mut payload = expected.clone();
+            rdb::encode(Type::Stream, &packed, &mut expected);
+            shard.encode_value(Db(0), &key, 0, &mut payload);
+            assert_eq!(payload, expected, "{line}");
+        }
+    }
+}

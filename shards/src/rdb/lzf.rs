@@ -37,9 +37,7 @@ pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
             continue;
         };
         let longest = LENGTH_MAX.min(value.len() - at);
-        let length = (LENGTH_MIN..longest)
-            .find(|index| value[seen + index] != value[at + index])
-            .unwrap_or(longest);
+        let length = common_prefix_len(&value[seen..][..longest], &value[at..][..longest]);
         write_literals(&value[literals_from..at], &mut compressed);
         write_reference(at - seen, length, &mut compressed);
         if compressed.len() > compressed_bytes_max {
@@ -96,6 +94,21 @@ pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8
     (value.len() == value_bytes).then_some(value)
 }
 
+/// The number of leading bytes in which two slices of the same length agree.
+#[inline]
+fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
+    let mut len = 0;
+    for (left, right) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+        let differences = u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right);
+        if differences != 0 {
+            return len + differences.trailing_zeros() as usize / 8;
+        }
+        len += size_of::<u64>();
+    }
+    let rest = left[len..].iter().zip(&right[len..]);
+    len + rest.take_while(|(left, right)| left == right).count()
+}
+
 fn write_literals(literals: &[u8], compressed: &mut Vec<u8>) {
     for run in literals.chunks(LITERALS_MAX) {
         compressed.push(run.len() as u8 - 1);
@@ -138,6 +151,20 @@ mod tests {
         }
         assert_eq!(compress(b""), None);
         assert_eq!(compress(&(0..=255).collect::<Vec<u8>>()), None);
+    }
+
+    #[test]
+    fn common_prefix_ends_at_the_first_difference() {
+        for len in 0..30 {
+            let left = vec![7; len];
+            assert_eq!(common_prefix_len(&left, &left), len);
+            for first in 0..len {
+                let mut right = left.clone();
+                right[first] ^= 0x80;
+                right[len - 1] ^= 1;
+                assert_eq!(common_prefix_len(&left, &right), first);
+            }
+        }
     }
 
     #[test]

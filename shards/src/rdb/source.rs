@@ -73,6 +73,7 @@ pub(super) struct Source<R> {
     pub(super) at: u64,
     /// The checksum of those bytes.
     pub(super) crc: u64,
+    updates_crc: bool,
     /// A scratch buffer for compressed data.
     compressed: Vec<u8>,
 }
@@ -89,7 +90,16 @@ impl<R: BufRead> Source<R> {
             input,
             at,
             crc,
+            updates_crc: true,
             compressed: Vec::new(),
+        }
+    }
+
+    /// For a part of a payload, whose checksum is verified as a whole.
+    pub(super) fn without_checksum(input: R) -> Source<R> {
+        Source {
+            updates_crc: false,
+            ..Source::new(input, 0, 0)
         }
     }
 
@@ -112,7 +122,9 @@ impl<R: BufRead> Source<R> {
             };
             let chunk = &buffered[..usize::try_from(count)
                 .map_or(buffered.len(), |count| count.min(buffered.len()))];
-            self.crc = crc64_append(self.crc, chunk);
+            if self.updates_crc {
+                self.crc = crc64_append(self.crc, chunk);
+            }
             take(chunk);
             let taken = chunk.len();
             self.input.consume(taken);

@@ -55,6 +55,15 @@ pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
 }
 
+/// Appends the `DUMP` payload of a stream.
+pub(crate) fn dump(stream: &Stream, out: &mut Vec<u8>) {
+    let from = out.len();
+    out.push(TYPE_WRITTEN);
+    let back = super::Dialect::default().back_length();
+    encode_stream(stream, false, back, encode_text, out);
+    append_footer(VERSION_WRITTEN, from, out);
+}
+
 /// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None`
 /// for other streams.
 pub(crate) fn payload_with_active_times(stream: &Stream) -> Option<Vec<u8>> {

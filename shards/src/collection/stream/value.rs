@@ -73,6 +73,10 @@ impl ValueType for StreamType {
             .is_some()
     }
 
+    fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
+        rdb::stream::dump(stream_in(value), out);
+    }
+
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
         rdb::stream::encode(packed, out);
     }
