@@ -15,7 +15,7 @@ mod value;
 pub(crate) use value::ListType;
 
 use super::undo::UndoLog;
-use super::{Large, View};
+use super::{Large, PackLimits, View};
 use crate::storage::heap::Heap;
 use crate::value::LargeValue;
 use node::Node;
@@ -70,6 +70,14 @@ impl List {
             len: self.len,
             ..List::default()
         }
+    }
+
+    /// Whether the list might be small enough to be packed. O(nodes).
+    pub(super) fn may_fit(&self, limits: &PackLimits) -> bool {
+        // A node repeats each length. That takes one byte, and at most one more per 128 bytes.
+        let used_bytes: usize = self.nodes.iter().map(Node::used_bytes).sum();
+        let packed_bytes_min = used_bytes - self.len - used_bytes / 128;
+        limits.fits_list(self.len, packed_bytes_min)
     }
 
     /// Builds a list from elements in order.

@@ -341,7 +341,7 @@ impl Larges {
 }
 
 /// A shorter collection is packed and rebuilt instead, which also gives it the most compact
-/// encoding.
+/// encoding. A stream, or a list that is too long to be packed, has no other encoding.
 const DUPLICATED_LEN_MIN: usize = 1024;
 
 impl Large {
@@ -364,13 +364,18 @@ impl Large {
     }
 
     /// A copy that counts toward `heap`, if this collection supports that.
-    pub(crate) fn duplicate(&mut self, heap: &mut Heap) -> Option<Large> {
-        let copy = match Some(self).filter(|large| large.len() >= DUPLICATED_LEN_MIN)? {
+    pub(crate) fn duplicate(&mut self, heap: &mut Heap, limits: &PackLimits) -> Option<Large> {
+        let is_short = self.len() < DUPLICATED_LEN_MIN;
+        let copy = match self {
+            Large::Stream(stream) => Large::Stream(Box::new(stream.duplicate())),
+            Large::List(list) if !is_short || !list.may_fit(limits) => {
+                Large::List(list.duplicate())
+            }
+            _ if is_short => return None,
             Large::Set(members) => Large::Set(members.duplicate(heap)?),
             Large::Hash(members) => Large::Hash(members.duplicate(heap)?),
             Large::TimedHash(members) => Large::TimedHash(members.duplicate(heap)?),
             Large::SortedSet(ranked) => Large::SortedSet(ranked.duplicate(heap)?),
-            Large::List(list) => Large::List(list.duplicate()),
             _ => return None,
         };
         heap.note_directory(0, copy.directory_bytes());

@@ -48,6 +48,21 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
+    /// A copy with the same nodes and groups. The caller accounts for its memory.
+    pub(super) fn duplicate(&self) -> Stream {
+        let mut copy = Stream {
+            entries: self.entries.duplicate(),
+            last: self.last,
+            last_removed: self.last_removed,
+            added: self.added,
+            ..Stream::default()
+        };
+        for (name, group) in self.groups() {
+            copy.add_group(name, group.copy());
+        }
+        copy
+    }
+
     pub(crate) fn entries(&self) -> &Row {
         &self.entries
     }

@@ -4,6 +4,7 @@ use super::validate::CopyOptions;
 use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
+use crate::storage::record::Record;
 use crate::value::Type;
 
 /// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large
@@ -129,9 +130,7 @@ fn copy_record(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>)
     let record = shard
         .export(source.0, source.1, now)
         .expect("the caller checked that the key exists");
-    shard
-        .import(target.0, target.1, &record, now)
-        .expect("the record was exported by this shard");
+    shard.import_valid(target.0, target.1, Record::trusted(&record), now);
 }
 
 /// `COPY source destination [DB destination-db] [REPLACE]`
@@ -251,5 +250,62 @@ pub fn swapdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
             call.reply.ok();
         }
         _ => call.reply.error(errors::DB_OUT_OF_RANGE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::test_support::{empty_shard, execute, run};
+    use crate::shard::Shard;
+
+    #[test]
+    fn copy_of_a_stream_has_its_state_and_is_independent() {
+        let mut shard = empty_shard();
+        for id in 1..=250 {
+            run(&mut shard, &format!("XADD source {id}-0 field {id}"), 1);
+        }
+        for line in [
+            "XGROUP CREATE source readers 0",
+            "XREADGROUP GROUP readers alice COUNT 5 STREAMS source >",
+            "XDEL source 3-0 150-0 250-0",
+            "XTRIM source MINID 2-0",
+            "COPY source copy",
+        ] {
+            run(&mut shard, line, 2);
+        }
+        let state = |shard: &mut Shard, key: &str| {
+            execute(shard, &format!("XINFO STREAM {key} FULL COUNT 0"), 3)
+        };
+        let original = state(&mut shard, "source");
+        assert_eq!(state(&mut shard, "copy"), original);
+        for key in ["copy", "source"] {
+            assert_eq!(state(&mut shard, key), original);
+            run(&mut shard, &format!("XADD {key} 251-0 field new"), 3);
+            run(&mut shard, &format!("XACK {key} readers 4-0"), 3);
+            shard.check();
+        }
+        assert_eq!(state(&mut shard, "copy"), state(&mut shard, "source"));
+    }
+
+    #[test]
+    fn copy_of_a_list_is_packed_if_it_fits() {
+        let element = "x".repeat(200);
+        // 40 of these elements are within the limit of 8 KiB.
+        for (len, encoding) in [(40, "listpack"), (41, "quicklist"), (90, "quicklist")] {
+            let mut shard = empty_shard();
+            for _ in 0..100 {
+                run(&mut shard, &format!("RPUSH source {element}"), 0);
+            }
+            run(&mut shard, &format!("LPOP source {}", 100 - len), 0);
+            run(&mut shard, "COPY source copy", 0);
+            let reply = execute(&mut shard, "OBJECT ENCODING copy", 0);
+            assert!(
+                reply.ends_with(format!("{encoding}\r\n").as_bytes()),
+                "{len}"
+            );
+            let elements = execute(&mut shard, "LRANGE source 0 -1", 0);
+            assert_eq!(execute(&mut shard, "LRANGE copy 0 -1", 0), elements);
+            shard.check();
+        }
     }
 }

@@ -46,7 +46,7 @@ impl Shard {
         let large = self
             .larges
             .get_mut(id)
-            .duplicate(other.unwrap_or(&mut self.heap))?;
+            .duplicate(other.unwrap_or(&mut self.heap), &self.pack_limits)?;
         Some(Duplicate {
             large,
             tag,

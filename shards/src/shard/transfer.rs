@@ -25,12 +25,16 @@ impl Shard {
         record: &[u8],
         now: u64,
     ) -> Result<(), MalformedRecord> {
-        let record = Record::check(record)?;
+        self.import_valid(db, key, Record::check(record)?, now);
+        Ok(())
+    }
+
+    /// Like [`Shard::import`], for a record that has been checked, or that this shard exported.
+    pub(crate) fn import_valid(&mut self, db: Db, key: &Key<'_>, record: Record<'_>, now: u64) {
         let large = self.unpack_if_large(record.tag(), record.value());
         if large.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
             // The layout is canonical, so the bytes can be copied unchanged.
-            self.insert_copy(db, key, record, now);
-            return Ok(());
+            return self.insert_copy(db, key, record, now);
         }
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
         self.put_tagged(
@@ -42,7 +46,6 @@ impl Shard {
             now,
         );
         self.set_access(db, key, record.access());
-        Ok(())
     }
 
     /// Adds a record whose key does not exist.

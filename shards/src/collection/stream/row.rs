@@ -97,6 +97,11 @@ impl Row {
         }
     }
 
+    /// A copy without snapshot or undo state.
+    pub(super) fn duplicate(&self) -> Row {
+        Row::of(self.nodes.clone())
+    }
+
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len
