@@ -12,7 +12,6 @@ use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::SystemRandom;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
-use std::thread;
 use zeroize::Zeroizing;
 
 /// Maximum cached successes. A full cache is cleared.
@@ -243,9 +242,6 @@ fn start(cache: Arc<Mutex<HashMap<CacheKey, VerifiedIdentity>>>) -> mpsc::Sender
             let _ = verdict.set(proven);
         }
     };
-    thread::Builder::new()
-        .name("passwords".into())
-        .spawn(work)
-        .expect("the verifier thread starts");
+    base::spawn_helper("passwords", work).expect("the verifier thread starts");
     sender
 }

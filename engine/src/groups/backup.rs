@@ -116,10 +116,7 @@ impl Backups {
                 (Step::Manifest(groups, _), _) => runner(BackupStep::Manifest(groups)),
             });
         };
-        std::thread::Builder::new()
-            .name("backup".to_owned())
-            .spawn(run)
-            .map_err(|error| error.to_string())?;
+        base::spawn_helper("backup", run).map_err(|error| error.to_string())?;
         *latest = Some(job);
         Ok(None)
     }

@@ -4,16 +4,26 @@ use shards::Prefaulter;
 use std::io;
 use std::thread;
 
-/// Starts the thread. It exits with the last shard, so it is never joined.
-pub(crate) fn start(prefaulters: Vec<Prefaulter>, cores: Vec<usize>) -> io::Result<()> {
+/// Starts the thread on `cpus`. `shares_cpus` means that workers are pinned to them too. It exits
+/// with the last shard, so it is never joined.
+pub(crate) fn start(
+    prefaulters: Vec<Prefaulter>,
+    cpus: Vec<usize>,
+    shares_cpus: bool,
+) -> io::Result<()> {
     thread::Builder::new()
         .name("ground".to_owned())
-        .spawn(move || run(&prefaulters, &cores))
+        .spawn(move || run(&prefaulters, &cpus, shares_cpus))
         .map(drop)
 }
 
-fn run(prefaulters: &[Prefaulter], cores: &[usize]) {
-    if let Err(error) = isolate_thread(cores) {
+fn run(prefaulters: &[Prefaulter], cpus: &[usize], shares_cpus: bool) {
+    let isolated = if shares_cpus {
+        netio::placement::run_behind_others()
+    } else {
+        netio::placement::pin_thread(cpus)
+    };
+    if let Err(error) = isolated {
         tracing::warn!(
             %error,
             "cannot isolate the prefault thread from the workers; memory prefaulting is disabled"
@@ -32,16 +42,5 @@ fn run(prefaulters: &[Prefaulter], cores: &[usize]) {
         if !worked {
             thread::park();
         }
-    }
-}
-
-/// Pins this thread to CPUs without a worker, or else lowers its priority below the workers'.
-fn isolate_thread(cores: &[usize]) -> io::Result<()> {
-    let mut free = netio::placement::allowed_cpus()?;
-    free.retain(|cpu| !cores.contains(cpu));
-    if free.is_empty() {
-        netio::placement::run_behind_others()
-    } else {
-        netio::placement::pin_thread(&free)
     }
 }

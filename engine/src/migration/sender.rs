@@ -7,7 +7,6 @@ use client::{Connection, Connector, Endpoint, Error, TlsConfig};
 use shards::number::Digits;
 use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
 use wire::{Value, put_request};
 use zeroize::Zeroizing;
@@ -56,11 +55,7 @@ pub(super) fn send(
     let outcome = Arc::new(OnceLock::new());
     let result = outcome.clone();
     let work = move || drop(result.set(transfer(server.pool(), &target, &requests, keys)));
-    if thread::Builder::new()
-        .name("migrate".into())
-        .spawn(work)
-        .is_err()
-    {
+    if base::spawn_helper("migrate", work).is_err() {
         let _ = outcome.set(Err(
             "-IOERR cannot start a thread for MIGRATE\r\n".to_owned()
         ));

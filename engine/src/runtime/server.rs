@@ -217,6 +217,7 @@ impl Server {
         } else {
             None
         };
+        let helper_cpus = helper_cpus(settings).map_err(ServerError::Thread)?;
         let (events, event_receiver) = mpsc::channel();
         let mut command_senders = Vec::new();
         let mut threads = Vec::new();
@@ -227,9 +228,13 @@ impl Server {
             let settings = settings.clone();
             let shared = shared.clone();
             let open = open.clone();
+            let helper_cpus = helper_cpus.clone();
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
                 .spawn(move || {
+                    if settings.pins_workers {
+                        pin(settings.cpus[usize::from(core.0)], &helper_cpus);
+                    }
                     run_core(
                         core, placement, settings, shared, peers, open, &events, &commands,
                     )
@@ -275,12 +280,8 @@ impl Server {
             }
         }
         if has_background_threads {
-            let pinned_cpus = if settings.pins_workers {
-                settings.cpus.clone()
-            } else {
-                Vec::new()
-            };
-            prefault::start(prefaulters, pinned_cpus).map_err(ServerError::Thread)?;
+            let shares_cpus = settings.pins_workers && settings.cpus.contains(&helper_cpus[0]);
+            prefault::start(prefaulters, helper_cpus, shares_cpus).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         }
         // Serve only after every core is listening.
@@ -378,9 +379,6 @@ fn run_core<K: Kernel>(
     events: &mpsc::Sender<WorkerEvent<K::Waker>>,
     commands: &mpsc::Receiver<WorkerCommand<K::Waker>>,
 ) -> Result<(), FatalError> {
-    if settings.pins_workers {
-        pin(settings.cpus[usize::from(id.0)]);
-    }
     // A ring may only be used by the thread that created it, so open it here.
     let kernel = match open(id) {
         Ok(kernel) => kernel,
@@ -431,9 +429,17 @@ fn run_core<K: Kernel>(
     ended
 }
 
+/// The CPUs without a pinned worker, or all of them if none is spare.
+fn helper_cpus(settings: &Settings) -> io::Result<Vec<usize>> {
+    let allowed = netio::placement::allowed_cpus()?;
+    let mut spare = allowed.clone();
+    spare.retain(|cpu| !settings.pins_workers || !settings.cpus.contains(cpu));
+    Ok(if spare.is_empty() { allowed } else { spare })
+}
+
 /// Pins this thread to a CPU. Some containers forbid this, which only costs performance.
-fn pin(cpu: usize) {
-    if let Err(error) = netio::placement::pin_thread(&[cpu]) {
+fn pin(cpu: usize, helper_cpus: &[usize]) {
+    if let Err(error) = netio::placement::pin_worker(cpu, helper_cpus) {
         tracing::warn!(cpu, %error, "cannot pin a worker thread to its CPU; continuing unpinned");
     }
 }

@@ -7,12 +7,13 @@ use super::machine::{Locks, perform};
 use super::{Completion, OpenFile};
 use crate::Aligned;
 use crate::file::{BlockingFile, FileFailure, FileOperation};
+use crate::placement::spawn_helper;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 /// The backend's handle to the thread.
 pub(crate) struct Worker {
@@ -80,9 +81,7 @@ impl Worker {
         let (jobs, inbox) = mpsc::channel();
         let finished = Arc::new(Finished::default());
         let outbox = Arc::clone(&finished);
-        let thread = Builder::new()
-            .name("files".to_owned())
-            .spawn(move || work(&inbox, &outbox, &*wake_backend))?;
+        let thread = spawn_helper("files", move || work(&inbox, &outbox, &*wake_backend))?;
         Ok(Worker {
             jobs: Some(Arc::new(jobs)),
             finished,

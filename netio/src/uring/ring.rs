@@ -122,6 +122,11 @@ impl Ring {
         ring.submitter().register_probe(&mut probe)?;
         capabilities.ring_messages =
             probe.is_supported(opcode::MsgRingData::CODE) && !without.ring_messages;
+        if let Some(cpus) = crate::placement::ring_helper_cpus() {
+            // The kernel's threads for blocking file operations may inherit this thread's CPU.
+            // If a filter or the kernel refuses the request, that only costs latency.
+            let _ = ring.submitter().register_iowq_aff(&cpus);
+        }
         let mut ring = Ring {
             enter_fd: ring.as_raw_fd(),
             enter_flags: 0,
@@ -525,6 +530,34 @@ mod tests {
             }
         }
         results
+    }
+
+    #[test]
+    fn kernel_threads_leave_the_cpu_of_a_worker_although_none_is_spare() {
+        if ring_or_skip().is_none() {
+            return;
+        }
+        let allowed = crate::placement::allowed_cpus().unwrap();
+        let worker = std::thread::spawn(move || {
+            crate::placement::pin_worker(allowed[0], &allowed).unwrap();
+            let mut ring = Ring::set_up(Without::default()).unwrap();
+            // SAFETY: it points to no memory.
+            unsafe { ring.push(nop(FILLER).flags(squeue::Flags::ASYNC)) };
+            second_results(&mut ring, 1);
+
+            // SAFETY: it takes no arguments.
+            let name = format!("iou-wrk-{}\n", unsafe { libc::gettid() });
+            let is_helper = |task: &std::path::PathBuf| {
+                std::fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm == name)
+            };
+            let tasks = std::fs::read_dir("/proc/self/task").unwrap();
+            let helper = tasks.map(|task| task.unwrap().path()).find(is_helper);
+            let status = std::fs::read_to_string(helper.unwrap().join("status")).unwrap();
+            let (_, list) = status.split_once("Cpus_allowed_list:").unwrap();
+            let lowest = list.trim_start().split(['-', ',', '\n']).next().unwrap();
+            assert_eq!(lowest, allowed.get(1).unwrap_or(&allowed[0]).to_string());
+        });
+        worker.join().unwrap();
     }
 
     #[test]

@@ -24,7 +24,6 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// The state of the link to the primary.
@@ -248,7 +247,7 @@ impl ReplicaControl {
         let result = release.clone();
         let server = server.clone();
         let work = move || drop(result.set(server.control().stop_link()));
-        if let Err(error) = thread::Builder::new().name("promote".into()).spawn(work) {
+        if let Err(error) = base::spawn_helper("promote", work) {
             let _ = release.set(Err(format!("cannot start a thread: {error}")));
         }
         release
@@ -547,9 +546,9 @@ mod tests {
         // A change during an attempt may have fixed the cause of its failure.
         config(8);
         assert_eq!(next(Duration::from_secs(1 << 30)), 8);
-        thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let waiting = scope.spawn(|| next(Duration::from_secs(1 << 30)));
-            thread::sleep(Duration::from_millis(1));
+            std::thread::sleep(Duration::from_millis(1));
             assert!(!waiting.is_finished(), "nothing has changed");
             config(9);
             assert_eq!(waiting.join().expect("the thread exits"), 9);
