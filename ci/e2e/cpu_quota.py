@@ -1,5 +1,6 @@
 """The default core count follows the cgroup CPU quota. Each server sees mock cgroup files in its own mount namespace."""
 
+import math
 import os
 import tempfile
 from pathlib import Path
@@ -8,6 +9,7 @@ from judge.program import COREWHEEL
 from judge.server import Server
 from judge.suite import run_functions
 
+PARTITIONS = 256
 MOUNT_AND_RUN = 'mount --bind "$0" /sys/fs/cgroup && mount --bind "$0/membership" /proc/$$/cgroup && exec "$@"'
 
 
@@ -40,8 +42,9 @@ def a_quota_limits_the_cores() -> None:
 
 
 def no_quota_leaves_all_cores() -> None:
+    largest_shard = math.ceil(PARTITIONS / (os.cpu_count() or 1))
     for unlimited in (v1(-1), v2("max")):
-        assert workers(unlimited) == (os.cpu_count(), True), unlimited
+        assert workers(unlimited) == (math.ceil(PARTITIONS / largest_shard), True), unlimited
 
 
 def the_flag_overrides_the_quota() -> None:

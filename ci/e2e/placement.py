@@ -39,10 +39,31 @@ def disk_threads_leave_the_cpus_of_the_workers() -> None:
         assert all(cpus >= expected for masks in threads.values() for cpus in masks), threads
 
 
+def banner(server: Server) -> str:
+    wait_for("the banner", lambda: "durability " in server.log())
+    return str(server.log())
+
+
+def the_banner_explains_the_number_of_shards() -> None:
+    for flags, variables, expected in (
+        (["--threads", "1"], {"COREWHEEL_THREADS": "2"}, "1 (CPUs 0): set by --threads"),
+        (["--maxmemory", "8mb"], {"COREWHEEL_THREADS": "2"}, "2 (CPUs 0"),
+        (["--maxmemory", "100mb"], {}, "1 (not pinned): at most one per 64 MiB of maxmemory"),
+    ):
+        server = resp_server(*flags, cores=None)
+        server.env = variables
+        with server, server.client() as client:
+            text = banner(server)
+            assert f"cores       {expected}" in text, text
+            assert client.call("CONFIG", "GET", "io-threads")[1].decode() == expected[0]
+            assert ("one port per core" in text) == ("--maxmemory" in flags), text
+
+
 if __name__ == "__main__":
     assert len(CPUS) > 1, "this test needs two CPUs"
     run_functions(
         [
             disk_threads_leave_the_cpus_of_the_workers,
+            the_banner_explains_the_number_of_shards,
         ]
     )

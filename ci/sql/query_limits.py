@@ -166,7 +166,7 @@ def files(connection: Connection) -> None:
 
 def row_locks() -> None:
     """A transaction's locks are limited to a quarter of maxmemory."""
-    with SqlServer("--maxmemory", "96mb") as server, server.wait_ready() as connection:
+    with SqlServer("--threads", "2", "--maxmemory", "96mb") as server, server.wait_ready() as connection:
         connection.execute("create table locked (k text primary key)")
         insert = "insert into locked select repeat('x', 1000) || g from generate_series(1, {}) g"
         assert outcome(connection, insert.format(30_000)) == "54000"

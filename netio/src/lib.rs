@@ -41,6 +41,8 @@ mod slab;
 mod socket;
 mod stamp;
 mod stream;
+#[doc(hidden)]
+pub mod topology;
 pub mod uring;
 
 #[doc(hidden)]

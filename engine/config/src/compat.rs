@@ -32,6 +32,8 @@ impl Settings {
                 "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text),
                 "restore-point-every-s" => extended.restore_point_every_s = parse(name, text),
                 "sql-memory-mb" => extended.sql_memory_mib = parse(name, text),
+                "threads" => extended.threads = parse(name, text),
+                "threads-cause" => extended.threads_cause = parse(name, text),
                 _ => {}
             }
         }
@@ -67,7 +69,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 10] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 12] {
     let ExtendedSettings {
         disk_limit,
         spills_all,
@@ -79,6 +81,8 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 10] {
         otlp_metrics_every_s,
         restore_point_every_s,
         sql_memory_mib,
+        threads,
+        threads_cause,
     } = extended;
     let flag = |is_on: bool, text: &str| {
         if is_on {
@@ -99,6 +103,8 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 10] {
         ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
         ("restore-point-every-s", restore_point_every_s.to_string()),
         ("sql-memory-mb", sql_memory_mib.to_string()),
+        ("threads", threads.to_string()),
+        ("threads-cause", threads_cause.to_string()),
     ]
 }
 
@@ -110,6 +116,7 @@ fn parse<T: FromStr>(name: &str, text: &str) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::placement::CountCause;
     use crate::settings::extended::{KeyspaceScope, LoadRedisData};
 
     #[test]
@@ -125,6 +132,8 @@ mod tests {
             otlp_metrics_every_s: 86_400,
             restore_point_every_s: 0,
             sql_memory_mib: 16_777_216,
+            threads: 256,
+            threads_cause: CountCause::Partitions,
         };
         let mut settings = Settings::default();
         settings.set_extended(changed);

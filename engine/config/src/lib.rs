@@ -18,6 +18,7 @@ pub mod gateway_socket;
 pub mod keyring;
 pub mod namespaces;
 mod password_file;
+pub mod placement;
 pub mod protection;
 pub mod redis_conf;
 pub mod replica_set;

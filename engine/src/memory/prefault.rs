@@ -1,27 +1,23 @@
 //! The background thread that prefaults memory for all shards; see [`shards::Prefaulter`].
 
+use config::placement::Layout;
 use shards::Prefaulter;
 use std::io;
 use std::thread;
 
-/// Starts the thread on `cpus`. `shares_cpus` means that workers are pinned to them too. It exits
-/// with the last shard, so it is never joined.
-pub(crate) fn start(
-    prefaulters: Vec<Prefaulter>,
-    cpus: Vec<usize>,
-    shares_cpus: bool,
-) -> io::Result<()> {
+/// Starts the thread. It exits with the last shard, so it is never joined.
+pub(crate) fn start(prefaulters: Vec<Prefaulter>, layout: Layout) -> io::Result<()> {
     thread::Builder::new()
         .name("ground".to_owned())
-        .spawn(move || run(&prefaulters, &cpus, shares_cpus))
+        .spawn(move || run(&prefaulters, &layout))
         .map(drop)
 }
 
-fn run(prefaulters: &[Prefaulter], cpus: &[usize], shares_cpus: bool) {
-    let isolated = if shares_cpus {
-        netio::placement::run_behind_others()
+fn run(prefaulters: &[Prefaulter], layout: &Layout) {
+    let isolated = if layout.has_spare_cpu {
+        netio::placement::pin_thread(&layout.helper_cpus)
     } else {
-        netio::placement::pin_thread(cpus)
+        netio::placement::run_behind_others()
     };
     if let Err(error) = isolated {
         tracing::warn!(

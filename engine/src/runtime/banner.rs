@@ -3,6 +3,7 @@
 use crate::runtime::server::Server;
 use config::args::{human_bytes, ranges};
 use config::durability::Level;
+use config::placement::{CountCause, SHARD_BYTES_MIN};
 use config::protection::Protection;
 use config::settings::Settings;
 use std::fmt::Write;
@@ -46,6 +47,26 @@ fn durability(settings: &Settings) -> String {
     format!("{policy} in {}: {means}", dir.display())
 }
 
+/// Describes the workers, and what determined their number.
+fn cores(settings: &Settings) -> String {
+    let cpus = if settings.pins_workers {
+        format!("CPUs {}", ranges(&settings.cpus))
+    } else {
+        "not pinned".to_owned()
+    };
+    let cause = match settings.extended().threads_cause {
+        CountCause::Cpus => "one per CPU".to_owned(),
+        CountCause::Threads => "set by --threads".to_owned(),
+        CountCause::Quota => "limited by the cgroup CPU quota".to_owned(),
+        CountCause::Partitions => "more would not make the largest shard smaller".to_owned(),
+        CountCause::Memory => format!(
+            "at most one per {} MiB of maxmemory; --threads overrides this",
+            SHARD_BYTES_MIN >> 20
+        ),
+    };
+    format!("{} ({cpus}): {cause}", settings.cpus.len())
+}
+
 /// The banner of a running server whose gateway serves HTTP and gRPC at these addresses.
 pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
     let Server {
@@ -78,12 +99,7 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if !missing.is_empty() {
         line("without", missing.join(", "));
     }
-    let cpus = if settings.pins_workers {
-        format!("CPUs {}", ranges(&settings.cpus))
-    } else {
-        "cgroup CPU quota, not pinned".to_owned()
-    };
-    line("cores", format!("{} ({cpus})", settings.cpus.len()));
+    line("cores", cores(settings));
     let plain = settings
         .has_plain_port()
         .then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));

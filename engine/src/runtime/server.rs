@@ -9,8 +9,10 @@ use crate::runtime::replication_shard::{MemberSetup, ShardThread, refused};
 use crate::shared_state::SharedState;
 use base::host_memory::default_bytes_max;
 use base::slot_map::{CoreId, SlotMap};
+use config::placement::Layout;
 use config::settings::Settings;
 use netio::native::Native;
+use netio::topology::Topology;
 use netio::{Backend, Facts, Kernel, Listen, Options};
 use persistence::recovery::RecoveryError;
 use persistence::replica_state::StateFile;
@@ -217,7 +219,8 @@ impl Server {
         } else {
             None
         };
-        let helper_cpus = helper_cpus(settings).map_err(ServerError::Thread)?;
+        let topology = Topology::read().map_err(ServerError::Thread)?;
+        let layout = Layout::plan(&topology, &settings.cpus, settings.pins_workers);
         let (events, event_receiver) = mpsc::channel();
         let mut command_senders = Vec::new();
         let mut threads = Vec::new();
@@ -228,7 +231,7 @@ impl Server {
             let settings = settings.clone();
             let shared = shared.clone();
             let open = open.clone();
-            let helper_cpus = helper_cpus.clone();
+            let helper_cpus = layout.helper_cpus.clone();
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
                 .spawn(move || {
@@ -280,8 +283,7 @@ impl Server {
             }
         }
         if has_background_threads {
-            let shares_cpus = settings.pins_workers && settings.cpus.contains(&helper_cpus[0]);
-            prefault::start(prefaulters, helper_cpus, shares_cpus).map_err(ServerError::Thread)?;
+            prefault::start(prefaulters, layout).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         }
         // Serve only after every core is listening.
@@ -427,14 +429,6 @@ fn run_core<K: Kernel>(
         core.shared.fail();
     }
     ended
-}
-
-/// The CPUs without a pinned worker, or all of them if none is spare.
-fn helper_cpus(settings: &Settings) -> io::Result<Vec<usize>> {
-    let allowed = netio::placement::allowed_cpus()?;
-    let mut spare = allowed.clone();
-    spare.retain(|cpu| !settings.pins_workers || !settings.cpus.contains(cpu));
-    Ok(if spare.is_empty() { allowed } else { spare })
 }
 
 /// Pins this thread to a CPU. Some containers forbid this, which only costs performance.

@@ -31,6 +31,11 @@ pub struct ServerArgs {
     #[arg(long, value_name = "BYTES")]
     disk_limit: Option<String>,
 
+    /// Worker threads, one shard each. Default: about one per available CPU, and at most one per
+    /// 64 MiB of --maxmemory.
+    #[arg(long, value_name = "COUNT")]
+    threads: Option<String>,
+
     #[command(flatten)]
     replica_set: PeerFlags,
 }
@@ -141,10 +146,15 @@ impl ServerArgs {
             .disk_limit
             .as_ref()
             .map(|bytes| format!("disk-limit {}", quote(bytes)));
+        let threads = self
+            .threads
+            .as_ref()
+            .map(|count| format!("threads {}", quote(count)));
         sources.add_flags(
             &[
                 &self.directives[..],
                 disk_limit.as_slice(),
+                threads.as_slice(),
                 &self.replica_set.0,
             ]
             .concat(),

@@ -23,6 +23,7 @@ use crate::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
 use crate::keyring::Keyring;
 use crate::namespaces::file;
 use crate::password_file;
+use crate::placement::{CountCause, Request, Workers};
 use crate::replica_set::{ReplicaSetConfig, cluster_port_offset};
 use crate::settings::{
     ConfiguredPasswords, Settings, addresses, bind_word, parse_bytes, read_keys,
@@ -31,6 +32,7 @@ use auth::Users;
 use base::slot_map::CORE_COUNT_MAX;
 use clap::{Args, ValueEnum};
 use netio::Listen;
+use netio::topology::Topology;
 use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddr;
@@ -78,8 +80,8 @@ pub struct ServerOptions {
     #[arg(long, value_name = "MODE", value_parser = permission_bits)]
     pub unixsocketperm: Option<u32>,
 
-    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs, up to the
-    /// cgroup CPU quota.
+    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: chosen from the available
+    /// CPUs; see --threads.
     #[arg(long, value_name = "LIST")]
     pub cores: Option<CpuList>,
 
@@ -385,7 +387,8 @@ impl ServerOptions {
                 .set_namespaces(kept)
                 .map_err(ConfigError::Conflict)?;
         }
-        self.resolve_cpus_and_ports(&mut settings)?;
+        self.resolve_cpus(&mut settings)?;
+        self.resolve_ports(&mut settings)?;
         crate::disk_limit::resolve(&mut settings)?;
         if port_is_directive && settings.port == 0 {
             settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
@@ -523,30 +526,47 @@ impl ServerOptions {
         Ok(())
     }
 
-    /// Resolves CPUs and listen addresses.
-    fn resolve_cpus_and_ports(&self, settings: &mut Settings) -> Result<(), ConfigError> {
-        let allowed = netio::placement::allowed_cpus().map_err(|error| {
+    /// Chooses the number of workers and their CPUs.
+    fn resolve_cpus(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+        let topology = Topology::read().map_err(|error| {
             ConfigError::Conflict(format!("cannot read the CPU affinity: {error}"))
         })?;
-        settings.cpus = match &self.cores {
-            None => {
-                let count = netio::placement::usable_cpu_count().unwrap_or(allowed.len());
-                // A quota reserves no particular CPUs. If workers were pinned, all containers on a
-                // host would share the first few.
-                settings.pins_workers = count >= allowed.len();
-                allowed.iter().copied().take(count).collect()
+        let threads = settings.extended().threads;
+        let request = match &self.cores {
+            Some(_) if threads > 0 => {
+                return Err(ConfigError::Conflict(
+                    "--threads cannot be combined with --cores, which starts one thread for each \
+                     listed CPU"
+                        .into(),
+                ));
             }
             Some(CpuList(cpus)) => {
+                let allowed = topology.cpu_ids();
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
                     return Err(ConfigError::Conflict(format!(
                         "--cores: CPU {cpu} is not available to this process (available: {})",
                         ranges(&allowed)
                     )));
                 }
-                cpus.clone()
+                Request::Cpus(cpus)
             }
+            None if threads > 0 => Request::Count(threads.into()),
+            None => Request::Automatic {
+                memory_bytes: match settings.memory_bytes_max {
+                    0 => base::host_memory::default_bytes_max(),
+                    bytes => bytes,
+                },
+            },
         };
-        settings.cpus.truncate(usize::from(CORE_COUNT_MAX));
+        let workers = Workers::plan(&topology, request);
+        settings.cpus = workers.cpus;
+        settings.pins_workers = workers.is_pinned;
+        settings.change_extended(|extended| extended.threads_cause = workers.cause);
+        Ok(())
+    }
+
+    /// Resolves the listen addresses, once the number of cores is known.
+    fn resolve_ports(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         settings.port = self.port.unwrap_or(settings.port);
         if !self.bind.is_empty() {
             settings.bind.clone_from(&self.bind);
@@ -597,8 +617,10 @@ impl ServerOptions {
         } else {
             100
         };
+        // Cluster clients must not lose their port because `maxmemory` was lowered.
+        let has_several_cpus = cores > 1 || settings.extended().threads_cause == CountCause::Memory;
         let wanted = self.cluster_ports.map_or(
-            (cores > 1 || settings.is_replica_set()) && base != 0,
+            (has_several_cpus || settings.is_replica_set()) && base != 0,
             |switch| switch == Switch::On,
         );
         if wanted {
@@ -817,6 +839,27 @@ mod tests {
             ("port = ", "TOML"),
         ] {
             let error = config(file, ServerOptions::default()).expect_err(file);
+            assert!(error.contains(expected), "{file}: {error}");
+        }
+    }
+
+    #[test]
+    fn threads_is_a_count_and_excludes_cores() {
+        let count = |file: &str| {
+            let (options, mut settings) = config(file, ServerOptions::default())?;
+            let resolved = options.resolve_cpus(&mut settings);
+            resolved.map_err(|error| error.to_string())?;
+            Ok::<_, String>(settings.cpus.len())
+        };
+        assert_eq!(count("threads = 5\nmaxmemory = '8mb'"), Ok(5));
+        assert_eq!(count("threads = 0\nmaxmemory = '8mb'"), Ok(1));
+        assert_eq!(count("io-threads = 5\nmaxmemory = '8mb'"), Ok(1));
+        for (file, expected) in [
+            ("threads = 257", "between 0 and 256"),
+            ("threads = '0-3'", "integer"),
+            ("threads = 2\ncores = '0'", "cannot be combined"),
+        ] {
+            let error = count(file).expect_err(file);
             assert!(error.contains(expected), "{file}: {error}");
         }
     }

@@ -13,6 +13,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         warnings.push(format!("{} has no settings", path.display()));
     }
     warnings.extend(memory_warning(settings));
+    warnings.extend(threads_warning(settings));
     let ignored: BTreeSet<&str> = without_effect()
         .filter(|name| sources.get(name).is_some())
         .collect();
@@ -95,6 +96,18 @@ pub fn memory_warning(settings: &Settings) -> Option<String> {
              before maxmemory-policy applies",
             human_bytes(settings.memory_bytes_max),
             human_bytes(available_bytes)
+        )
+    })
+}
+
+/// The warning for more `threads` than the process can run at once.
+fn threads_warning(settings: &Settings) -> Option<String> {
+    let threads = usize::from(settings.extended().threads);
+    let cpus = netio::placement::usable_cpu_count().ok()?;
+    (threads > cpus).then(|| {
+        format!(
+            "threads is {threads}, but this machine or container can run {cpus} at once; requests \
+             will wait for a CPU"
         )
     })
 }

@@ -276,7 +276,7 @@ fn directives_without_effect_are_listed_once() {
 fn rewrite_changes_only_what_differs() {
     let sandbox = Sandbox::new("rewrite");
     let text = "# mine\nbind 127.0.0.1\ndir $DIR\nmaxmemory 1gb\nappendonly no\nsave 900 1\n\
-        save 60 5\nrequirepass a\nlogfile a.log\n";
+        save 60 5\nrequirepass a\nlogfile a.log\nthreads 2\n";
     assert_eq!(sandbox.rewrite(text, &[]), text);
     assert_eq!(
         sandbox.rewrite(text, &[("maxmemory", "5"), ("loglevel", "warning")]),

@@ -7,6 +7,7 @@
 
 use super::Settings;
 use super::kind::put;
+use crate::placement::CountCause;
 use shards::Eviction;
 use std::fmt;
 use std::str::FromStr;
@@ -38,6 +39,10 @@ pub struct ExtendedSettings {
     pub restore_point_every_s: u32,
     /// The memory limit of the SQL process; 0 for automatic. Fixed at start.
     pub sql_memory_mib: u32,
+    /// The requested number of workers; 0 for automatic. Fixed at start.
+    pub threads: u16,
+    /// What determined the number of [`Settings::cpus`]. Derived at start.
+    pub threads_cause: CountCause,
 }
 
 impl Default for ExtendedSettings {
@@ -53,6 +58,8 @@ impl Default for ExtendedSettings {
             otlp_metrics_every_s: 0,
             restore_point_every_s: 60,
             sql_memory_mib: 0,
+            threads: 0,
+            threads_cause: CountCause::Cpus,
         }
     }
 }

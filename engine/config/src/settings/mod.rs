@@ -631,6 +631,9 @@ impl Settings {
             ("sql-memory-mb", _) => table::SQL_MEMORY
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),
+            ("threads", _) => table::THREADS
+                .check(value)
+                .and_then(|value| self.put_extended(|to| &mut to.threads, &value)),
             ("daemonize", Some((_, stored))) => {
                 Kind::Switch.check(value).map(|value| *stored = value)
             }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
+use base::slot_map::CORE_COUNT_MAX;
 use netio::Listen;
 use shards::events::Classes;
 
@@ -23,6 +24,7 @@ pub(super) const OTLP_INTERVAL: Kind = Count(0, 86_400, "seconds");
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
+pub(super) const THREADS: Kind = Count(0, CORE_COUNT_MAX as i64, "");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const REDIS_DATA_MODES: Kind = Word(&["yes", "partial", "no"]);
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
@@ -312,7 +314,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "io-threads",
-        summary: "Reports the number of worker threads; set with cores.",
+        summary: "Reports the number of worker threads; set with threads or cores.",
         kind: Text("the number of cores"),
         get: |s| s.cpus.len().to_string(),
         set: None,
@@ -789,6 +791,14 @@ pub static SETTINGS: &[Setting] = &[
         Count(0, I32_MAX, "seconds")
     )
     .summary("No effect: the TCP keepalive interval is always 300 seconds."),
+    Setting {
+        name: "threads",
+        summary: "Worker threads, one shard each; 0 chooses by the available CPUs and maxmemory. \
+            Cannot be combined with cores.",
+        kind: THREADS,
+        get: |s| s.extended().threads.to_string(),
+        set: None,
+    },
     field!("timeout", idle_timeout_s, Count(0, I32_MAX, "seconds"))
         .summary("Disconnect a client that is idle for this long; 0 disables."),
     Setting {

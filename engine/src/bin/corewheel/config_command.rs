@@ -139,7 +139,7 @@ fn show(
     let defaults = default_values();
     let mut out = String::new();
     for (name, value) in settings.pairs() {
-        // These two only reflect `cores` and `cluster-ports`, whose defaults depend on the machine.
+        // These two only reflect other settings, whose defaults depend on the machine.
         let is_derived = ["cluster-enabled", "io-threads"].contains(&name);
         let is_default = defaults.get(name).map_or("", String::as_str) == value;
         if changed && (is_default || is_derived) {
