@@ -1,17 +1,22 @@
-"""The CPUs of a real server's threads, and the memory that each shard adds."""
+"""The CPUs and NUMA nodes of a real server's threads and arenas, and the memory that each shard adds."""
 
 import contextlib
 import os
+import sys
 import tempfile
 from collections import defaultdict
 from pathlib import Path
 
 from judge.polling import wait_for
-from judge.program import resp_server
+from judge.program import COREWHEEL, resp_server
 from judge.server import Server
 from judge.suite import run_functions
 
 CPUS = set(range(os.cpu_count() or 1))
+ROOT = Path(__file__).parents[2]
+MOUNT_AND_RUN = 'mount --bind "$0" /sys/devices/system/node && exec "$@"'
+# The kernel has no node of this number, and so refuses it.
+MISSING_NODE = 63
 
 
 def cpus_by_thread(server: Server) -> dict[str, list[set[int]]]:
@@ -59,11 +64,48 @@ def the_banner_explains_the_number_of_shards() -> None:
             assert ("one port per core" in text) == ("--maxmemory" in flags), text
 
 
+def arena_policies(*wrapper: str) -> tuple[list[str], str]:
+    """The NUMA policies that a server has set, and its log. It sees a mock sysfs in which its two CPUs are on different nodes."""
+    files = {"online": f"0,{MISSING_NODE}", "has_memory": f"0,{MISSING_NODE}", "node0/cpulist": "0", f"node{MISSING_NODE}/cpulist": "1"}
+    with tempfile.TemporaryDirectory() as root:
+        for name, text in files.items():
+            path = Path(root, name)
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(text + "\n")
+        command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", MOUNT_AND_RUN, root, *wrapper, COREWHEEL, "server"]
+        with Server(command, cores="0,0,1") as server, server.client() as client:
+            assert client.call("MSET", "{a}", 1, "{b}", 2) == b"OK"
+            policies = [line.split()[1] for line in Path(f"/proc/{server.pid}/numa_maps").read_text().splitlines()]
+            return [policy for policy in policies if policy != "default"], server.log()
+
+
+def arenas_prefer_the_node_of_their_worker() -> None:
+    confined = [sys.executable, str(ROOT / "ci/judge/confined.py"), "--profile", str(ROOT / "packaging/docker/seccomp.json")]
+    policies, log = arena_policies(*confined)
+    assert policies == ["prefer:0", "prefer:0"], policies
+    assert log.count("cannot place a shard's memory") == 1 and f"node={MISSING_NODE}" in log, log
+
+
+def an_inherited_memory_policy_stays() -> None:
+    interleave = (
+        "import ctypes, os, sys\n"
+        "set_mempolicy = ctypes.CDLL('libseccomp.so.2').seccomp_syscall_resolve_name(b'set_mempolicy')\n"
+        "MPOL_INTERLEAVE = 3\n"
+        "assert ctypes.CDLL(None).syscall(set_mempolicy, MPOL_INTERLEAVE, ctypes.byref(ctypes.c_ulong(1)), ctypes.c_ulong(64)) == 0\n"
+        "os.execv(sys.argv[1], sys.argv[1:])"
+    )
+    policies, log = arena_policies(sys.executable, "-c", interleave)
+    assert set(policies) == {"interleave:0"}, policies
+    assert "cannot place" not in log, log
+
+
 if __name__ == "__main__":
     assert len(CPUS) > 1, "this test needs two CPUs"
     run_functions(
         [
             disk_threads_leave_the_cpus_of_the_workers,
             the_banner_explains_the_number_of_shards,
+            arenas_prefer_the_node_of_their_worker,
+            an_inherited_memory_policy_stays,
         ]
     )

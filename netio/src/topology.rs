@@ -15,6 +15,9 @@ pub struct Topology {
     pub quota: Option<usize>,
     /// The NUMA nodes that have memory.
     pub memory_nodes: Vec<usize>,
+    /// Whether the process inherited a NUMA memory policy, as from `numactl`. It is only read if
+    /// the CPUs span several nodes.
+    pub has_memory_policy: bool,
 }
 
 /// A logical CPU.
@@ -37,6 +40,7 @@ impl Topology {
         if usable_count < allowed.len() {
             topology.quota = Some(usable_count);
         }
+        topology.has_memory_policy = topology.spans_nodes() && has_memory_policy();
         Ok(topology)
     }
 
@@ -61,6 +65,7 @@ impl Topology {
             cpus,
             quota: None,
             memory_nodes: list("node/has_memory"),
+            has_memory_policy: false,
         }
     }
 
@@ -73,6 +78,26 @@ impl Topology {
     pub fn spans_nodes(&self) -> bool {
         self.cpus.iter().any(|cpu| cpu.node != self.cpus[0].node)
     }
+}
+
+/// Whether the calling thread has a memory policy other than the default. Where the call is
+/// forbidden or unknown, so are those that set a policy.
+fn has_memory_policy() -> bool {
+    let mut mode: libc::c_int = libc::MPOL_DEFAULT;
+    let no_nodes = std::ptr::null_mut::<libc::c_ulong>();
+    let no_address = std::ptr::null_mut::<libc::c_void>();
+    // SAFETY: without a node mask, the kernel writes only `mode`, which outlives the call.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_get_mempolicy,
+            &raw mut mode,
+            no_nodes,
+            0usize,
+            no_address,
+            0usize,
+        )
+    };
+    result == 0 && mode != libc::MPOL_DEFAULT
 }
 
 /// Reads a list such as `0-3,8`. `None` if the file is missing, empty or malformed.

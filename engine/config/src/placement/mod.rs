@@ -173,7 +173,8 @@ impl Layout {
         }
         let has_spare_cpu = !spare.is_empty();
         // An unpinned worker has no node. On one node, every thread's first touch is local anyway.
-        let chooses_nodes = is_pinned && topology.spans_nodes();
+        // The policy of a range would override one that the user has set for the process.
+        let chooses_nodes = is_pinned && topology.spans_nodes() && !topology.has_memory_policy;
         let node_of = |id: &usize| {
             let Cpu { node, .. } = topology.cpus.iter().find(|cpu| cpu.id == *id)?;
             (chooses_nodes && topology.memory_nodes.contains(node)).then_some(*node)

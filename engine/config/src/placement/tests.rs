@@ -22,6 +22,7 @@ fn machine(sockets: usize, cores_per_socket: usize, threads_per_core: usize) -> 
         cpus: (0..core_count * threads_per_core).map(cpu).collect(),
         quota: None,
         memory_nodes: (0..sockets).collect(),
+        has_memory_policy: false,
     }
 }
 
@@ -112,6 +113,14 @@ fn a_node_without_memory_is_used_last_and_never_preferred() {
     let (workers, layout) = plan(&topology, Request::Count(3));
     assert_eq!(workers.cpus, [0, 2, 3]);
     assert_eq!(layout.nodes, [None, Some(1), Some(1)]);
+}
+
+#[test]
+fn an_inherited_memory_policy_is_not_overridden() {
+    let mut topology = machine(2, 2, 1);
+    topology.has_memory_policy = true;
+    let (_, layout) = plan(&topology, AMPLE_MEMORY);
+    assert_eq!(layout.nodes, [None; 4]);
 }
 
 #[test]

@@ -274,6 +274,7 @@ pub(super) fn populate(start: *mut u8, bytes: usize) -> bool {
 #[cfg(not(miri))]
 mod sys {
     use super::PageSize;
+    use std::io;
     use std::ptr::NonNull;
 
     const ALIGN_BYTES: usize = 2 << 20;
@@ -331,7 +332,35 @@ mod sys {
         // SAFETY: this advice changes no readable byte, and fails if the part is unmapped or
         // inaccessible.
         let result = unsafe { libc::madvise(start.cast(), bytes, libc::MADV_POPULATE_WRITE) };
-        result == 0 || std::io::Error::last_os_error().raw_os_error() != Some(libc::EINVAL)
+        result == 0 || io::Error::last_os_error().raw_os_error() != Some(libc::EINVAL)
+    }
+
+    /// Makes the kernel take a range's future pages from a NUMA node, or from the nearest other one
+    /// while that is full.
+    pub(super) fn prefer_node(start: *mut u8, bytes: usize, node: usize) -> io::Result<()> {
+        const WORD_BITS: usize = libc::c_ulong::BITS as usize;
+        let mut nodes: Vec<libc::c_ulong> = vec![0; node / WORD_BITS + 1];
+        nodes[node / WORD_BITS] = 1 << (node % WORD_BITS);
+        // The kernel reads one bit less than it is told.
+        let node_bits = nodes.len() * WORD_BITS + 1;
+        // SAFETY: the kernel only reads `nodes`, within its length. Without flags, the call neither
+        // changes nor moves any page.
+        let result = unsafe {
+            libc::syscall(
+                libc::SYS_mbind,
+                start,
+                bytes,
+                libc::c_long::from(libc::MPOL_PREFERRED),
+                nodes.as_ptr(),
+                node_bits,
+                0usize,
+            )
+        };
+        if result == 0 {
+            Ok(())
+        } else {
+            Err(io::Error::last_os_error())
+        }
     }
 
     /// Releases memory but keeps the addresses, which then read as zero.
@@ -378,6 +407,10 @@ mod sys {
 
     pub(super) fn populate(_start: *mut u8, _bytes: usize) -> bool {
         false
+    }
+
+    pub(super) fn prefer_node(_start: *mut u8, _bytes: usize, _node: usize) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
     }
 
     pub(super) unsafe fn discard(_start: *mut u8, _bytes: usize) {}

@@ -6,8 +6,12 @@
 //!
 //! The shard never waits for that thread. Memory that is not ready is faulted in by the first
 //! write.
+//!
+//! The kernel puts a page on the NUMA node of the thread that first touches it, unless the arena
+//! [prefers a node](Prefaulter::prefer_node).
 
 use super::PAGE_BYTES;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -52,6 +56,21 @@ impl Prefaulter {
             over: AtomicBool::new(false),
             wake: OnceLock::new(),
         }))
+    }
+
+    /// Takes the arena's future pages from this NUMA node while it has free memory, whichever
+    /// thread touches them. Call it before prefaulting starts.
+    ///
+    /// # Errors
+    /// If the kernel or a filter refuses. The arena then works as before.
+    #[doc(hidden)]
+    pub fn prefer_node(&self, node: usize) -> io::Result<()> {
+        let base = self.0.base.lock().unwrap_or_else(PoisonError::into_inner);
+        if *base == 0 {
+            return Ok(());
+        }
+        let start = std::ptr::with_exposed_provenance_mut::<u8>(*base);
+        super::sys::prefer_node(start, self.0.steps as usize * STEP_BYTES, node)
     }
 
     /// Sets the callback that the shard invokes each time it starts another 2 MiB, and when it is
