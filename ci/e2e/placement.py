@@ -7,12 +7,14 @@ import tempfile
 from collections import defaultdict
 from pathlib import Path
 
+from judge import resp
 from judge.polling import wait_for
 from judge.program import COREWHEEL, resp_server
 from judge.server import Server
 from judge.suite import run_functions
 
 CPUS = set(range(os.cpu_count() or 1))
+MIB = 1 << 20
 ROOT = Path(__file__).parents[2]
 MOUNT_AND_RUN = 'mount --bind "$0" /sys/devices/system/node && exec "$@"'
 # The kernel has no node of this number, and so refuses it.
@@ -99,6 +101,12 @@ def an_inherited_memory_policy_stays() -> None:
     assert "cannot place" not in log, log
 
 
+def a_shard_takes_little_of_the_limit() -> None:
+    with resp_server("--maxmemory", "64mb", cores=64) as server, server.client() as client:
+        assert resp.charged_memory(client) < 64 * MIB // 3
+        assert client.call("SET", "key", "value") == b"OK"
+
+
 if __name__ == "__main__":
     assert len(CPUS) > 1, "this test needs two CPUs"
     run_functions(
@@ -107,5 +115,6 @@ if __name__ == "__main__":
             the_banner_explains_the_number_of_shards,
             arenas_prefer_the_node_of_their_worker,
             an_inherited_memory_policy_stays,
+            a_shard_takes_little_of_the_limit,
         ]
     )

@@ -91,6 +91,11 @@ impl<T, I: Id> Slab<T, I> {
         Some(item)
     }
 
+    /// The number of live items.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     /// The ID of the item currently at `index`.
     pub(crate) fn id_at(&self, index: u32) -> Option<I> {
         let slot = self.slots.get(index as usize)?;

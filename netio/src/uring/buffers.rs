@@ -2,7 +2,8 @@
 //!
 //! The kernel consumes buffers in FIFO order, so offering all of them would cycle through the whole
 //! pool, touch every page and evict everything else from the cache. Only the most recently released
-//! few are offered. Their number doubles when several connections run out.
+//! few are offered. Their number starts small, because every worker has a pool, and doubles when
+//! connections compete for them.
 
 use crate::kernel::BufferId;
 use crate::pool::{Pool, map_memory, unmap_memory};
@@ -25,12 +26,12 @@ pub(super) struct Buffers {
     offered: u16,
     /// Target number of offered buffers.
     offered_target: u16,
-    /// Several connections found no buffer since the last offer.
-    ran_out: bool,
 }
 
+/// Enough for a worker with a few clients.
+const OFFERED_TARGET_INITIAL: u16 = 8;
 /// Enough for one iteration of a moderately busy worker.
-const OFFERED_TARGET_INITIAL: u16 = 64;
+const OFFERED_TARGET_BUSY: u16 = 64;
 
 impl Buffers {
     /// Maps the pool and registers the ring. Nothing is offered yet.
@@ -45,7 +46,6 @@ impl Buffers {
             tail: 0,
             offered: 0,
             offered_target: OFFERED_TARGET_INITIAL.min(count),
-            ran_out: false,
         };
         // SAFETY: the entries are page-aligned, zeroed, `count` in number, and stay mapped until
         // `Buffers` is dropped, which its owner does only after the ring was closed or emptied.
@@ -62,12 +62,6 @@ impl Buffers {
 
     /// Offers free slots to the kernel, up to the target.
     pub(super) fn offer(&mut self) {
-        if std::mem::take(&mut self.ran_out) {
-            self.offered_target = self
-                .offered_target
-                .saturating_mul(2)
-                .min(self.entries_count);
-        }
         let tail_before = self.tail;
         while self.offered < self.offered_target
             && let Some(slot) = self.pool.take()
@@ -98,9 +92,18 @@ impl Buffers {
         self.offered += 1;
     }
 
-    /// Records that several connections found no buffer.
-    pub(super) fn ran_out(&mut self) {
-        self.ran_out = true;
+    /// Offers more buffers if that helps the `starved` connections, which found none.
+    pub(super) fn relieve_shortage(&mut self, starved: usize, connections: usize) {
+        // One connection can fill any number of buffers, and the pool never shrinks. So a single
+        // one causes growth only while the offer is too small to leave any for other connections.
+        let may_delay_others = connections > 1 && self.offered_target < OFFERED_TARGET_BUSY;
+        if starved > 1 || may_delay_others {
+            self.offered_target = self
+                .offered_target
+                .saturating_mul(2)
+                .min(self.entries_count);
+            self.offer();
+        }
     }
 
     /// Lends a slot that a completion filled with `bytes` bytes to the worker.

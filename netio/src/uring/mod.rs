@@ -502,11 +502,6 @@ impl Uring {
                         conn.starved = true;
                         self.starved.push_back(id);
                     }
-                    // One connection can fill any number of buffers, and growth would take memory
-                    // from keys for good.
-                    if self.starved.len() > 1 {
-                        resources.buffers.ran_out();
-                    }
                 }
                 libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
                 errno => {
@@ -639,6 +634,10 @@ impl Uring {
 
     /// Resumes as many starved connections as there are offered buffers.
     fn resume_starved(&mut self) {
+        let connections = self.resources.conns.len();
+        self.resources
+            .buffers
+            .relieve_shortage(self.starved.len(), connections);
         for _ in 0..self.resources.buffers.offered_count() {
             let Some(id) = self.starved.pop_front() else {
                 return;
