@@ -10,7 +10,7 @@ from pathlib import Path
 from judge import resp
 from judge.polling import wait_for
 from judge.program import COREWHEEL, resp_server
-from judge.server import Server
+from judge.server import Server, status_bytes
 from judge.suite import run_functions
 
 CPUS = set(range(os.cpu_count() or 1))
@@ -107,6 +107,20 @@ def a_shard_takes_little_of_the_limit() -> None:
         assert client.call("SET", "key", "value") == b"OK"
 
 
+def many_shards_keep_the_keys_of_one_in_little_more_memory() -> None:
+    def fill(cores: int) -> tuple[int, int]:
+        flags = ["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]
+        with resp_server(*flags, cores=cores) as server, server.client() as client:
+            for first in range(0, 45_000, 100):
+                replies = client.pipeline_raw([["SET", key, b"v" * 1600] for key in range(first, first + 100)])
+                assert set(replies) == {b"+OK\r\n"}, replies
+            return client.call("DBSIZE"), status_bytes(server.pid, "RssAnon")
+
+    keys_of_one, _ = fill(1)
+    keys, resident_bytes = fill(16)
+    assert keys >= 0.9 * keys_of_one and resident_bytes <= 96 * MIB, (keys_of_one, keys, resident_bytes)
+
+
 if __name__ == "__main__":
     assert len(CPUS) > 1, "this test needs two CPUs"
     run_functions(
@@ -116,5 +130,6 @@ if __name__ == "__main__":
             arenas_prefer_the_node_of_their_worker,
             an_inherited_memory_policy_stays,
             a_shard_takes_little_of_the_limit,
+            many_shards_keep_the_keys_of_one_in_little_more_memory,
         ]
     )

@@ -14,6 +14,13 @@ impl Shard {
         self.evictor.set_budget_bytes(bytes);
     }
 
+    /// Adapts huge pages and prefaulting to this shard's share of the memory limit and of the free
+    /// memory. Call it periodically. It limits no write.
+    #[doc(hidden)]
+    pub fn fit_to_limit(&mut self, share_bytes: usize, free_share_bytes: usize) {
+        self.heap.fit_to_limit(share_bytes, free_share_bytes);
+    }
+
     /// Sets the eviction policy. After a switch between LRU and LFU, existing access bits are
     /// reinterpreted and correct themselves with use.
     pub fn set_eviction(&mut self, eviction: Eviction, lfu: Lfu) {

@@ -172,6 +172,7 @@ impl<K: Kernel> Core<K> {
             self.primary_bytes_max()
         };
         let total = self.publish_memory_usage();
+        self.fit_shard_to_limit(total);
         let shard = &mut self.executor.shard;
         shard.share_limit(
             &self.shared.ledger,
@@ -190,6 +191,19 @@ impl<K: Kernel> Core<K> {
                 self.now.monotonic,
             );
         }
+    }
+
+    /// Uses the configured limit on a replica too, whose machine was sized for it.
+    fn fit_shard_to_limit(&mut self, used_bytes: u64) {
+        let limit_bytes = match self.executor.settings.memory_bytes_max {
+            0 => usize::MAX,
+            bytes => bytes as usize,
+        };
+        let free_bytes = limit_bytes.saturating_sub(used_bytes as usize);
+        let core_count = usize::from(self.placement.core_count());
+        self.executor
+            .shard
+            .fit_to_limit(limit_bytes / core_count, free_bytes / core_count);
     }
 
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {

@@ -8,6 +8,9 @@
 //! Releasing part of a huge page splits it into small pages, which would persist for the life of
 //! the process. When a huge-page-sized region (a `Step`) becomes empty, it is therefore released
 //! again as a whole, so that its next use gets a huge page.
+//!
+//! The unused rest of a huge page and prefaulted pages are resident without counting as used, in
+//! every shard. [`Arena::fit_to_limit`] keeps them in proportion to the memory limit.
 
 mod prefault;
 mod slab;
@@ -26,6 +29,17 @@ pub(crate) const PAGE_BYTES: usize = 1 << 16;
 /// The minimum number of free pages kept resident, so that oscillating usage does not fault
 /// repeatedly.
 const WARM_PAGES_MIN: usize = 32;
+
+/// How far prefaulting runs ahead of a growing arena. A million 100-byte inserts per second use a
+/// huge page in 20 ms, so one covers a host that needs 20 ms per page, and the second is a margin.
+const PREFAULT_PAGES_MAX: u32 = 2 * STEP_PAGES;
+
+/// With a smaller share of the limit, a partly used huge page could add more than an eighth to it.
+const HUGE_PAGES_SHARE_BYTES_MIN: usize = 16 << 20;
+
+/// Fragmentation makes an arena grow in a full cache too. Prefaulting allows for this fraction of
+/// the share.
+const FRAGMENTATION_DIVISOR: usize = 64;
 
 /// The kernel page size that backs an arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +68,10 @@ pub(crate) struct Arena {
     cold: BinaryHeap<Reverse<u32>>,
     /// State of each huge-page region used so far.
     steps: Vec<Step>,
+    size: PageSize,
     prefaulter: Prefaulter,
+    /// The first page that the memory limit will not let this arena reach.
+    prefault_end: u32,
 }
 
 /// A region of the arena the size of one huge page.
@@ -94,7 +111,9 @@ impl Arena {
                         warm,
                         cold,
                         steps: Vec::new(),
+                        size,
                         prefaulter,
+                        prefault_end: pages,
                     };
                 }
             }
@@ -120,6 +139,39 @@ impl Arena {
     /// The prefaulter of this range.
     pub(crate) fn prefaulter(&self) -> Prefaulter {
         self.prefaulter.clone()
+    }
+
+    /// Chooses the page size by the arena's share of the memory limit, and prefaults only the huge
+    /// pages that its share of the free memory reaches. Neither share limits allocation.
+    pub(crate) fn fit_to_limit(&mut self, share_bytes: usize, free_share_bytes: usize) {
+        let size = if share_bytes < HUGE_PAGES_SHARE_BYTES_MIN {
+            PageSize::Small
+        } else {
+            PageSize::Huge
+        };
+        if size != self.size {
+            self.size = size;
+            sys::set_page_size(self.base(), self.reserved as usize * PAGE_BYTES, size);
+        }
+        self.prefault_end = match size {
+            // Small pages fault in without a pause.
+            PageSize::Small => 0,
+            PageSize::Huge => {
+                let growth_bytes = free_share_bytes.max(share_bytes / FRAGMENTATION_DIVISOR);
+                let end = 1 + self.pages_used() + growth_bytes / PAGE_BYTES;
+                end.min(self.reserved as usize) as u32
+            }
+        };
+        self.request_prefault();
+    }
+
+    /// Tells the prefaulter which huge pages are in use, and which will be needed soon.
+    fn request_prefault(&self) {
+        // An arena that has grown little may never fill its first huge page.
+        let pages_ahead = self.fresh.min(PREFAULT_PAGES_MAX);
+        let end = (self.fresh + pages_ahead).min(self.prefault_end);
+        self.prefaulter
+            .request(self.fresh.div_ceil(STEP_PAGES), end.div_ceil(STEP_PAGES));
     }
 
     /// Allocates a page with arbitrary contents, or returns `None` if the range is exhausted.
@@ -159,11 +211,8 @@ impl Arena {
             self.open += pages;
         }
         self.fresh += 1;
-        let page = self.fresh - 1;
-        if page == 1 || page.is_multiple_of(STEP_PAGES) {
-            self.prefaulter.begin(page / STEP_PAGES);
-        }
-        Some(page)
+        self.request_prefault();
+        Some(self.fresh - 1)
     }
 
     /// Frees an empty page from [`Arena::take`].
@@ -297,16 +346,10 @@ mod sys {
         let start = start.cast::<u8>();
         let before = start.align_offset(ALIGN_BYTES);
         let after = ALIGN_BYTES - before;
+        set_page_size(start.wrapping_add(before), bytes, size);
         // SAFETY: both unmapped pieces lie in the new mapping, outside the aligned part, and
-        // nothing refers to them. The advice covers only the aligned part and changes no byte; if
-        // it fails, small pages are used.
+        // nothing refers to them.
         unsafe {
-            let advice = if size == PageSize::Huge {
-                libc::MADV_HUGEPAGE
-            } else {
-                libc::MADV_NOHUGEPAGE
-            };
-            libc::madvise(start.add(before).cast(), bytes, advice);
             if before > 0 {
                 libc::munmap(start.cast(), before);
             }
@@ -315,6 +358,16 @@ mod sys {
             }
             NonNull::new(start.add(before))
         }
+    }
+
+    /// Chooses the size of a range's future pages. If that fails, the kernel's default applies.
+    pub(super) fn set_page_size(start: *mut u8, bytes: usize, size: PageSize) {
+        let advice = match size {
+            PageSize::Huge => libc::MADV_HUGEPAGE,
+            PageSize::Small => libc::MADV_NOHUGEPAGE,
+        };
+        // SAFETY: this advice changes no byte.
+        unsafe { libc::madvise(start.cast(), bytes, advice) };
     }
 
     /// Makes part of a reserved range accessible. Returns whether that succeeded.
@@ -400,6 +453,8 @@ mod sys {
         // SAFETY: the size is not zero.
         NonNull::new(unsafe { alloc(layout(bytes)) })
     }
+
+    pub(super) fn set_page_size(_start: *mut u8, _bytes: usize, _size: PageSize) {}
 
     pub(super) unsafe fn open(_start: *mut u8, _bytes: usize) -> bool {
         true

@@ -21,11 +21,6 @@ const STEP_BYTES: usize = 2 << 20;
 /// Arena pages per step.
 pub(super) const STEP_PAGES: u32 = (STEP_BYTES / PAGE_BYTES) as u32;
 
-/// Steps kept prefaulted, which is 4 MiB of unused resident memory per shard. A million 100-byte
-/// inserts per second use a step in 20 ms, so one step covers a host that needs 20 ms per page, and
-/// the second is a margin.
-const STEPS_AHEAD: u32 = 2;
-
 /// A handle for prefaulting the unused part of one arena. Clones share the same state.
 #[derive(Clone)]
 pub struct Prefaulter(Arc<Shared>);
@@ -38,11 +33,13 @@ struct Shared {
     steps: u32,
     /// Huge pages that the shard has started to use.
     begun: AtomicU32,
+    /// Huge pages that the shard is using or will soon use.
+    wanted: AtomicU32,
     /// Huge pages that are in use or prefaulted.
     ready: AtomicU32,
     /// Set if the range was unmapped or the kernel does not support prefaulting.
     over: AtomicBool,
-    /// Called when the shard starts to use another huge page.
+    /// Called when the shard wants another huge page.
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -52,6 +49,7 @@ impl Prefaulter {
             base: Mutex::new(base.expose_provenance()),
             steps: pages / STEP_PAGES,
             begun: AtomicU32::new(0),
+            wanted: AtomicU32::new(0),
             ready: AtomicU32::new(0),
             over: AtomicBool::new(false),
             wake: OnceLock::new(),
@@ -73,21 +71,22 @@ impl Prefaulter {
         super::sys::prefer_node(start, self.0.steps as usize * STEP_BYTES, node)
     }
 
-    /// Sets the callback that the shard invokes each time it starts another 2 MiB, and when it is
+    /// Sets the callback that the shard invokes each time it wants another 2 MiB, and when it is
     /// dropped. Only the first call has an effect.
     pub fn on_need(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
     }
 
-    /// Prefaults one huge page if needed, and returns whether it did. Two are kept ready, or none
-    /// for a shard that has never held a record. May block while the kernel allocates and zeroes 2
-    /// MiB. Call it from one thread at a time.
+    /// Prefaults one huge page if needed, and returns whether it did. Up to two are kept ready,
+    /// fewer for a small shard or near the memory limit. May block while the kernel allocates and
+    /// zeroes 2 MiB. Call it from one thread at a time.
     pub fn prepare_next(&self) -> bool {
         let shared = &self.0;
-        let begun = shared.begun.load(Ordering::Acquire);
+        let wanted = shared.wanted.load(Ordering::Acquire);
+        let begun = shared.begun.load(Ordering::Relaxed);
         // Skip the steps that the shard has already started.
         let ready = shared.ready.load(Ordering::Relaxed).max(begun);
-        if begun == 0 || self.is_over() || ready >= shared.steps.min(begun + STEPS_AHEAD) {
+        if self.is_over() || ready >= shared.steps.min(wanted) {
             return false;
         }
         let base = shared.base.lock().unwrap_or_else(PoisonError::into_inner);
@@ -109,10 +108,13 @@ impl Prefaulter {
         self.0.over.load(Ordering::Acquire)
     }
 
-    /// Call when the shard starts to use a step, so that another is prefaulted.
-    pub(super) fn begin(&self, step: u32) {
-        self.0.begun.store(step + 1, Ordering::Release);
-        self.wake();
+    /// Asks for the steps from `begun`, the number in use, up to `wanted`.
+    pub(super) fn request(&self, begun: u32, wanted: u32) {
+        self.0.begun.store(begun, Ordering::Relaxed);
+        let wanted_before = self.0.wanted.swap(wanted, Ordering::Release);
+        if wanted > wanted_before.max(begun) {
+            self.wake();
+        }
     }
 
     /// Call before the range is unmapped. Waits for any prefault in progress.
@@ -134,22 +136,56 @@ mod tests {
     use super::super::{Arena, PageSize};
     use super::*;
 
+    fn grow(arena: &mut Arena, pages: u32) {
+        for _ in 0..pages {
+            arena.take().expect("not full");
+        }
+    }
+
+    /// Prefaults all that the arena asks for, and returns the number of steps.
+    fn prepare(arena: &Arena) -> usize {
+        let prefaulter = arena.prefaulter();
+        (0..).take_while(|_| prefaulter.prepare_next()).count()
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "needs system calls")]
+    fn prefaults_only_what_the_limit_can_use() {
+        const MIB: usize = 1 << 20;
+        let mut arena = Arena::reserve(STEP_PAGES * 16, PageSize::Huge);
+        grow(&mut arena, STEP_PAGES * 2);
+        for (share_bytes, free_share_bytes, steps, size) in [
+            (15 * MIB, 11 * MIB, 0, PageSize::Small),
+            (16 * MIB, 0, 0, PageSize::Huge),
+            (16 * MIB, MIB, 0, PageSize::Huge),
+            (16 * MIB, 2 * MIB, 1, PageSize::Huge),
+            // A large share leaves room for fragmentation.
+            (256 * MIB, 0, 1, PageSize::Huge),
+            (usize::MAX, usize::MAX, 0, PageSize::Huge),
+        ] {
+            arena.fit_to_limit(share_bytes, free_share_bytes);
+            assert_eq!(
+                (prepare(&arena), arena.size),
+                (steps, size),
+                "{free_share_bytes} of {share_bytes}"
+            );
+        }
+    }
+
     #[test]
     #[cfg_attr(miri, ignore = "needs system calls")]
     fn prefaults_zeroed_pages_ahead_of_use() {
         let mut arena = Arena::reserve(STEP_PAGES * 8, PageSize::Huge);
         let prefaulter = arena.prefaulter();
-        let ready = || {
-            while prefaulter.prepare_next() {}
-            prefaulter.0.ready.load(Ordering::Relaxed)
-        };
-        assert_eq!(ready(), 0, "a shard without records gets nothing");
-        arena.take().expect("an empty range");
-        assert_eq!(ready(), 1 + STEPS_AHEAD);
+        assert_eq!(prepare(&arena), 0, "a shard without records gets nothing");
+        grow(&mut arena, STEP_PAGES / 2 - 1);
+        assert_eq!(prepare(&arena), 0, "nor does one with few");
+        grow(&mut arena, 1);
+        assert_eq!(prepare(&arena), 1);
         let pages: Vec<u32> = (0..STEP_PAGES * 2)
             .map(|_| arena.take().expect("not full"))
             .collect();
-        assert_eq!(ready(), 3 + STEPS_AHEAD);
+        assert_eq!(prepare(&arena), 2, "the two after the one in use");
         for page in pages {
             // SAFETY: the page was just allocated, and this test is its only owner.
             let first = unsafe { arena.base().add(page as usize * PAGE_BYTES).read() };
@@ -172,10 +208,10 @@ mod tests {
             counted.fetch_add(1, Ordering::Relaxed);
         });
         while arena.take().is_some() {}
-        assert_eq!(calls.load(Ordering::Relaxed), 4);
+        assert_eq!(calls.load(Ordering::Relaxed), 3, "all steps but the first");
         assert!(!prefaulter.is_over());
         drop(arena);
-        assert_eq!(calls.load(Ordering::Relaxed), 5);
+        assert_eq!(calls.load(Ordering::Relaxed), 4);
         assert!(prefaulter.is_over() && !prefaulter.prepare_next());
     }
 }

@@ -146,6 +146,11 @@ impl Heap {
         self.arena.prefaulter()
     }
 
+    /// See [`Arena::fit_to_limit`].
+    pub(crate) fn fit_to_limit(&mut self, share_bytes: usize, free_share_bytes: usize) {
+        self.arena.fit_to_limit(share_bytes, free_share_bytes);
+    }
+
     /// Allocates space for a record of `bytes`, with arbitrary contents.
     ///
     /// # Panics
