@@ -4,7 +4,7 @@
 //! These functions take the [`Membership`] out of the evictor while they evict. The evictor's
 //! budget then is the usage down to which [`evict`] goes.
 
-use super::ledger::{Membership, RANK_FLUSHED, RANK_KEY_MIN, RANK_NONE};
+use super::ledger::{Membership, OtherShards, RANK_FLUSHED, RANK_KEY_MIN, RANK_NONE};
 use super::pace::EVICTIONS_PER_CALL_MAX;
 use super::reclaim::{evict, next_victim};
 use super::{Host, MemoryLedger};
@@ -86,10 +86,11 @@ pub(super) fn reclaim_shared(host: &mut impl Host, mut member: Box<Membership>, 
     host.evictor_mut().budget_bytes = None;
     let has_addresses =
         !host.is_heap_almost_full() || evict(host, RANK_NONE, EVICTIONS_PER_CALL_MAX, now);
-    let has_memory = balance(host, &mut member, now);
+    let mut others = settle_debt(host, &mut member, now);
+    let has_memory = limit_lag(host, &mut member, &mut others, now);
     member.set_exhausted(!has_memory);
 
-    let grant_bytes = member.grant_bytes();
+    let grant_bytes = member.grant_bytes(&others);
     let is_settled = has_memory && member.debt_bytes() == 0;
     // A budget of zero brings the next write back here.
     let budget = if is_settled {
@@ -103,35 +104,48 @@ pub(super) fn reclaim_shared(host: &mut impl Host, mut member: Box<Membership>, 
     has_addresses && has_memory
 }
 
-/// Assigns the excess and pays a slice of this shard's debt. Returns whether a write may proceed.
-fn balance(host: &mut impl Host, member: &mut Membership, now: u64) -> bool {
+/// Assigns the excess and pays a slice of this shard's debt. Returns the state of the other shards
+/// after that.
+fn settle_debt(host: &mut impl Host, member: &mut Membership, now: u64) -> OtherShards {
     let eviction = host.evictor().policies.shard;
     member.publish_usage(host.retained_bytes());
     publish_victim(host, member, now);
-    member.assign_debt(eviction, host.split().1.rng, now);
+    let mut others = member.read_others();
+    member.assign_debt(&mut others, eviction, host.split().1.rng, now);
 
-    // Two shards may have assigned the same excess, or deletions may have removed it.
-    let needed = member.needed_bytes();
     let debt = member.debt_bytes();
     if debt > 0 {
-        let floor = eviction.rank_floor(member.highest_other_rank(), now);
+        // Two shards may have assigned the same excess, or deletions may have removed it.
+        let needed = member.needed_bytes(&others);
+        let floor = eviction.rank_floor(others.highest_rank(), now);
         let victims_max = host.evictor_mut().pace.victims_max(now);
         let freed = free_bytes(host, member, debt.min(needed), floor, victims_max, now);
         // Otherwise the rest of the debt is dropped, and reassigned if an excess remains.
         let can_continue = freed < needed && member.rank() >= floor.max(RANK_KEY_MIN);
         member.reduce_debt(if can_continue { freed.min(debt) } else { debt });
-        member.assign_debt(eviction, host.split().1.rng, now);
+        others = member.read_others();
+        member.assign_debt(&mut others, eviction, host.split().1.rng, now);
     }
+    others
+}
 
-    // Read before the total, because a debtor may evict its last key in between.
-    let others_can_free = member.highest_other_rank() != RANK_NONE;
-    let Some(lag) = member.measure_lag_bytes() else {
+/// Evicts this shard's keys if the debtors have fallen too far behind. Returns whether a write may
+/// proceed.
+fn limit_lag(
+    host: &mut impl Host,
+    member: &mut Membership,
+    others: &mut OtherShards,
+    now: u64,
+) -> bool {
+    let Some(lag) = member.measure_lag_bytes(others) else {
         return true;
     };
+    let others_can_free = others.highest_rank() != RANK_NONE;
     let lag_max = member.lag_bytes_max();
     let can_free = member.rank() != RANK_NONE;
     if can_free && lag > lag_max {
         free_bytes(host, member, lag - lag_max, RANK_NONE, usize::MAX, now);
+        *others = member.read_others();
     }
     member.has_capacity_for_data()
         && (can_free || (others_can_free && lag <= lag_max * LAG_REJECT_FACTOR))

@@ -9,7 +9,8 @@
 //! This file has the shared accounts, and [`super::balance`] the steps that a shard takes.
 //!
 //! All values are hints with relaxed ordering. A lost update is corrected by the next shard that
-//! adds up the accounts.
+//! adds up the accounts. That reads a cache line of every other core, so a shard makes all of its
+//! decisions from one [`OtherShards`], and reads the accounts again only after it has evicted.
 
 use super::Eviction;
 use crate::rng::Rng;
@@ -47,6 +48,8 @@ pub struct MemoryLedger {
     accounts: Box<[Account]>,
     /// Writes are being rejected, so no shard may use the rest of its quantum.
     is_exhausted: AtomicBool,
+    #[cfg(test)]
+    scan_count: AtomicUsize,
 }
 
 /// One shard's published state. Other shards write only `debt_bytes`.
@@ -59,6 +62,21 @@ struct Account {
     evictable_keys: AtomicUsize,
     /// Moving average of the size of sampled victims.
     victim_bytes: AtomicUsize,
+}
+
+/// The accounts of all shards but one, added up in one scan.
+pub(super) struct OtherShards {
+    used_bytes: usize,
+    /// Includes what the shard has assigned to them since the scan.
+    debt_bytes: usize,
+    highest_rank: u64,
+}
+
+impl OtherShards {
+    /// The rank of their coldest victim.
+    pub(super) fn highest_rank(&self) -> u64 {
+        self.highest_rank
+    }
 }
 
 /// A shard's link to the ledger. It moves with the shard during a shard transfer.
@@ -81,6 +99,8 @@ impl MemoryLedger {
         MemoryLedger {
             accounts: (0..shard_count).map(|_| Account::default()).collect(),
             is_exhausted: AtomicBool::new(false),
+            #[cfg(test)]
+            scan_count: AtomicUsize::new(0),
         }
     }
 
@@ -96,11 +116,11 @@ impl MemoryLedger {
         account.debt_bytes.store(0, Relaxed);
     }
 
-    fn sum(&self, field: impl Fn(&Account) -> &AtomicUsize) -> usize {
-        self.accounts
-            .iter()
-            .map(|account| field(account).load(Relaxed))
-            .sum()
+    /// Every account with its index.
+    fn scan(&self) -> impl Iterator<Item = (usize, &Account)> {
+        #[cfg(test)]
+        self.scan_count.fetch_add(1, Relaxed);
+        self.accounts.iter().enumerate()
     }
 }
 
@@ -210,6 +230,22 @@ impl Membership {
 
 // All shards together.
 impl Membership {
+    pub(super) fn read_others(&self) -> OtherShards {
+        let mut others = OtherShards {
+            used_bytes: 0,
+            debt_bytes: 0,
+            highest_rank: RANK_NONE,
+        };
+        for (_, account) in self.ledger.scan().filter(|(index, _)| *index != self.index) {
+            // The rank comes first. A debtor may evict its last key in between, and must not then
+            // appear both over the limit and unable to evict.
+            others.highest_rank = others.highest_rank.max(account.rank.load(Relaxed));
+            others.used_bytes += account.used_bytes.load(Relaxed);
+            others.debt_bytes += account.debt_bytes.load(Relaxed);
+        }
+        others
+    }
+
     #[inline]
     pub(super) fn is_exhausted(&self) -> bool {
         self.ledger.is_exhausted.load(Relaxed)
@@ -229,8 +265,7 @@ impl Membership {
 
     /// The memory left under the limit, negative above it, with this shard's current usage.
     pub(super) fn free_bytes(&self, retained_bytes: usize) -> isize {
-        let total_bytes = self.total_bytes();
-        let others_bytes = total_bytes.saturating_sub(self.account().used_bytes.load(Relaxed));
+        let others_bytes = self.read_others().used_bytes;
         self.limit_bytes as isize - (others_bytes + self.overhead_bytes + retained_bytes) as isize
     }
 
@@ -245,19 +280,21 @@ impl Membership {
     }
 
     /// How much the shard may grow before it reads the ledger again.
-    pub(super) fn grant_bytes(&self) -> usize {
-        let free_bytes = self.limit_bytes.saturating_sub(self.projected_bytes());
+    pub(super) fn grant_bytes(&self, others: &OtherShards) -> usize {
+        let free_bytes = self
+            .limit_bytes
+            .saturating_sub(self.projected_bytes(others));
         free_bytes.min(self.quantum_bytes())
     }
 
     /// What must be freed for one quantum to fit under the limit.
-    pub(super) fn needed_bytes(&self) -> usize {
-        (self.total_bytes() + self.quantum_bytes()).saturating_sub(self.limit_bytes)
+    pub(super) fn needed_bytes(&self, others: &OtherShards) -> usize {
+        (self.total_bytes(others) + self.quantum_bytes()).saturating_sub(self.limit_bytes)
     }
 
     /// By how much the excess has grown since it was smallest. `None` if there is no excess.
-    pub(super) fn measure_lag_bytes(&mut self) -> Option<usize> {
-        let excess_bytes = self.total_bytes().saturating_sub(self.limit_bytes);
+    pub(super) fn measure_lag_bytes(&mut self, others: &OtherShards) -> Option<usize> {
+        let excess_bytes = self.total_bytes(others).saturating_sub(self.limit_bytes);
         if excess_bytes == 0 {
             self.excess_bytes_min = usize::MAX;
             return None;
@@ -270,44 +307,39 @@ impl Membership {
         (self.limit_bytes / LAG_DIVISOR).max(LAG_BYTES_MIN)
     }
 
-    fn total_bytes(&self) -> usize {
-        self.ledger.sum(|account| &account.used_bytes)
+    fn total_bytes(&self, others: &OtherShards) -> usize {
+        others.used_bytes + self.account().used_bytes.load(Relaxed)
     }
 
     /// The total once all debts are paid.
-    fn projected_bytes(&self) -> usize {
-        self.total_bytes()
-            .saturating_sub(self.ledger.sum(|account| &account.debt_bytes))
-    }
-
-    pub(super) fn highest_other_rank(&self) -> u64 {
-        let others = self
-            .ledger
-            .accounts
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| *index != self.index);
-        others
-            .map(|(_, account)| account.rank.load(Relaxed))
-            .max()
-            .unwrap_or(RANK_NONE)
+    fn projected_bytes(&self, others: &OtherShards) -> usize {
+        self.total_bytes(others)
+            .saturating_sub(others.debt_bytes + self.debt_bytes())
     }
 
     /// Distributes the unassigned excess over the coldest shards, so that each of their keys is
     /// equally likely to be evicted.
-    pub(super) fn assign_debt(&mut self, eviction: Eviction, rng: &mut Rng, now: u64) {
-        let excess = self.projected_bytes().saturating_sub(self.limit_bytes);
+    pub(super) fn assign_debt(
+        &mut self,
+        others: &mut OtherShards,
+        eviction: Eviction,
+        rng: &mut Rng,
+        now: u64,
+    ) {
+        let excess = self
+            .projected_bytes(others)
+            .saturating_sub(self.limit_bytes);
         if excess == 0 {
             return;
         }
-        let highest = self.highest_other_rank().max(self.rank());
+        let highest = others.highest_rank.max(self.rank());
         let floor = eviction.rank_floor(highest, now).max(RANK_KEY_MIN);
         let part = excess.div_ceil(DEBT_PARTS).max(self.quantum_bytes());
 
         // Each candidate with the sum of the weights up to and including its own.
         let mut debtors = Vec::new();
         let mut total_weight = 0;
-        for (index, account) in self.ledger.accounts.iter().enumerate() {
+        for (index, account) in self.ledger.scan() {
             if account.rank.load(Relaxed) < floor {
                 continue;
             }
@@ -325,8 +357,12 @@ impl Membership {
             let earlier_debt = self.ledger.accounts[index]
                 .debt_bytes
                 .fetch_add(part, Relaxed);
+            if index == self.index {
+                continue;
+            }
+            others.debt_bytes += part;
             // A shard that already had debt has been woken for it.
-            if earlier_debt == 0 && index != self.index && !self.new_debtors.contains(&index) {
+            if earlier_debt == 0 && !self.new_debtors.contains(&index) {
                 self.new_debtors.push(index);
             }
         }

@@ -172,6 +172,20 @@ fn all_shards_see_exhaustion_and_freed_memory_at_once() {
 }
 
 #[test]
+fn a_writer_scans_the_accounts_twice_to_assign_debt() {
+    let mut cache = Cache::new(16, Eviction::AllKeysLru);
+    cache.fill(0, 4, LIMIT / 5, None);
+    cache.advance(5000);
+    cache.stalled = Some(1);
+    cache.fill(1, 1, LIMIT / 4, None);
+
+    let scans_before = cache.ledger.scan_count.load(Relaxed);
+    assert!(cache.shards[1].make_room(cache.now));
+    assert_eq!(cache.shards[1].take_new_debtor(), Some(0));
+    assert_eq!(cache.ledger.scan_count.load(Relaxed) - scans_before, 2);
+}
+
+#[test]
 fn a_stalled_debtor_cannot_cause_unbounded_growth() {
     for (policy, lag_max) in [
         (Eviction::AllKeysLru, LAG_BYTES_MIN),
