@@ -51,17 +51,20 @@ pub struct MessageBatch<M> {
     messages: Vec<M>,
     /// Boxed, because batches are moved a lot and few have any.
     extras: Option<Box<Extras>>,
-    /// Bytes that the messages reference outside this batch.
-    external_bytes: usize,
+    /// Bytes that the messages reference outside this batch. It saturates far above every budget.
+    external_bytes: u32,
     /// The send time, if requests are being timed.
     pub departure: Option<Departure>,
     /// The position of a published request batch in the global order.
     pub(super) stamp: Option<Stamp>,
-    /// The credit that its queue has used in total, up to and including this batch.
-    pub(super) sent_bytes: u64,
+    /// The credit of its queue that this batch uses.
+    pub(super) credit_units: u16,
     /// The sender may be waiting for this batch's credit.
     pub(super) wakes_sender: bool,
 }
+
+// A larger value is moved by a call of `memcpy`, several times per batch.
+const _: () = assert!(size_of::<MessageBatch<()>>() <= 128);
 
 #[derive(Default)]
 struct Extras {
@@ -81,7 +84,7 @@ impl<M> Default for MessageBatch<M> {
             external_bytes: 0,
             departure: None,
             stamp: None,
-            sent_bytes: 0,
+            credit_units: 0,
             wakes_sender: false,
         }
     }
@@ -106,13 +109,13 @@ impl<M: Message> MessageBatch<M> {
 
     /// Payload size, including externally referenced bytes.
     pub fn weight_bytes(&self) -> usize {
-        self.bytes.len() + self.external_bytes
+        self.bytes.len() + self.external_bytes as usize
     }
 
     /// Memory used, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity()
-            + self.external_bytes
+            + self.external_bytes as usize
             + self.spans.capacity() * size_of::<Span>()
             + self.messages.capacity() * size_of::<M>()
     }
@@ -135,8 +138,14 @@ impl<M: Message> MessageBatch<M> {
     #[inline]
     #[doc(hidden)]
     pub fn put_external(&mut self, message: M, bytes: usize) {
-        self.external_bytes += bytes;
+        self.count_external(bytes);
         self.messages.push(message);
+    }
+
+    #[inline]
+    fn count_external(&mut self, bytes: usize) {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.external_bytes = self.external_bytes.saturating_add(bytes);
     }
 
     /// Appends a request. `make_request` builds the message from its byte and span ranges.
@@ -174,7 +183,7 @@ impl<M: Message> MessageBatch<M> {
 
     /// Adds the attachment of the last request or reply.
     pub fn attach(&mut self, attachment: Attachment) {
-        self.external_bytes += attachment.bytes.len();
+        self.count_external(attachment.bytes.len());
         self.extras
             .get_or_insert_default()
             .attachments

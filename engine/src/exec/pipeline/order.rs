@@ -40,12 +40,11 @@ impl Connection {
         } else {
             request.route
         };
-        let window_is_open = self.window_is_open();
         let backpressure = match route {
             Route::Own => None,
-            Route::Hop(to) => backpressure_of(to, window_is_open, mesh),
+            Route::Hop(to) => self.backpressure_of(to, mesh),
             Route::Wait(Some(to)) if only_carries_caller(request.command, args()) => {
-                backpressure_of(to, window_is_open, mesh)
+                self.backpressure_of(to, mesh)
             }
             Route::Wait(Some(to)) if to == me && self.in_flight > 0 => {
                 return Err(Pause::Stall(Stalls::ORDER));
@@ -58,11 +57,7 @@ impl Connection {
             Route::Engine if !self.modes.has(Modes::MULTI) && !is_pipelined(request.command) => {
                 return Err(Pause::Stall(Stalls::ORDER));
             }
-            _ if !window_is_open => Some(Pause::Stall(Stalls::LANE)),
-            // Its shards are not known here, and need not include the congested one. So it waits
-            // for the connection's earlier requests, and not for credit.
-            _ if mesh.any_congested() && self.awaits_effects() => Some(Pause::Stall(Stalls::ORDER)),
-            _ => None,
+            _ => self.backpressure_of_unknown_shards(mesh),
         };
         match backpressure {
             None => Ok(route),
@@ -72,17 +67,29 @@ impl Connection {
             }
         }
     }
-}
 
-/// What a request for the core `to` must wait for.
-#[inline]
-fn backpressure_of<W: Wake>(to: CoreId, window_is_open: bool, mesh: &mut Mesh<W>) -> Option<Pause> {
-    if mesh.is_congested(to) {
-        Some(Pause::Congested(to))
-    } else if window_is_open {
-        None
-    } else {
-        Some(Pause::Stall(Stalls::LANE))
+    /// What a request for the core `to` must wait for.
+    #[inline]
+    fn backpressure_of<W: Wake>(&self, to: CoreId, mesh: &mut Mesh<W>) -> Option<Pause> {
+        if mesh.is_congested(to) {
+            Some(Pause::Congested(to))
+        } else if self.window_is_open() {
+            None
+        } else {
+            Some(Pause::Stall(Stalls::LANE))
+        }
+    }
+
+    /// What a request must wait for if its shards are not known yet. Inlining it would make every
+    /// run of local requests prepare its operands.
+    #[inline(never)]
+    fn backpressure_of_unknown_shards<W: Wake>(&self, mesh: &mut Mesh<W>) -> Option<Pause> {
+        if !self.window_is_open() {
+            return Some(Pause::Stall(Stalls::LANE));
+        }
+        // The request may not need the congested shard. So it waits for the connection's earlier
+        // requests, and not for credit.
+        (mesh.any_congested() && self.awaits_effects()).then_some(Pause::Stall(Stalls::ORDER))
     }
 }
 

@@ -17,6 +17,9 @@ use std::sync::atomic::Ordering;
 
 /// The credit of one queue.
 pub(super) const CREDIT_BYTES: u64 = (BATCHES_IN_FLIGHT_MAX * BATCH_BYTES_TARGET) as u64;
+/// Credit is charged in these units, so that a batch's share fits in 16 bits.
+const UNIT_BYTES: u64 = 16;
+const _: () = assert!(BATCH_BYTES_TARGET as u64 / UNIT_BYTES <= u16::MAX as u64);
 
 /// The sender's account of one queue. Both totals only grow.
 #[derive(Default)]
@@ -103,9 +106,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
         // With this limit, one large value does not use up the credit and make the next one wait.
         let bytes = (batch.memory_bytes() + size_of_val(batch)).min(BATCH_BYTES_TARGET);
-        let credit = &mut self.queues(core, channel).credit;
-        credit.sent_bytes += bytes as u64;
-        batch.sent_bytes = credit.sent_bytes;
+        let units = (bytes as u64).div_ceil(UNIT_BYTES);
+        batch.credit_units = units as u16;
+        self.queues(core, channel).credit.sent_bytes += units * UNIT_BYTES;
         batch.wakes_sender = self.has_used(core, channel, half_bytes);
         if batch.wakes_sender && channel == Channel::REQUESTS {
             self.backlogged.insert(core);
@@ -121,7 +124,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         batch: &MessageBatch<M>,
     ) {
         let returned = &self.inbox(self.me).returned_bytes[usize::from(sender.0)][channel as usize];
-        returned.store(batch.sent_bytes, Ordering::Release);
+        // Only this core writes the total, so the addition need not be atomic.
+        let bytes = u64::from(batch.credit_units) * UNIT_BYTES;
+        returned.store(returned.load(Ordering::Relaxed) + bytes, Ordering::Release);
         if batch.wakes_sender && !cross_core_bug(CrossCoreBug::CreditReturnedSilently) {
             self.notify(sender);
         }
