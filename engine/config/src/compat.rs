@@ -1,53 +1,51 @@
 //! The released form of [`ExtendedSettings`].
 //!
-//! Released functions take and return a [`Settings`], so it must carry every setting. Those that
-//! have no field there follow the inert parameters in [`Settings::inert`], as name and text. Only
-//! this module reads or writes those entries.
+//! Released functions create, change and start a server from a [`Settings`], so it must carry every
+//! setting. As in 0.2.0, those that have no field there follow the inert parameters in
+//! [`Settings::inert`], as name and text. Only this module reads or writes those entries.
 
 mod renamed;
 
-use crate::settings::extended::{ADAPTIVE, ExtendedSettings, KeyspaceScope};
+use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
 use crate::settings::{INERT, Settings};
-
+use std::fmt::Display;
 use std::str::FromStr;
 
 #[doc(hidden)]
 impl Settings {
     /// The settings that have no field in this type.
     ///
-    /// # Panics
+    /// # Errors
     /// If a program has put an invalid value for one of them into [`Settings::inert`].
-    pub fn extended(&self) -> ExtendedSettings {
+    pub fn try_extended(&self) -> Result<ExtendedSettings, String> {
         let mut extended = ExtendedSettings::default();
         // In reverse, so that the first of two entries with one name applies.
         for (name, text) in self.inert.iter().skip(INERT.len()).rev() {
             match *name {
-                "disk-limit" => extended.disk_limit = Some(parse(name, text)),
+                "disk-limit" => extended.disk_limit = Some(parse(name, text)?),
                 "disk-spill-all" => extended.spills_all = text == "yes",
-                "history-max-percent" => extended.history_percent_max = parse(name, text),
-                "http-max-connections" => extended.http_connections_max = parse(name, text),
-                "load-redis-data" => extended.load_redis_data = parse(name, text),
+                "history-max-percent" => extended.history_percent_max = parse(name, text)?,
+                "http-max-connections" => extended.http_connections_max = parse(name, text)?,
+                "load-redis-data" => extended.load_redis_data = parse(name, text)?,
                 "maxmemory-policy" => extended.is_lru_adaptive = text == ADAPTIVE,
-                "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text),
-                "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text),
-                "restore-point-every-s" => extended.restore_point_every_s = parse(name, text),
-                "sql-memory-mb" => extended.sql_memory_mib = parse(name, text),
-                "threads" => extended.threads = parse(name, text),
-                "threads-cause" => extended.threads_cause = parse(name, text),
+                "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text)?,
+                "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text)?,
+                "restore-point-every-s" => extended.restore_point_every_s = parse(name, text)?,
+                "sql-memory-mb" => extended.sql_memory_mib = parse(name, text)?,
+                "threads" => extended.threads = parse(name, text)?,
                 _ => {}
             }
         }
-        extended
+        Ok(extended)
     }
 
-    /// One field of [`Settings::extended`]. Each keyspace notification reads it, so this does not
-    /// convert the others.
-    pub fn keyspace_scope(&self) -> KeyspaceScope {
-        let mut entries = self.inert.iter().skip(INERT.len());
-        match entries.find(|(name, _)| *name == "notify-keyspace-scope") {
-            Some((name, text)) => parse(name, text),
-            None => ExtendedSettings::default().keyspace_scope,
-        }
+    /// [`Settings::try_extended`] for settings that this crate has parsed, or with which a server
+    /// has started.
+    ///
+    /// # Panics
+    /// If one of them is invalid.
+    pub fn extended(&self) -> ExtendedSettings {
+        self.try_extended().unwrap_or_else(|why| panic!("{why}"))
     }
 
     /// Replaces the settings that have no field in this type.
@@ -69,7 +67,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 12] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 11] {
     let ExtendedSettings {
         disk_limit,
         spills_all,
@@ -82,7 +80,6 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 12] {
         restore_point_every_s,
         sql_memory_mib,
         threads,
-        threads_cause,
     } = extended;
     let flag = |is_on: bool, text: &str| {
         if is_on {
@@ -104,19 +101,17 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 12] {
         ("restore-point-every-s", restore_point_every_s.to_string()),
         ("sql-memory-mb", sql_memory_mib.to_string()),
         ("threads", threads.to_string()),
-        ("threads-cause", threads_cause.to_string()),
     ]
 }
 
-fn parse<T: FromStr>(name: &str, text: &str) -> T {
+fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
     text.parse()
-        .unwrap_or_else(|_| panic!("the kind of {name} admits only values of its type"))
+        .map_err(|why| format!("invalid value {text:?} for {name}: {why}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::CountCause;
     use crate::settings::extended::{KeyspaceScope, LoadRedisData};
 
     #[test]
@@ -133,7 +128,6 @@ mod tests {
             restore_point_every_s: 0,
             sql_memory_mib: 16_777_216,
             threads: 256,
-            threads_cause: CountCause::Partitions,
         };
         let mut settings = Settings::default();
         settings.set_extended(changed);
@@ -149,5 +143,13 @@ mod tests {
         settings.inert.push(("disk-limit", "4096".to_owned()));
         assert_eq!(settings.extended().disk_limit, Some(4096));
         assert_eq!(settings.value("disk-limit").as_deref(), Some("4096"));
+    }
+
+    #[test]
+    fn an_invalid_entry_is_an_error() {
+        let mut settings = Settings::default();
+        settings.inert.push(("disk-limit", "much".to_owned()));
+        let error = settings.try_extended().unwrap_err();
+        assert!(error.contains("\"much\" for disk-limit"), "{error}");
     }
 }

@@ -6,6 +6,7 @@
 
 use base::slot_map::CoreId;
 use config::settings::Settings;
+use config::settings::extended::ExtendedSettings;
 use netio::MonotonicNs;
 use shards::stores::Allowance;
 use shards::{Db, Shard};
@@ -50,6 +51,7 @@ pub(crate) struct PressureStats {
 
 #[derive(Default)]
 struct State {
+    extended: ExtendedSettings,
     cores: BTreeMap<CoreId, BTreeMap<Scope, Usage>>,
     totals: BTreeMap<Scope, Usage>,
     allowances: BTreeMap<Scope, Allowance>,
@@ -80,6 +82,11 @@ struct Usage {
 }
 
 impl MemoryPressure {
+    /// Every core calls this with each change of the settings, so the latest change is the last.
+    pub(crate) fn configure(&self, extended: ExtendedSettings) {
+        self.lock().extended = extended;
+    }
+
     /// Publishes a core's usage and gives its stores new allowances. `overhead_bytes` is its
     /// charged memory outside the shard. The plan may be up to 50 ms old, unless `is_urgent`.
     pub(crate) fn update(
@@ -111,10 +118,10 @@ impl MemoryPressure {
             .get(&None)
             .copied()
             .unwrap_or(Allowance::UNLIMITED);
+        let history_percent = usize::from(state.extended.history_percent_max);
         drop(state);
-        let uncharged_max = limit_of(None, settings).map_or(0, |limit| {
-            limit * usize::from(settings.extended().history_percent_max) / 100
-        });
+        let uncharged_max =
+            limit_of(None, settings).map_or(0, |limit| limit * history_percent / 100);
         shard.change_stores(|stores| stores.set_allowances(server, namespaces, uncharged_max));
     }
 
@@ -163,7 +170,7 @@ impl State {
         // A core may spend its part of one plan in two ticks, because the next plan may not have
         // seen the first.
         let parts = 2 * self.cores.len();
-        let history_percent = settings.extended().history_percent_max.into();
+        let history_percent = self.extended.history_percent_max.into();
         let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| {
             self.totals[&None].allowance(limit, history_percent)
         });
@@ -212,7 +219,7 @@ impl State {
         }
         *next = MonotonicNs(now.0 + WARNING_INTERVAL_NS);
         let Some(namespace) = scope.map(|db| settings.namespaces.title(db)) else {
-            let disk = if settings.extended().disk_limit_bytes() > 0 {
+            let disk = if self.extended.disk_limit_bytes() > 0 {
                 " or moved to disk (see disk-limit and INFO spill)"
             } else {
                 ""

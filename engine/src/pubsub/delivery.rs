@@ -44,7 +44,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         match Publication::decode(message) {
             Some(publication)
                 if publication
-                    .scoped_slot(self.settings)
+                    .scoped_slot(self.state.keyspace_scope)
                     .is_some_and(self.is_in_other_group) => {}
             Some(publication) => _ = self.publish_on_node(publication, None),
             None => self.state.dropped += 1,
@@ -158,7 +158,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let bytes_max = self.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         // The subscribers on this core's port do not get the scoped events of other cores.
         let skips_core_port = publication
-            .scoped_slot(self.settings)
+            .scoped_slot(self.state.keyspace_scope)
             .is_some_and(|slot| self.placement.core_of(slot) != self.id);
         let mut receivers = 0;
         let mut over = Vec::new();

@@ -6,7 +6,6 @@
 
 use super::group::{Content, KeyPush, PushGroup, Stage};
 use super::{Action, Context, Envelope, Publication};
-use config::settings::Settings;
 use config::settings::extended::KeyspaceScope;
 use netio::Kernel;
 use persistence::commit::CommitLog;
@@ -175,7 +174,7 @@ impl Publication {
     /// The slot of an event's key under `notify-keyspace-scope primary`, where a subscriber gets
     /// only the events of keys that its port serves. Events are filtered on delivery, so the
     /// setting concerns one node and needs no agreement between the groups.
-    pub(super) fn scoped_slot(&self, settings: &Settings) -> Option<Slot> {
+    pub(super) fn scoped_slot(&self, scope: KeyspaceScope) -> Option<Slot> {
         let (kind, rest) = self
             .channel()
             .strip_prefix(b"__key")
@@ -186,6 +185,6 @@ impl Publication {
             b"event@" => self.message(),
             _ => return None,
         };
-        (settings.keyspace_scope() == KeyspaceScope::Primary).then(|| Slot::of(key))
+        (scope == KeyspaceScope::Primary).then(|| Slot::of(key))
     }
 }

@@ -33,6 +33,7 @@ use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
+use config::settings::extended::KeyspaceScope;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;
@@ -74,6 +75,7 @@ pub(crate) struct Pubsub {
     buffer: Vec<u8>,
     /// Messages that were dropped because a core did not keep up.
     dropped: u64,
+    keyspace_scope: KeyspaceScope,
 }
 
 struct ReceiverCount {
@@ -181,7 +183,12 @@ impl Pubsub {
             deliveries: 0,
             buffer: Vec::new(),
             dropped: 0,
+            keyspace_scope: KeyspaceScope::Cluster,
         }
+    }
+
+    pub(crate) fn set_keyspace_scope(&mut self, scope: KeyspaceScope) {
+        self.keyspace_scope = scope;
     }
 
     /// Attributes the following pushes to a request. The caller must restore the returned value

@@ -48,13 +48,13 @@ fn durability(settings: &Settings) -> String {
 }
 
 /// Describes the workers, and what determined their number.
-fn cores(settings: &Settings) -> String {
+fn cores(settings: &Settings, count_cause: CountCause) -> String {
     let cpus = if settings.pins_workers {
         format!("CPUs {}", ranges(&settings.cpus))
     } else {
         "not pinned".to_owned()
     };
-    let cause = match settings.extended().threads_cause {
+    let cause = match count_cause {
         CountCause::Cpus => "one per CPU".to_owned(),
         CountCause::Threads => "set by --threads".to_owned(),
         CountCause::Quota => "limited by the cgroup CPU quota".to_owned(),
@@ -99,7 +99,7 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if !missing.is_empty() {
         line("without", missing.join(", "));
     }
-    line("cores", cores(settings));
+    line("cores", cores(settings, machine.count_cause));
     let plain = settings
         .has_plain_port()
         .then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));

@@ -352,6 +352,9 @@ impl<K: Kernel> Core<K> {
 
     /// Applies new settings.
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
+        let extended = settings.extended();
+        self.pubsub.set_keyspace_scope(extended.keyspace_scope);
+        self.shared.memory_pressure.configure(extended);
         self.executor.watch_slow(&settings);
         let lfu = Lfu {
             log_factor: settings.lfu_log_factor.into(),

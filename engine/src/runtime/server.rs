@@ -9,7 +9,7 @@ use crate::runtime::replication_shard::{MemberSetup, ShardThread, refused};
 use crate::shared_state::SharedState;
 use base::host_memory::default_bytes_max;
 use base::slot_map::{CoreId, SlotMap};
-use config::placement::Layout;
+use config::placement::{CountCause, Layout};
 use config::settings::Settings;
 use netio::native::Native;
 use netio::topology::Topology;
@@ -31,6 +31,8 @@ pub struct Server {
     pub facts: Facts,
     /// The settings it was started with, ports filled in.
     pub settings: Arc<Settings>,
+    /// What determined the number of workers.
+    pub(super) count_cause: CountCause,
     threads: Vec<thread::JoinHandle<Result<(), FatalError>>>,
     replication_shard: Option<ShardThread>,
 }
@@ -149,6 +151,7 @@ impl Server {
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
+        settings.try_extended().map_err(refused)?;
         let mut settings = settings;
         let remembered = match settings.dir.as_deref().map(StateFile::load).transpose() {
             Ok(remembered) => remembered.flatten(),
@@ -297,6 +300,7 @@ impl Server {
         let mut server = Server {
             shared,
             facts: facts.expect("core 0 opened"),
+            count_cause: CountCause::of(&topology, &settings),
             settings,
             threads,
             replication_shard: None,

@@ -387,8 +387,8 @@ impl ServerOptions {
                 .set_namespaces(kept)
                 .map_err(ConfigError::Conflict)?;
         }
-        self.resolve_cpus(&mut settings)?;
-        self.resolve_ports(&mut settings)?;
+        let count_cause = self.resolve_cpus(&mut settings)?;
+        self.resolve_ports(&mut settings, count_cause)?;
         crate::disk_limit::resolve(&mut settings)?;
         if port_is_directive && settings.port == 0 {
             settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
@@ -527,7 +527,7 @@ impl ServerOptions {
     }
 
     /// Chooses the number of workers and their CPUs.
-    fn resolve_cpus(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+    fn resolve_cpus(&self, settings: &mut Settings) -> Result<CountCause, ConfigError> {
         let topology = Topology::read().map_err(|error| {
             ConfigError::Conflict(format!("cannot read the CPU affinity: {error}"))
         })?;
@@ -550,23 +550,20 @@ impl ServerOptions {
                 }
                 Request::Cpus(cpus)
             }
-            None if threads > 0 => Request::Count(threads.into()),
-            None => Request::Automatic {
-                memory_bytes: match settings.memory_bytes_max {
-                    0 => base::host_memory::default_bytes_max(),
-                    bytes => bytes,
-                },
-            },
+            None => Request::without_cpu_list(settings),
         };
         let workers = Workers::plan(&topology, request);
         settings.cpus = workers.cpus;
         settings.pins_workers = workers.is_pinned;
-        settings.change_extended(|extended| extended.threads_cause = workers.cause);
-        Ok(())
+        Ok(workers.cause)
     }
 
     /// Resolves the listen addresses, once the number of cores is known.
-    fn resolve_ports(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+    fn resolve_ports(
+        &self,
+        settings: &mut Settings,
+        count_cause: CountCause,
+    ) -> Result<(), ConfigError> {
         settings.port = self.port.unwrap_or(settings.port);
         if !self.bind.is_empty() {
             settings.bind.clone_from(&self.bind);
@@ -618,7 +615,7 @@ impl ServerOptions {
             100
         };
         // Cluster clients must not lose their port because `maxmemory` was lowered.
-        let has_several_cpus = cores > 1 || settings.extended().threads_cause == CountCause::Memory;
+        let has_several_cpus = cores > 1 || count_cause == CountCause::Memory;
         let wanted = self.cluster_ports.map_or(
             (has_several_cpus || settings.is_replica_set()) && base != 0,
             |switch| switch == Switch::On,

@@ -3,12 +3,11 @@
 //! Both steps are pure functions of a [`Topology`]. The configuration chooses the [`Workers`], and
 //! the server derives their [`Layout`] when it starts.
 
+use crate::settings::Settings;
 use base::slot_map::CORE_COUNT_MAX;
 use netio::topology::{Cpu, Topology};
 use shards::key::PARTITION_COUNT;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 /// By default, each shard gets at least this much of `maxmemory`. A shard's buffers and partly used
 /// pages take a few MiB beyond the limit.
@@ -23,6 +22,21 @@ pub(crate) enum Request<'a> {
     Count(usize),
     /// Neither, with this memory limit.
     Automatic { memory_bytes: u64 },
+}
+
+impl Request<'_> {
+    /// What the settings ask for if `cores` is not configured.
+    pub(crate) fn without_cpu_list(settings: &Settings) -> Request<'static> {
+        let threads = settings.extended().threads;
+        if threads > 0 {
+            return Request::Count(threads.into());
+        }
+        let memory_bytes = match settings.memory_bytes_max {
+            0 => base::host_memory::default_bytes_max(),
+            bytes => bytes,
+        };
+        Request::Automatic { memory_bytes }
+    }
 }
 
 /// What determined the number of shards.
@@ -40,30 +54,17 @@ pub enum CountCause {
     Memory,
 }
 
-impl fmt::Display for CountCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CountCause::Cpus => "cpus",
-            CountCause::Threads => "threads",
-            CountCause::Quota => "quota",
-            CountCause::Partitions => "partitions",
-            CountCause::Memory => "memory",
-        })
-    }
-}
-
-impl FromStr for CountCause {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<CountCause, Self::Err> {
-        match text {
-            "cpus" => Ok(CountCause::Cpus),
-            "threads" => Ok(CountCause::Threads),
-            "quota" => Ok(CountCause::Quota),
-            "partitions" => Ok(CountCause::Partitions),
-            "memory" => Ok(CountCause::Memory),
-            _ => Err("expected cpus, threads, quota, partitions or memory"),
+impl CountCause {
+    /// Why the configuration has chosen the number of [`Settings::cpus`] on this machine.
+    pub fn of(topology: &Topology, settings: &Settings) -> CountCause {
+        let has_cpu_list = settings
+            .fixed
+            .get("cores")
+            .is_some_and(|list| !list.is_empty());
+        if has_cpu_list {
+            return CountCause::Cpus;
         }
+        Workers::plan(topology, Request::without_cpu_list(settings)).cause
     }
 }
 

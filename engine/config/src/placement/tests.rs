@@ -155,6 +155,21 @@ fn little_memory_lowers_the_default() {
 }
 
 #[test]
+fn the_cause_of_the_count_follows_from_the_settings() {
+    let topology = machine(1, 8, 1);
+    let mut settings = Settings {
+        memory_bytes_max: 100 * MIB,
+        ..Settings::default()
+    };
+    assert_eq!(CountCause::of(&topology, &settings), CountCause::Memory);
+    settings.change_extended(|extended| extended.threads = 3);
+    assert_eq!(CountCause::of(&topology, &settings), CountCause::Threads);
+    settings.change_extended(|extended| extended.threads = 0);
+    settings.fixed.insert("cores", "0".to_owned());
+    assert_eq!(CountCause::of(&topology, &settings), CountCause::Cpus);
+}
+
+#[test]
 fn a_quota_pins_only_listed_cpus() {
     let mut topology = machine(2, 4, 1);
     topology.quota = Some(3);

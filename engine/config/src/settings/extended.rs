@@ -2,12 +2,11 @@
 //!
 //! [`Settings`] cannot gain a field, because programs construct it. A new setting gets a field in
 //! [`ExtendedSettings`], a row in [`SETTINGS`](super::SETTINGS), and a line in each direction of
-//! the conversion in `compat`. [`Settings::extended`] converts on every call, so the request path
-//! must keep its own copy.
+//! the conversion in `compat`. A worker converts them once per change, and gives each subsystem the
+//! values that it needs.
 
 use super::Settings;
 use super::kind::put;
-use crate::placement::CountCause;
 use shards::Eviction;
 use std::fmt;
 use std::str::FromStr;
@@ -41,8 +40,6 @@ pub struct ExtendedSettings {
     pub sql_memory_mib: u32,
     /// The requested number of workers; 0 for automatic. Fixed at start.
     pub threads: u16,
-    /// What determined the number of [`Settings::cpus`]. Derived at start.
-    pub threads_cause: CountCause,
 }
 
 impl Default for ExtendedSettings {
@@ -59,7 +56,6 @@ impl Default for ExtendedSettings {
             restore_point_every_s: 60,
             sql_memory_mib: 0,
             threads: 0,
-            threads_cause: CountCause::Cpus,
         }
     }
 }

@@ -394,7 +394,7 @@ mod sys {
         const WORD_BITS: usize = libc::c_ulong::BITS as usize;
         let mut nodes: Vec<libc::c_ulong> = vec![0; node / WORD_BITS + 1];
         nodes[node / WORD_BITS] = 1 << (node % WORD_BITS);
-        // The kernel reads one bit less than it is told.
+        // `mbind` reads only the first `maxnode - 1` bits of the mask.
         let node_bits = nodes.len() * WORD_BITS + 1;
         // SAFETY: the kernel only reads `nodes`, within its length. Without flags, the call neither
         // changes nor moves any page.
