@@ -92,6 +92,7 @@ impl Pool {
 
     /// The start of a slot. Valid for writing `slot_bytes` bytes while the slot is taken and not
     /// lent.
+    #[inline]
     pub(crate) fn start(&self, slot: u16) -> *mut u8 {
         let index = usize::from(slot);
         assert!(index < self.lent_bytes.len());

@@ -44,13 +44,17 @@ impl Shard {
             .iter_mut()
             .zip(first)
             .for_each(|(slot, key)| *slot = home(key));
-        for (index, key) in keys.iter().enumerate() {
+        // A key's record is prefetched one group after its bucket, which has arrived by then.
+        for (index, (key, later_key)) in keys.iter().zip(later).enumerate() {
             let slot = &mut homes[index % PREFETCH_GROUP];
             if let Some(home) = *slot {
                 home.prefetch_record(key.hash, &self.heap);
             }
-            if let Some(key) = later.get(index) {
-                *slot = home(key);
+            *slot = home(later_key);
+        }
+        for (index, key) in (later.len()..).zip(&keys[later.len()..]) {
+            if let Some(home) = homes[index % PREFETCH_GROUP] {
+                home.prefetch_record(key.hash, &self.heap);
             }
         }
     }

@@ -17,8 +17,9 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use wire::Args;
 
 impl Connection {
-    /// The route that keeps `request` after earlier work, or the reason why it must wait.
-    #[inline]
+    /// The route that keeps `request` after earlier work, or the reason why it must wait. Inlining
+    /// this would make every run of local requests prepare its operands.
+    #[inline(never)]
     pub(super) fn order<'a, W: Wake>(
         &self,
         request: &ParsedRequest,
@@ -70,9 +71,9 @@ impl Connection {
 
     /// What a request for the core `to` must wait for.
     #[inline]
-    fn backpressure_of<W: Wake>(&self, to: CoreId, mesh: &mut Mesh<W>) -> Option<Pause> {
+    pub(super) fn backpressure_of<W: Wake>(&self, to: CoreId, mesh: &mut Mesh<W>) -> Option<Pause> {
         if mesh.is_congested(to) {
-            Some(Pause::Congested(to))
+            Some(Pause::Congested)
         } else if self.window_is_open() {
             None
         } else {
@@ -80,9 +81,7 @@ impl Connection {
         }
     }
 
-    /// What a request must wait for if its shards are not known yet. Inlining it would make every
-    /// run of local requests prepare its operands.
-    #[inline(never)]
+    /// What a request must wait for if its shards are not known yet.
     fn backpressure_of_unknown_shards<W: Wake>(&self, mesh: &mut Mesh<W>) -> Option<Pause> {
         if !self.window_is_open() {
             return Some(Pause::Stall(Stalls::LANE));
@@ -94,6 +93,14 @@ impl Connection {
 }
 
 impl ParsedRequest {
+    /// The core whose queue it takes if it cannot run at once on the core `me`.
+    pub(super) fn destination(&self, me: CoreId) -> CoreId {
+        match self.route {
+            Route::Hop(to) | Route::Wait(Some(to)) => to,
+            _ => me,
+        }
+    }
+
     pub(super) fn only_reads(&self) -> bool {
         COMMANDS_BY_NUMBER[usize::from(self.command)]
             .flags

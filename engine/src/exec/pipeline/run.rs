@@ -121,7 +121,10 @@ impl Requests {
             Pause::Done => {}
             Pause::Output => core.flush(id, output),
             Pause::Stall(reason) => core.clients.stall(id, reason),
-            Pause::Congested(to) => core.clients.stall_for_core(id, to),
+            Pause::Congested => {
+                let to = self.requests[*next].destination(core.id);
+                core.clients.stall_for_core(id, to);
+            }
             Pause::Touched(reason) => {
                 // Notifications for this client must follow its reply.
                 if let Some(conn) = core.connection(id) {

@@ -32,8 +32,9 @@ pub(super) enum Pause {
     Split,
     /// The next request must wait.
     Stall(Stalls),
-    /// The next request must wait for credit from this core.
-    Congested(CoreId),
+    /// The next request must wait for credit from its [destination](ParsedRequest::destination).
+    /// A `CoreId` in this variant would make every run of requests assemble a wider result.
+    Congested,
 }
 
 /// A position in a connection's requests.
@@ -89,8 +90,63 @@ impl<'a> Cursor<'a, '_> {
         until
     }
 
+    /// Forwards the current request to the core `to`, and then the requests for other cores that
+    /// directly follow it. The last one that was sent becomes the current request.
+    #[inline(never)]
+    fn forward_run<W: Wake>(
+        &mut self,
+        source: &Source,
+        mut to: CoreId,
+        mesh: &mut Mesh<W>,
+        executor: &mut Executor,
+    ) {
+        loop {
+            self.forward(source, to, mesh);
+            let Some(next_to) = self.advance_to_hop(mesh, executor) else {
+                return;
+            };
+            executor.metrics.hops += 1;
+            to = next_to;
+        }
+    }
+
+    /// Moves to the next request and returns its core, if that is another one and the request can
+    /// be sent at once. The request loop handles every other case.
+    #[inline(always)]
+    fn advance_to_hop<W: Wake>(
+        &mut self,
+        mesh: &mut Mesh<W>,
+        executor: &Executor,
+    ) -> Option<CoreId> {
+        let (next, following) = self.following.split_first()?;
+        let Route::Hop(to) = next.route else {
+            return None;
+        };
+        let args = || self.parsed.args(self.bytes, next);
+        if self.conn.backpressure_of(to, mesh).is_some()
+            || self
+                .restrictions
+                .apply_to(self.conn, next.command, args, &executor.settings)
+        {
+            return None;
+        }
+        self.request = next;
+        self.following = following;
+        Some(to)
+    }
+
+    /// Sends a request that awaits the disk, and whose reads have started, through this core's
+    /// queue to itself into the wait queue. The connection's later requests follow it there, which
+    /// keeps their order and starts their reads too.
+    #[inline(never)]
+    fn defer<W: Wake>(&mut self, source: &Source, me: CoreId, mesh: &mut Mesh<W>) {
+        self.may_queue = true;
+        self.conn.has_queued_locally = true;
+        self.forward(source, me, mesh);
+    }
+
     /// Sends the current request to the core `to`, which may be this one.
-    #[inline]
+    #[inline(always)]
     fn forward<W: Wake>(&mut self, source: &Source, to: CoreId, mesh: &mut Mesh<W>) {
         let request = self.request;
         let conn = &mut *self.conn;
@@ -253,7 +309,7 @@ impl Requests {
             if let Route::Hop(to) = route {
                 executor.metrics.hops += u64::from(to != *id);
                 cursor.conn.has_queued_locally |= to == *id;
-                cursor.forward(&run.source, to, mesh);
+                cursor.forward_run(&run.source, to, mesh, executor);
             } else {
                 let job = cursor.job(request, request.key_index);
                 let mut from = output.len();
@@ -302,12 +358,7 @@ impl Requests {
                 }
                 let mut until = Lsn(0);
                 if is_deferred {
-                    // The request awaits the disk, and its reads have started. It goes through this
-                    // core's queue to itself into the wait queue. The connection's later requests
-                    // follow it there, which keeps their order and starts their reads too.
-                    cursor.may_queue = true;
-                    cursor.conn.has_queued_locally = true;
-                    cursor.forward(&run.source, *id, mesh);
+                    cursor.defer(&run.source, *id, mesh);
                 } else if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
                     until = cursor.hold_reply(executor, output, from);
                 }
