@@ -96,6 +96,14 @@ class Console(unittest.TestCase):
         page = self.get("/v1/key-summaries", namespace=3, pattern="ab?", sizes="true", total="true")
         self.assertEqual((page["total"], [key["memory_bytes"] > 500 for key in page["keys"]]), (3, [True]))
 
+    def test_type_filter(self) -> None:
+        for command in (["JSON.SET", "document", "$", "{}"], ["SET", "text", "{}"]):
+            check(self.gateway.ask("POST", "/v1/commands?namespace=4", {"command": command}, user=ADMIN), 200)
+        for name in ("json", "JSON", "ReJSON-RL"):
+            self.assertEqual(self.get("/v1/keys", namespace=4, type=name)["keys"], ["document"])
+        for route in ("keys", "key-summaries"):
+            check(self.gateway.ask("GET", f"/v1/{route}?type=strings", user=ADMIN), 400)
+
     def test_permissions(self) -> None:
         def ask(user: str | None, *lines: str, namespace: int = 0) -> Any:
             body = {"commands": [line.split() for line in lines]}

@@ -14,7 +14,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use utoipa::{IntoParams, ToSchema};
 use wire::{Code, Value};
 
@@ -232,20 +231,36 @@ pub(super) struct KeyFilter {
     /// A glob pattern, as in `SCAN`, for the part of a key that follows `prefix`.
     #[param(value_type = Option<String>)]
     pattern: Option<Vec<u8>>,
-    /// List only keys of this type.
-    r#type: Option<String>,
+    /// List only keys of this type: `string`, `hash`, `list`, `set`, `zset`, `stream`, or `json`,
+    /// which is also called `ReJSON-RL`.
+    #[param(value_type = Option<String>)]
+    r#type: Option<&'static str>,
+}
+
+/// Converts the `type` parameter to the name that `SCAN` takes. `SCAN` answers an unknown name
+/// with an empty list, which would look like an empty database.
+fn type_named(name: &[u8]) -> Result<&'static str, ApiError> {
+    const REDIS_TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
+    let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
+    if is_named("json") || is_named(DOCUMENT_TYPE) {
+        return Ok(DOCUMENT_TYPE);
+    }
+    let known = REDIS_TYPES.into_iter().find(|known| is_named(known));
+    known.ok_or_else(|| {
+        ApiError::malformed(format!("type: expected {} or json", REDIS_TYPES.join(", ")))
+    })
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for KeyFilter {
-    type Rejection = Infallible;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<KeyFilter, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<KeyFilter, ApiError> {
         let [prefix, pattern, kind] = ["prefix", "pattern", "type"]
             .map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
         Ok(KeyFilter {
             prefix: prefix.unwrap_or_default(),
             pattern,
-            r#type: kind.map(|kind| String::from_utf8_lossy(&kind).into_owned()),
+            r#type: kind.as_deref().map(type_named).transpose()?,
         })
     }
 }
@@ -270,7 +285,7 @@ impl KeyFilter {
                 &session.caller,
                 &KeyScan {
                     pattern: &pattern,
-                    kind: self.r#type.as_deref(),
+                    kind: self.r#type,
                     keys_max,
                 },
                 start,
