@@ -174,3 +174,20 @@ fn a_statement_that_defines_types_without_end_fails_alone() {
             .unwrap();
     });
 }
+
+#[test]
+fn a_statement_prepared_for_a_recreated_type_asks_to_be_prepared_again() {
+    with_sessions(async {
+        let mut session = connect(&start(LIMITS), 1).await;
+        let create = "CREATE TYPE reborn AS ENUM ('a'); CREATE TABLE heir (x reborn)";
+        let prepare = "PREPARE p AS INSERT INTO heir VALUES ($1)";
+        for sql in [create, prepare, "DROP TABLE heir; DROP TYPE reborn", create] {
+            run(&mut session, sql).await.unwrap();
+        }
+        let error = run(&mut session, "EXECUTE p('a')").await.unwrap_err();
+        let hint = error.hint.as_deref().unwrap_or_default();
+        assert!(hint.ends_with("Prepare the statement again."), "{error:?}");
+        let again = format!("DEALLOCATE p; {prepare}; EXECUTE p('a')");
+        run(&mut session, &again).await.unwrap();
+    });
+}

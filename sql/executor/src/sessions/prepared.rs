@@ -169,15 +169,14 @@ impl Source {
                 let mut plan = self.plan(scope)?;
                 // After DDL, inference may give other types than those that the client sends.
                 if plan.parameters != prepared.parameters {
-                    plan = self.new_plan(
-                        scope,
-                        &prepared
-                            .parameters
-                            .iter()
-                            .copied()
-                            .map(Some)
-                            .collect::<Vec<_>>(),
-                    )?;
+                    let sent: Vec<_> = prepared.parameters.iter().copied().map(Some).collect();
+                    // The statement is valid with the inferred types, so an error is not in its
+                    // text. A recreated type even has the same name as the one that it replaced.
+                    plan = self.new_plan(scope, &sent).map_err(|error| {
+                        error.with_hint(
+                            "The types of its parameters have changed. Prepare the statement again.",
+                        )
+                    })?;
                 }
                 if let (Some(described), Some(actual), Statement::Planned(_, Destination::Client)) =
                     (&prepared.columns, &plan.columns, &self.statement)
