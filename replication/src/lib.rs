@@ -37,6 +37,8 @@ pub use api::groups::{
     REGISTRATION_SERVICE, Registration, Responder, Topology,
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
+#[doc(hidden)]
+pub use api::message::BarrierScope;
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 #[doc(hidden)]
 pub use api::profile::{Capacity, LargerVoter, Profile};

@@ -154,6 +154,10 @@ pub enum CrossCoreBug {
     CreditReturnedSilently,
     /// A script that must be rerun keeps its writes on all of its shards but one.
     OnlyFirstShardRolledBack,
+    /// A barrier completes although it covers a write that has a part on a core outside it.
+    BarrierNeverWidened,
+    /// A script that is rolled back also discards the WAL entries of the earlier ones in its round.
+    RollbackDropsEarlierScripts,
 }
 
 /// Whether this fault is in place on this thread.

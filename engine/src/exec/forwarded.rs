@@ -686,7 +686,7 @@ pub(crate) fn accepts_requests(
     commit_queue: &CommitQueue,
     shared: &SharedState,
 ) -> bool {
-    // A commit may need a barrier, and placing one needs requests to run on every core.
+    // A commit may need a barrier, and placing one may wait for a lock request to any core.
     !commit_queue.has_backpressure(&executor.journal) || shared.barrier.is_being_placed()
 }
 

@@ -5,7 +5,7 @@
 //! core 0. That core syncs, and the power fails before core 1 does. Recovery finds the `MSET`
 //! incomplete and truncates WAL 0 at its part, which also discards the `INCR`. So a sync alone must
 //! not acknowledge either command. Both replies wait for a barrier: a point in the request order up
-//! to which every core has synced its parts.
+//! to which both cores have synced their parts.
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
@@ -16,7 +16,7 @@ use base::request::TxnId;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs};
 use persistence::commit::CommitLog;
-use persistence::wal::barrier::{BarrierProgress, BarrierStep};
+use persistence::wal::barrier::{BarrierProgress, BarrierStep, Parts, Started};
 use persistence::wal::buffer::{PartTag, WalBuffer};
 use shards::wal::{Lsn, PartMode};
 use std::sync::Arc;
@@ -24,10 +24,18 @@ use std::sync::Arc;
 /// One core's barrier state.
 #[derive(Default)]
 pub(crate) struct Barriers {
-    /// The LSN that this core must sync for the barrier in progress.
+    /// This core's uncommitted parts before the last barrier that it has placed.
+    covered: Parts,
+    /// Its parts after that barrier.
+    uncovered: Parts,
+    /// That barrier's number.
+    placed: u64,
+    /// The LSN that this core must sync for it.
     unsynced: Option<Lsn>,
-    /// This core has coordinated a logged write since it last started a barrier. It starts one more
-    /// before it stops, because the participants cannot complete a barrier without it.
+    /// A barrier will reach this core without another request.
+    has_requested: bool,
+    /// This core has coordinated a logged write. It starts a barrier of all cores before it stops,
+    /// because any later one might need a core that has stopped.
     has_written: bool,
 }
 
@@ -56,6 +64,19 @@ impl Barriers {
         })
     }
 
+    /// Starts the part of `core`, which must be this one, of a cross-shard write.
+    pub(super) fn begin_part(&mut self, core: CoreId, wal: &mut WalBuffer, tag: PartTag, now: u64) {
+        if !is_injected(Bug::ClocksNotMerged) {
+            // Recovery recognizes a WAL with unreliable timestamps by a part that advances the
+            // clock itself.
+            wal.log_clock(now);
+        }
+        if tag.mode == PartMode::Cut {
+            self.uncovered.add(core, &tag);
+        }
+        wal.begin_part(tag);
+    }
+
     /// When [`Core::poll_barriers`] has work; `None` if a message or a sync must come first.
     #[inline]
     pub(crate) fn due(
@@ -64,40 +85,25 @@ impl Barriers {
         shared: &BarrierProgress,
         is_draining: bool,
     ) -> Option<MonotonicNs> {
-        // This core has placed the barrier in progress, and must report its sync.
-        if let Some(lsn) = self.unsynced {
-            return (lsn <= wal.synced()).then_some(MonotonicNs(0));
+        let has_synced = self.unsynced.is_some_and(|lsn| lsn <= wal.synced());
+        let may_start_last = is_draining && self.has_written && !shared.is_running();
+        if has_synced || may_start_last {
+            return Some(MonotonicNs(0));
         }
+        self.request_due(wal, is_draining)
+    }
+
+    /// When this core must request a barrier.
+    #[inline]
+    fn request_due(&self, wal: &WalBuffer, is_draining: bool) -> Option<MonotonicNs> {
+        let first_part = wal.needs_barrier_from().filter(|_| !self.has_requested)?;
         // A reply waits for an LSN that only a barrier can commit. At shutdown, all must commit.
-        let is_awaited = wal
-            .needs_barrier_from()
-            .is_some_and(|from| from <= wal.requested() || is_draining);
-        let due = if is_awaited || (is_draining && self.has_written) {
+        if first_part <= wal.requested() || is_draining {
             Some(MonotonicNs(0))
         } else {
             wal.barrier_due()
-        };
-        // One barrier runs at a time. Its last message wakes this core.
-        due.filter(|_| !shared.is_running())
+        }
     }
-
-    /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
-    pub(super) fn place(&mut self, wal: &mut WalBuffer, shared: &BarrierProgress) {
-        let lsn = wal.place_barrier().unwrap_or_default();
-        wal.request_commit(lsn);
-        self.unsynced = Some(lsn);
-        shared.note_placed();
-    }
-}
-
-/// Starts this core's part of a cross-shard write.
-pub(super) fn begin_part(wal: &mut WalBuffer, tag: PartTag, now: u64) {
-    if !is_injected(Bug::ClocksNotMerged) {
-        // Recovery recognizes a WAL with unreliable timestamps by a part that advances the clock
-        // itself.
-        wal.log_clock(now);
-    }
-    wal.begin_part(tag);
 }
 
 impl<K: Kernel> Core<K> {
@@ -109,58 +115,108 @@ impl<K: Kernel> Core<K> {
             && !self.shared.barrier.is_running()
     }
 
-    /// Reports this core's sync, and starts a barrier if one is due.
+    /// Requests a barrier if one is due, and reports this core's sync.
+    #[inline]
     pub(crate) fn poll_barriers(&mut self) {
-        let synced = self.executor.journal.synced();
-        let has_synced = self
-            .txn
-            .barriers
-            .unsynced
-            .take_if(|lsn| *lsn <= synced)
-            .is_some();
-        // The last core to sync announces that the barrier is complete.
-        if has_synced && self.shared.barrier.note_synced() {
-            let (number, _) = self.executor.journal.last_barrier();
-            for core in self.placement.cores() {
-                let message = CoreMessage::Barrier(BarrierStep::Safe(number));
-                self.send_message(core, Channel::RESPONSES, message);
-            }
+        let wal = &self.executor.journal;
+        let barriers = &self.txn.barriers;
+        let due = barriers.due(wal, &self.shared.barrier, self.is_draining());
+        if due.is_some_and(|at| at <= self.now.monotonic) {
+            // In this order, so that the request can join the barrier that the report starts.
+            self.request_barrier();
+            self.report_sync();
         }
+    }
+
+    #[inline(never)]
+    fn request_barrier(&mut self) {
         let is_draining = self.is_draining();
-        let due = self
-            .txn
-            .barriers
-            .due(&self.executor.journal, &self.shared.barrier, is_draining);
-        let is_due = due.is_some_and(|at| at <= self.now.monotonic);
-        if is_due && self.shared.barrier.try_start(self.placement.core_count()) {
+        if is_draining
+            && self.txn.barriers.has_written
+            && let Some(last) = self.shared.barrier.try_start_all(self.placement)
+        {
             self.txn.barriers.has_written = false;
-            let (previous, _) = self.executor.journal.last_barrier();
-            // This core's own message goes through the mesh too, for its place in the order.
-            for core in self.placement.cores() {
-                let message = CoreMessage::Barrier(BarrierStep::Draw(previous + 1));
-                self.mesh.send(core, Channel::REQUESTS, message);
+            self.draw_barrier(last);
+        }
+        let barriers = &mut self.txn.barriers;
+        let due = barriers.request_due(&self.executor.journal, is_draining);
+        if due.is_some_and(|at| at <= self.now.monotonic) {
+            barriers.has_requested = true;
+            let peers = barriers.uncovered.peers;
+            if let Some(started) = self.shared.barrier.request(self.id, peers) {
+                self.draw_barrier(started);
             }
         }
     }
 
+    /// The last core to sync announces that the barrier is complete, and starts the next.
+    #[inline(never)]
+    fn report_sync(&mut self) {
+        let synced = self.executor.journal.synced();
+        let barriers = &mut self.txn.barriers;
+        if barriers.unsynced.take_if(|lsn| *lsn <= synced).is_none() {
+            return;
+        }
+        let number = barriers.placed;
+        let Some((cores, next)) = self.shared.barrier.note_synced(self.id, number) else {
+            return;
+        };
+        if let Some(next) = next {
+            self.draw_barrier(next);
+        }
+        for core in cores.iter() {
+            let message = CoreMessage::Barrier(BarrierStep::Safe(number));
+            self.send_message(core, Channel::RESPONSES, message);
+        }
+    }
+
+    fn draw_barrier(&mut self, barrier: Started) {
+        // This core's own message goes through the mesh too, for its place in the order.
+        for core in barrier.cores.iter() {
+            let message = CoreMessage::Barrier(BarrierStep::Draw(barrier.number));
+            self.mesh.send(core, Channel::REQUESTS, message);
+        }
+    }
+
     pub(crate) fn on_barrier_step(&mut self, step: BarrierStep) {
+        let placed = self.txn.barriers.placed;
         match step {
             BarrierStep::Draw(_) => {
-                // A new barrier starts only after the previous one is complete, but the `Safe` for
-                // that may still be on the other channel.
-                self.complete_barrier();
+                // The `Safe` for the previous barrier may still be on the other channel. If that
+                // barrier was too narrow, this one replaces it.
+                if self.shared.barrier.is_complete(placed) {
+                    self.complete_barrier();
+                }
                 self.schedule(ShardTask::Barrier);
             }
-            BarrierStep::Safe(number) if number == self.executor.journal.last_barrier().0 => {
-                self.complete_barrier();
-            }
+            BarrierStep::Safe(number) if number == placed => self.complete_barrier(),
             // A `Safe` that the next `Draw` has overtaken. No other step is sent.
             _ => {}
         }
     }
 
+    /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
+    pub(super) fn place_barrier(&mut self) {
+        let wal = &mut self.executor.journal;
+        let lsn = wal.place_barrier().unwrap_or_default();
+        wal.request_commit(lsn);
+        let barriers = &mut self.txn.barriers;
+        let uncovered = std::mem::take(&mut barriers.uncovered);
+        barriers.covered.merge(uncovered);
+        let progress = &self.shared.barrier;
+        let (scope, wider) = progress.note_placed(self.id, barriers.covered, self.placement);
+        barriers.placed = scope.number;
+        barriers.unsynced = Some(lsn);
+        barriers.has_requested = false;
+        self.wal.note_barrier(scope);
+        if let Some(wider) = wider {
+            self.draw_barrier(wider);
+        }
+    }
+
     /// Commits what the last barrier covers, and sends the replies that waited for it.
     fn complete_barrier(&mut self) {
+        self.txn.barriers.covered = Parts::default();
         self.executor.journal.complete_barrier();
         self.release_committed();
     }

@@ -58,8 +58,6 @@ pub struct OneHopTxn {
     tag: Option<PartTag>,
     /// Orders the participants' pushes, if they can cause any.
     pushes: Option<Arc<PushGroup>>,
-    /// In the simulator, the last barrier before the parts. It must be the same on all shards.
-    barrier: OnceLock<u64>,
     /// When it was sent.
     now: u64,
     /// The timestamp of its publication, set by the first participant to receive it.
@@ -174,7 +172,6 @@ impl OneHopTxn {
             writers: Vec::new(),
             tag: None,
             pushes: None,
-            barrier: OnceLock::new(),
             now: 0,
             ordered_ms: OnceLock::new(),
         }
@@ -263,7 +260,6 @@ impl<K: Kernel> Core<K> {
         txn.handle = handle;
         txn.is_multi = is_multi;
         txn.now = self.now_ms();
-        txn.barrier = OnceLock::new();
         txn.ordered_ms = OnceLock::new();
 
         let is_grouped = txn.plan.cores().len() > 1

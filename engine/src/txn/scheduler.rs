@@ -71,10 +71,7 @@ impl<K: Kernel> Core<K> {
                 self.on_transaction(from, handle, &transaction)
             }
             ShardTask::Query(from, handle, query) => self.on_query(from, handle, &query),
-            ShardTask::Barrier => {
-                let wal = &mut self.executor.journal;
-                self.txn.barriers.place(wal, &self.shared.barrier);
-            }
+            ShardTask::Barrier => self.place_barrier(),
             ShardTask::Replay(total) => self.apply_batches(total),
             ShardTask::Fence(token) => {
                 if self.moves.count_fence(token) && self.transfer.is_available() {

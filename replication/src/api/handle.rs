@@ -1,7 +1,7 @@
 //! The engine's ends of the channels to the replication shard.
 
 use crate::{
-    AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, Intervention, MemberId,
+    AdminError, AdminReply, AdminRequest, BarrierScope, Directory, Event, GroupId, Intervention, MemberId,
     Network, Request, Status, Topology,
 };
 use std::collections::BTreeMap;
@@ -20,6 +20,13 @@ pub(crate) type AdminCallback = Box<dyn FnOnce(Result<AdminReply, AdminError>) +
 
 pub(crate) enum Input {
     Core(u16, Request),
+    /// See [`Handle::reach_barrier`].
+    Barrier {
+        core: u16,
+        term: u64,
+        barrier: u64,
+        scope: BarrierScope,
+    },
     Admin(AdminRequest, AdminCallback),
     Intervene(Intervention, AdminCallback),
     Broadcast(Vec<u8>),
@@ -171,6 +178,18 @@ impl Handle {
     /// Sends a request from `core`. It is dropped if the shard has stopped.
     pub fn send(&self, core: u16, request: Request) {
         let _ = self.inbox.send(Input::Core(core, request));
+    }
+
+    /// Like [`Request::Barrier`], for a barrier that only some cores place. `barrier` counts those
+    /// that this core has placed, as does the field of its [`Request::Append`].
+    #[doc(hidden)]
+    pub fn reach_barrier(&self, core: u16, term: u64, barrier: u64, scope: BarrierScope) {
+        let _ = self.inbox.send(Input::Barrier {
+            core,
+            term,
+            barrier,
+            scope,
+        });
     }
 
     /// Takes the next event for `core`.

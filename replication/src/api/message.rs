@@ -51,6 +51,18 @@ pub struct Snapshot {
     pub end_index: u64,
 }
 
+/// A durability barrier of some cores, as one of them has placed it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BarrierScope {
+    /// The same on all its cores.
+    pub number: u64,
+    /// The number of its cores.
+    pub core_count: u16,
+    /// False if it is known to split a write with a core outside it. It then releases nothing.
+    pub has_all_peers: bool,
+}
+
 /// A message from a core.
 #[derive(Debug)]
 pub enum Request {
@@ -61,10 +73,10 @@ pub enum Request {
         /// The entries.
         payload: Payload,
         /// The barrier that covers the payload's cross-shard parts, or 0 if it has none. This
-        /// payload and the core's later ones wait until every core has reached that barrier.
+        /// payload and the core's later ones wait until all cores of that barrier have reached it.
         barrier: u64,
     },
-    /// This core has sent every payload that this barrier or an earlier one covers.
+    /// This core has sent every payload that this barrier of all cores, or an earlier one, covers.
     Barrier {
         /// From [`Event::Promote`].
         term: u64,

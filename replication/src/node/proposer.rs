@@ -6,10 +6,10 @@ use crate::log::batch::Splitter;
 use crate::log::record::{Command, payload_bytes};
 use crate::raft::Proposal;
 use crate::runtime::{Instant, Sleep, now, sleep};
-use crate::{Election, Event, InjectedBug, Payload};
+use crate::{BarrierScope, Election, Event, InjectedBug, Payload};
 use futures_util::FutureExt;
 use shards::wal::Lsn;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -33,13 +33,24 @@ const PACE_MAX: Duration = Duration::from_millis(50);
 struct CoreQueue {
     /// Payloads, each with the barrier that it waits for.
     payloads: VecDeque<(u64, Payload)>,
+    /// The last barrier of all cores that this one has reached.
     barrier: u64,
+    /// This core's last barrier of some cores that they have all reached.
+    released: u64,
     batched: Lsn,
     committed: Lsn,
     /// The newest ReadIndex request that waits for the next round, and the one in the current
     /// round.
     waiting_read: Option<u64>,
     current_read: Option<u64>,
+}
+
+/// A barrier that some of its cores have yet to reach.
+#[derive(Default)]
+struct OpenBarrier {
+    /// The cores that have reached it, each with its own number for it.
+    reached: Vec<(u16, u64)>,
+    splits_write: bool,
 }
 
 struct InFlight {
@@ -56,6 +67,8 @@ struct InFlight {
 pub(super) struct Proposer {
     term: u64,
     queues: Vec<CoreQueue>,
+    /// By [`BarrierScope::number`].
+    open_barriers: BTreeMap<u64, OpenBarrier>,
     queued_bytes: usize,
     splitter: Splitter,
     in_flight: VecDeque<InFlight>,
@@ -82,6 +95,22 @@ impl Proposer {
         self.queues[usize::from(core)].barrier = barrier;
     }
 
+    pub(super) fn reach_scoped_barrier(&mut self, core: u16, barrier: u64, scope: BarrierScope) {
+        let open = self.open_barriers.entry(scope.number).or_default();
+        open.reached.push((core, barrier));
+        open.splits_write |= !scope.has_all_peers;
+        if open.reached.len() < usize::from(scope.core_count) {
+            return;
+        }
+        // Otherwise a wider barrier follows, which releases the same payloads.
+        if !open.splits_write {
+            for &(core, barrier) in &open.reached {
+                self.queues[usize::from(core)].released = barrier;
+            }
+        }
+        self.open_barriers.remove(&scope.number);
+    }
+
     pub(super) fn request_read(&mut self, core: u16, id: u64) {
         self.queues[usize::from(core)].waiting_read = Some(id);
     }
@@ -94,7 +123,7 @@ impl Proposer {
                 .all(|queue| queue.committed == queue.batched)
     }
 
-    /// Takes each core's payloads up to the first one whose barrier some core has not reached.
+    /// Takes each core's payloads up to the first one whose barrier another core has yet to reach.
     fn cut_batch(&mut self) -> Vec<Payload> {
         let reached = self
             .queues
@@ -107,7 +136,7 @@ impl Proposer {
             let ready = queue
                 .payloads
                 .iter()
-                .take_while(|(barrier, _)| *barrier <= reached)
+                .take_while(|(barrier, _)| *barrier <= reached.max(queue.released))
                 .count();
             for (_, payload) in queue.payloads.drain(..ready) {
                 queue.batched = payload.last_lsn;
@@ -271,6 +300,7 @@ impl Node {
         let proposer = Proposer {
             term,
             queues,
+            open_barriers: BTreeMap::new(),
             queued_bytes: 0,
             splitter: Default::default(),
             in_flight: Default::default(),

@@ -93,6 +93,7 @@ impl Shard {
                 Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
                 Ok(
                     Input::Core(..)
+                    | Input::Barrier { .. }
                     | Input::Tunnel(..)
                     | Input::GroupTunnel(..)
                     | Input::Directory(..)
@@ -207,6 +208,14 @@ impl Node {
                 let node = self.clone();
                 match input {
                     Input::Core(core, request) => self.handle_request(core, request),
+                    Input::Barrier {
+                        core,
+                        term,
+                        barrier,
+                        scope,
+                    } => self.with_proposer(term, |proposer| {
+                        proposer.reach_scoped_barrier(core, barrier, scope)
+                    }),
                     Input::Admin(request, done) => {
                         spawn(async move { done(node.admin(request, 0).await) })
                     }

@@ -7,8 +7,8 @@ const WORD_BITS: u16 = u64::BITS as u16;
 const WORDS: usize = CORE_COUNT_MAX.div_ceil(WORD_BITS) as usize;
 
 /// A set of cores.
-#[derive(Clone, Copy, Default)]
-pub(super) struct CoreSet([u64; WORDS]);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CoreSet([u64; WORDS]);
 
 /// A set that many cores add to and one drains.
 #[derive(Default)]
@@ -23,22 +23,50 @@ fn word_and_bit(core: CoreId) -> (usize, u64) {
     (word, bit)
 }
 
+impl FromIterator<CoreId> for CoreSet {
+    fn from_iter<I: IntoIterator<Item = CoreId>>(cores: I) -> CoreSet {
+        let mut set = CoreSet::default();
+        cores.into_iter().for_each(|core| set.insert(core));
+        set
+    }
+}
+
 impl CoreSet {
     #[inline]
-    pub(super) fn insert(&mut self, core: CoreId) {
+    pub fn insert(&mut self, core: CoreId) {
         let (word, bit) = word_and_bit(core);
         self.0[word] |= bit;
     }
 
     #[inline]
-    pub(super) fn remove(&mut self, core: CoreId) {
+    pub fn remove(&mut self, core: CoreId) {
         let (word, bit) = word_and_bit(core);
         self.0[word] &= !bit;
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.iter().fold(0, |bits, word| bits | word) == 0
+    }
+
+    pub fn contains(&self, core: CoreId) -> bool {
+        let (word, bit) = word_and_bit(core);
+        self.0[word] & bit != 0
+    }
+
+    /// The number of cores.
+    pub fn count(&self) -> u16 {
+        self.0.iter().map(|word| word.count_ones() as u16).sum()
+    }
+
+    #[must_use]
+    pub fn union(self, other: CoreSet) -> CoreSet {
+        CoreSet(std::array::from_fn(|word| self.0[word] | other.0[word]))
+    }
+
+    /// Whether it has every core of `other`.
+    pub fn includes(self, other: CoreSet) -> bool {
+        self.union(other) == self
     }
 
     /// Removes and returns the first core at or after `cursor`, wrapping around.
@@ -62,7 +90,7 @@ impl CoreSet {
 
     /// The cores in ascending order.
     #[inline]
-    pub(super) fn iter(self) -> impl Iterator<Item = CoreId> {
+    pub fn iter(self) -> impl Iterator<Item = CoreId> {
         // Words are shifted down, not indexed, so that the whole set can stay in registers.
         // `first` is the core of the lowest bit.
         let mut first = 0;

@@ -31,7 +31,7 @@
 //!    that it waits for returns.
 
 pub mod batch;
-mod core_set;
+pub mod core_set;
 pub mod direct_reply;
 pub mod endpoint;
 mod linked;

@@ -10,7 +10,7 @@ use super::buffer::WalBuffer;
 use crate::commit::CommitLog;
 use base::fault_injection::{Bug, is_injected};
 use netio::MonotonicNs;
-use replication::{Handle, Payload, Request};
+use replication::{BarrierScope, Handle, Payload, Request};
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
 use shards::partitions::Tail;
@@ -126,6 +126,8 @@ pub struct ReplicatedLog {
     /// The last LSN and size of each uncommitted payload.
     in_flight: VecDeque<(Lsn, usize)>,
     in_flight_bytes: usize,
+    /// One for each barrier that the buffer has yet to report.
+    barrier_scopes: Vec<BarrierScope>,
     hll_sparse_bytes: u32,
     /// Gets a copy of the entries with these LSNs as they are sent.
     tail: Option<(Tail, Range<u64>)>,
@@ -148,6 +150,7 @@ impl ReplicatedLog {
             is_deposed: false,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            barrier_scopes: Vec::new(),
             hll_sparse_bytes: 0,
             tail: None,
             is_closing: false,
@@ -201,6 +204,7 @@ impl ReplicatedLog {
                 .any(|(_, entry)| entry.body != Body::Tick);
         }
         buffer.take_barriers();
+        self.barrier_scopes.clear();
         buffer.note_synced(buffer.last());
         self.in_flight.clear();
         self.in_flight_bytes = 0;
@@ -236,6 +240,11 @@ impl ReplicatedLog {
             self.send(buffer, buffer.last());
             self.hll_sparse_bytes = bytes;
         }
+    }
+
+    /// Call for each barrier that is placed in the buffer.
+    pub(super) fn note_barrier(&mut self, scope: BarrierScope) {
+        self.barrier_scopes.push(scope);
     }
 
     /// When [`ReplicatedLog::flush`] has something to send.
@@ -307,9 +316,10 @@ impl ReplicatedLog {
             );
             buffer.recycle(frame.bytes);
         }
-        for (barrier, _) in buffer.take_barriers() {
-            self.handle
-                .send(self.core, Request::Barrier { term, barrier });
+        let barriers = buffer.take_barriers();
+        assert_eq!(barriers.len(), self.barrier_scopes.len());
+        for ((barrier, _), scope) in barriers.into_iter().zip(self.barrier_scopes.drain(..)) {
+            self.handle.reach_barrier(self.core, term, barrier, scope);
         }
     }
 

@@ -10,6 +10,7 @@ use crate::wal::LogStats;
 use crate::wal::buffer::WalBuffer;
 use config::settings::Settings;
 use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
+use replication::BarrierScope;
 use shards::wal::{Generation, Lsn, NodeId, StreamId};
 use shards::{Db, Shard};
 
@@ -145,6 +146,13 @@ impl Wal {
         }
         buffer.set_durability_policy(policy);
         gaps
+    }
+
+    /// Call after [`WalBuffer::place_barrier`].
+    pub fn note_barrier(&mut self, scope: BarrierScope) {
+        if let Some(log) = &mut self.replicated {
+            log.note_barrier(scope);
+        }
     }
 
     /// Starts the write that is due, if any.

@@ -11,7 +11,6 @@ use crate::mesh::message::CoreMessage;
 use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::KeysRead;
 use crate::runtime::core::Core;
-use crate::txn::barrier::begin_part;
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, Work};
 use crate::txn::runner::Runner;
 use crate::txn::split::framed;
@@ -144,7 +143,8 @@ impl<K: Kernel> Core<K> {
 
         let is_part = part.is_some();
         if let Some(tag) = part {
-            begin_part(&mut self.executor.journal, tag, now);
+            let wal = &mut self.executor.journal;
+            self.txn.barriers.begin_part(self.id, wal, tag, now);
         }
         if let Some(shard) = transferred_shard {
             self.reinstall_shard(*shard);

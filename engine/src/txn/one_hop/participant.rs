@@ -9,7 +9,6 @@ use crate::exec::reply_burst::BURST_TOO_LARGE;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::runtime::core::Core;
-use crate::txn::barrier::begin_part;
 use crate::txn::lock_table::KeyLocks;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::task::ShardTask;
@@ -76,12 +75,8 @@ impl<K: Kernel> Core<K> {
 
         let is_tagged = tag.is_some();
         if let Some(tag) = tag {
-            begin_part(&mut self.executor.journal, tag, now);
-        }
-        if cfg!(feature = "planted") && is_tagged {
-            let (barrier, _) = self.executor.journal.last_barrier();
-            let first_seen = *txn.barrier.get_or_init(|| barrier);
-            assert_eq!(first_seen, barrier, "a barrier splits a transaction");
+            let wal = &mut self.executor.journal;
+            self.txn.barriers.begin_part(self.id, wal, tag, now);
         }
         let mut output = self.txn.take_buffer();
         let Core {

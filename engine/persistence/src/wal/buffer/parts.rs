@@ -141,7 +141,7 @@ impl WalBuffer {
         cuts.covered.map(|_| self.last)
     }
 
-    /// Commits the parts before the last barrier. Call once every WAL is synced up to it.
+    /// Commits the parts before the last barrier. Call once all its cores have synced up to it.
     #[doc(hidden)]
     pub fn complete_barrier(&mut self) {
         self.cuts.covered = None;
