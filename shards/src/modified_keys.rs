@@ -60,6 +60,8 @@ pub struct ModifiedKeys {
     notified: usize,
     /// The ranks of the first events; see [`crate::Shard::rank_touched`].
     ranks: Vec<Rank>,
+    /// The number of events that a rollback leaves; see [`crate::Shard::keep_touched`].
+    kept: usize,
 }
 
 /// Orders the events that one transaction causes on several shards: by command, then by the key's
@@ -125,6 +127,26 @@ impl ModifiedKeys {
         self.marks.clear();
         self.keys.clear();
         self.notified = 0;
+        self.kept = 0;
+    }
+
+    pub(crate) fn keep(&mut self) {
+        self.kept = self.marks.len();
+    }
+
+    /// Removes and returns the events since [`ModifiedKeys::keep`].
+    pub(crate) fn take_unkept(&mut self) -> ModifiedKeys {
+        let kept_key_bytes = self.marks[..self.kept].last().map_or(0, |(.., end)| *end);
+        let unkept = self.marks.drain(self.kept..);
+        let marks = unkept.map(|(db, fate, end)| (db, fate, end - kept_key_bytes));
+        let taken = ModifiedKeys {
+            marks: marks.collect(),
+            keys: self.keys.split_off(kept_key_bytes),
+            ..ModifiedKeys::default()
+        };
+        self.ranks.truncate(self.kept);
+        self.notified = self.notified.min(self.kept);
+        taken
     }
 
     pub(crate) fn note(&mut self, db: Db, key: &[u8], fate: Option<Fate>) {
@@ -139,6 +161,7 @@ impl ModifiedKeys {
             used.keys.clear();
             used.ranks.clear();
             used.notified = 0;
+            used.kept = 0;
             *self = used;
         }
     }

@@ -185,6 +185,7 @@ impl<K: Kernel> Core<K> {
         self.send_replies();
         self.flush_subscribers();
         self.evict_clients();
+        self.start_rounds();
         self.publish_messages();
         self.tick();
     }
@@ -248,10 +249,15 @@ impl<K: Kernel> Core<K> {
         if self.clients.has_ready() {
             self.run_ready();
         }
-        if !self.mesh.is_unused() && self.mesh.has_local_requests() {
+        if !self.mesh.is_unused() {
+            if self.txn.has_ready_rounds() {
+                self.start_rounds();
+            }
             // Local work that follows requests for other shards can run once those are published.
-            self.publish_messages();
-            self.poll_requests();
+            if self.mesh.has_local_requests() {
+                self.publish_messages();
+                self.poll_requests();
+            }
         }
         if self.txn.has_suspended() {
             self.resume_scripts();
@@ -395,6 +401,7 @@ impl<K: Kernel> Core<K> {
         if self.pubsub.has_work()
             || self.tracking.has_pending_broadcasts()
             || self.txn.has_suspended()
+            || self.txn.has_ready_rounds()
             || !self.listings.is_empty()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()

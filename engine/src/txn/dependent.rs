@@ -298,6 +298,7 @@ impl<K: Kernel> Runner<'_, K> {
                     ..
                 } = self;
                 let paused = is_retry.then(|| executor.shard.pause_lookup_counts());
+                executor.may_wait = plan.are_attempts();
                 until = executor.grouped(*as_group, now, |executor| {
                     plan.run(
                         core,
@@ -308,6 +309,7 @@ impl<K: Kernel> Runner<'_, K> {
                         || kernel.stamp_ns(),
                     )
                 });
+                executor.may_wait = false;
                 if let Some(counts) = paused {
                     executor.shard.resume_lookup_counts(counts);
                 }

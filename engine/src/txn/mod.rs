@@ -47,7 +47,7 @@ use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
-use coordinator::{CrossShardOp, ScriptShards};
+use coordinator::{CrossShardOp, RoundQueues, ScriptShards};
 use one_hop::OneHop;
 use std::collections::HashMap;
 use telemetry::metrics::CommandCount;
@@ -60,6 +60,7 @@ const BUFFER_BYTES_MAX: usize = 16 * 1024;
 pub(crate) struct Transactions {
     /// Cross-shard operations under locks, by number.
     operations: HashMap<u64, CrossShardOp>,
+    rounds: RoundQueues,
     number_next: u64,
     /// Transactions whose script has yielded to the event loop.
     suspended: Vec<Suspended>,
@@ -83,7 +84,7 @@ impl Transactions {
 
     /// Whether a cross-shard operation of this core is in progress.
     pub(crate) fn is_coordinating(&self) -> bool {
-        !self.operations.is_empty() || !self.one_hop.is_idle()
+        !self.operations.is_empty() || !self.rounds.is_empty() || !self.one_hop.is_idle()
     }
 
     /// An ID for a new operation or lock of core `core`, which must be this one.
@@ -97,7 +98,8 @@ impl Transactions {
 
     /// The reply slots of the operations under locks, including those of closed connections.
     pub(crate) fn operation_handles(&self) -> impl Iterator<Item = ReplyHandle> {
-        self.operations.values().map(|operation| operation.handle)
+        let started = self.operations.values().flat_map(CrossShardOp::handles);
+        started.chain(self.rounds.handles())
     }
 
     /// An empty buffer, to be returned with [`Transactions::recycle_buffer`].

@@ -20,6 +20,7 @@ use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::{Effects, PsyncMessage};
 use crate::runtime::core::Core;
 use crate::txn::scratch_shard::empty_shard;
+use base::fault_injection::{CrossCoreBug, cross_core_bug};
 use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now};
@@ -49,6 +50,8 @@ pub struct TransferredShard {
     is_poisoned: bool,
     /// Keys were moved to or from other shards.
     has_moved: bool,
+    /// Clients are blocked on some of its keys.
+    has_blocked_clients: bool,
     /// The owner's clock at the transfer.
     clock_ms: u64,
 }
@@ -80,6 +83,23 @@ impl TransferredShard {
         self.clock_ms
     }
 
+    pub(super) fn set_has_blocked_clients(&mut self, has_any: bool) {
+        self.has_blocked_clients = has_any;
+    }
+
+    /// Whether its changes may serve a blocked client when it returns.
+    pub(super) fn may_unblock(&mut self) -> bool {
+        self.has_blocked_clients && self.shard().has_touched()
+    }
+
+    /// Protects the changes so far from a rollback or abort of the next transaction.
+    pub(super) fn keep_changes(&mut self) {
+        if !cross_core_bug(CrossCoreBug::RollbackDropsEarlierScripts) {
+            self.transcript.keep_entries();
+        }
+        self.shard().keep_touched();
+    }
+
     /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL
     /// transcript is always one group.
     pub(crate) fn begin_groups(shards: &mut [CoreShard]) {
@@ -102,7 +122,7 @@ impl TransferredShard {
     /// afterwards.
     pub(crate) fn forget_group(&mut self) {
         self.is_poisoned = true;
-        self.transcript = self.transcript.transcript();
+        self.transcript.take_entries();
         self.effects.forget_group();
         self.effects.begin_group();
     }
@@ -192,6 +212,7 @@ impl ShardTransfer {
             effects: std::mem::take(&mut executor.effects),
             is_poisoned: false,
             has_moved: false,
+            has_blocked_clients: false,
             clock_ms: now.wall.0,
         })
     }

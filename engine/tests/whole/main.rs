@@ -3,6 +3,7 @@
 /// ACL users and roles.
 mod access;
 /// Blocking commands.
+mod barriers;
 mod blocked;
 /// Limits on client resources and memory.
 mod bounds;
@@ -61,6 +62,7 @@ mod scripts;
 /// Connection and server commands.
 mod serve;
 /// Limits that tenants share.
+mod shared_rounds;
 mod shares;
 /// The snapshot that precedes a shutdown.
 mod shutdown;

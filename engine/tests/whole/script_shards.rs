@@ -6,7 +6,7 @@ use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
 /// Runs each argument as a command, and returns the last reply.
-const RUN_ARGUMENTS: &str = "local reply
+pub(crate) const RUN_ARGUMENTS: &str = "local reply
     for _, line in ipairs(ARGV) do
         local words = {}
         for word in line:gmatch('%S+') do words[#words + 1] = word end
@@ -14,17 +14,17 @@ const RUN_ARGUMENTS: &str = "local reply
     end
     return reply";
 
-struct Server {
-    world: World,
-    client: Client,
+pub(crate) struct Server {
+    pub(crate) world: World,
+    pub(crate) client: Client,
     /// By core, a hash tag that it owns.
     tags: Vec<String>,
     /// The core of `client`.
-    home: usize,
+    pub(crate) home: usize,
 }
 
 impl Server {
-    fn new(recipe: Recipe) -> Server {
+    pub(crate) fn new(recipe: Recipe) -> Server {
         let placement = SlotMap::new(recipe.cores);
         let tag_of = |core| {
             let mut tags = (0..).map(|number| format!("{{{number}}}"));
@@ -43,11 +43,11 @@ impl Server {
     }
 
     /// Keys on different shards, none of which is the client's.
-    fn far_keys<const N: usize>(&self) -> [String; N] {
+    pub(crate) fn far_keys<const N: usize>(&self) -> [String; N] {
         std::array::from_fn(|nth| self.tags[(self.home + 1 + nth) % self.tags.len()].clone())
     }
 
-    fn ask(&mut self, line: &str) -> String {
+    pub(crate) fn ask(&mut self, line: &str) -> String {
         self.world.ask(&mut self.client, line).to_string()
     }
 
@@ -65,7 +65,7 @@ impl Server {
     }
 
     /// How much `work` adds to a counter, without what reading it adds.
-    fn count(&mut self, name: &str, work: impl FnOnce(&mut Server)) -> u64 {
+    pub(crate) fn count(&mut self, name: &str, work: impl FnOnce(&mut Server)) -> u64 {
         let [_, first, second] = [(); 3].map(|()| self.counter(name));
         work(self);
         self.counter(name) - second - (second - first)
@@ -80,12 +80,12 @@ fn connect(world: &mut World) -> (Client, usize) {
     (client, (id - 1) % world.cores.len())
 }
 
-fn connect_to(world: &mut World, core: usize) -> Client {
+pub(crate) fn connect_to(world: &mut World, core: usize) -> Client {
     let mut clients = std::iter::repeat_with(|| connect(world));
     clients.find(|(_, found)| *found == core).unwrap().0
 }
 
-fn send_script(client: &mut Client, script: &str, keys: &[&str], lines: &[String]) {
+pub(crate) fn send_script(client: &mut Client, script: &str, keys: &[&str], lines: &[String]) {
     let count = keys.len().to_string();
     let words = ["EVAL", script, &count]
         .into_iter()
@@ -94,7 +94,7 @@ fn send_script(client: &mut Client, script: &str, keys: &[&str], lines: &[String
     client.send_words(&words.map(str::as_bytes).collect::<Vec<_>>());
 }
 
-fn increments(keys: &[String]) -> Vec<String> {
+pub(crate) fn increments(keys: &[String]) -> Vec<String> {
     keys.iter().map(|key| format!("INCR {key}")).collect()
 }
 

@@ -38,6 +38,12 @@ impl Shard {
         self.key_events.rank_new(rank);
     }
 
+    /// Keeps the buffered events through the rollback of a later transaction.
+    #[doc(hidden)]
+    pub fn keep_touched(&mut self) {
+        self.key_events.keep();
+    }
+
     /// Whether key changes are being recorded.
     #[inline]
     pub fn notes_touched(&self) -> bool {

@@ -63,7 +63,7 @@ impl Savepoint {
         self.restore_records(shard, now);
         self.restore_patches(shard, now);
         // Observers must still learn of the removals that the rollback has not reverted.
-        for touch in shard.take_touched().iter() {
+        for touch in shard.key_events.take_unkept().iter() {
             if let Touch::Key(db, key, fate @ (Fate::Expired | Fate::Withered | Fate::Evicted)) =
                 touch
                 && shard.locate_live(db, &shard.key(key), now).is_none()

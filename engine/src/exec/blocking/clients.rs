@@ -13,6 +13,7 @@ use netio::{ConnId, MonotonicNs};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, streams};
 use shards::stores::ServiceCommand;
+use std::collections::BTreeMap;
 use wire::Reply;
 
 /// A blocked connection.
@@ -36,7 +37,7 @@ pub(super) enum WaitLocation {
 
 pub(super) struct Search {
     request: Request,
-    /// The cores on which the client is registered.
+    /// The cores on which the client is registered. Empty until [`Waits::register`].
     cores: Vec<CoreId>,
     until: Option<MonotonicNs>,
     /// An attempt is under way.
@@ -151,38 +152,10 @@ impl Blocked {
 }
 
 impl Waits<'_> {
-    /// Registers a client with the owners of its keys, then makes the first attempt.
-    pub(super) fn begin_search(
-        &mut self,
-        handle: ReplyHandle,
-        request: Request,
-        placement: SlotMap,
-        now: MonotonicNs,
-    ) {
+    /// Blocks a client whose keys are on several cores, and makes the first attempt.
+    pub(super) fn begin_search(&mut self, handle: ReplyHandle, request: Request, now: MonotonicNs) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let wait_spec = command.patience.expect("only blocking commands wait");
-        let is_time_dependent = streams::claims(request.args());
-        let mut joining: Vec<(CoreId, WaitRegistration)> = Vec::new();
-        for key in awaited(command, request.args()) {
-            let core = placement.core_of(Slot::of(key));
-            let place = joining
-                .iter()
-                .position(|(known, _)| *known == core)
-                .unwrap_or_else(|| {
-                    joining.push((
-                        core,
-                        WaitRegistration {
-                            handle,
-                            db: request.db,
-                            keys: Vec::new(),
-                            wait_spec,
-                            is_time_dependent,
-                        },
-                    ));
-                    joining.len() - 1
-                });
-            joining[place].1.keys.push(key.into());
-        }
         // An invalid timeout does not matter: the command will fail.
         let until = deadline_after(now, wait_spec.ms(request.args()).unwrap_or(0));
         if let Some(until) = until {
@@ -190,7 +163,7 @@ impl Waits<'_> {
         }
         let search = Search {
             request: request.clone(),
-            cores: joining.iter().map(|(core, _)| *core).collect(),
+            cores: Vec::new(),
             until,
             is_attempting: true,
             has_attempted: false,
@@ -203,11 +176,34 @@ impl Waits<'_> {
             WaitLocation::Here(Box::new(search)),
             request.clone(),
         );
-        for (core, joining) in joining {
-            self.actions
-                .push(Action::Send(core, WaitStep::Join(Box::new(joining))));
-        }
         self.actions.push(Action::Attempt(handle, request));
+    }
+
+    /// Registers a client with the owners of its keys, unless it is registered or no longer blocked.
+    pub(super) fn register(&mut self, handle: ReplyHandle, placement: SlotMap) {
+        let search = self.blocked.search(handle);
+        let Some(search) = search.filter(|search| search.cores.is_empty()) else {
+            return;
+        };
+        let request = &search.request;
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let mut keys_by_core: BTreeMap<CoreId, Vec<Box<[u8]>>> = BTreeMap::new();
+        for key in awaited(command, request.args()) {
+            let owner = placement.core_of(Slot::of(key));
+            keys_by_core.entry(owner).or_default().push(key.into());
+        }
+        for (core, keys) in keys_by_core {
+            let registration = WaitRegistration {
+                handle,
+                db: request.db,
+                keys,
+                wait_spec: command.patience.expect("only blocking commands wait"),
+                is_time_dependent: streams::claims(request.args()),
+            };
+            search.cores.push(core);
+            self.actions
+                .push(Action::Send(core, WaitStep::Join(Box::new(registration))));
+        }
     }
 
     /// Handles an offer: an awaited key changed on core `from`, which waits for the outcome.

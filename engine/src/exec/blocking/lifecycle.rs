@@ -58,12 +58,19 @@ impl<K: Kernel> Core<K> {
                         self.complete_reply(handle, &error);
                     } else {
                         hold_pushes(&mut self.clients, handle);
-                        self.begin_cross_shard_for(handle, request);
+                        self.begin_attempt(handle, request);
                     }
                 }
             }
         }
         result
+    }
+
+    /// Makes the owners of a blocked client's keys report their changes. Call before an attempt,
+    /// or while it has the keys locked.
+    pub(crate) fn register_wait(&mut self, handle: ReplyHandle) {
+        let placement = self.placement;
+        self.with_waits(|waits| waits.register(handle, placement));
     }
 
     /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
@@ -111,10 +118,9 @@ impl<K: Kernel> Core<K> {
                 .waiting_sockets
                 .put(self.id, id, self.kernel.descriptor(id));
         }
-        let placement = self.placement;
         let now = self.now.monotonic;
         match to {
-            None => self.with_waits(|waits| waits.begin_search(handle, request, placement, now)),
+            None => self.with_waits(|waits| waits.begin_search(handle, request, now)),
             Some(to) if to != self.id => self.send_request(handle, to, request, hash, slot),
             Some(_) => {
                 if self.clients.is_tracked(id, &request) {

@@ -12,8 +12,8 @@
 //!   changes, its owner sends an *offer* and suspends that key's queue. The connection's core
 //!   retries the request as a cross-shard operation, and declines the offer if it finds no data.
 //!   Only the connection's core pops for the client, so pops cannot race. It registers the client
-//!   before the first attempt, and mesh queues are FIFO, so no change is missed. Offers received
-//!   during an attempt cause one more attempt.
+//!   before the first attempt unlocks the keys, and mesh queues are FIFO, so no change is missed.
+//!   Offers received during an attempt cause one more attempt.
 //!
 //! In the first case no command can run between a push and the blocked pop. In the second, a plain
 //! `LPOP` can take the offered element, and the client stays blocked. New blocking commands queue

@@ -10,10 +10,9 @@ use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
 use crate::txn::locks::{Commit, Work};
+use crate::txn::multi::Replies;
 use crate::txn::multi::outcome::Outcome;
-use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Replies};
-use crate::txn::shard_transfer::CoreShard;
-use base::request::TxnId;
+use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
@@ -22,40 +21,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown
-    /// aborted it.
-    pub(in crate::txn) fn return_shards(
-        &mut self,
-        number: u64,
-        shards: Vec<CoreShard>,
-        replies: Option<Replies>,
-    ) {
-        let mut op = self
-            .txn
-            .operations
-            .remove(&number)
-            .expect("the operation is in progress");
-        debug_assert!(
-            op.locked.keys().eq(shards.iter().map(|(core, _)| core)),
-            "every shard returns to its owner"
-        );
-        if op.transaction.has_script() && shards.len() < usize::from(self.placement.core_count()) {
-            self.txn.script_shards.note_success(&op.transaction);
-        }
-        let is_logged =
-            self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
-        op.outcome = Some(match replies {
-            Some(replies) => Outcome::Done(replies),
-            None => Outcome::Refused(ABORTED_BY_SHUTDOWN),
-        });
-        op.events = self.executor.notices.take();
-        op.locked = shards
-            .into_iter()
-            .map(|(core, shard)| (core, Some(shard)))
-            .collect();
-        self.send_work(op, is_logged);
-    }
-
     /// Releases the locks, and returns any transferred shards, without executing anything. The
     /// participants do not respond.
     pub(super) fn unlock_all(&mut self, op: &mut CrossShardOp) {
@@ -186,7 +151,7 @@ impl<K: Kernel> Core<K> {
         if !op.count_response() {
             return;
         }
-        let op = self.txn.operations.remove(&id.number).expect("found above");
+        let op = self.txn.take_operation(id.number);
         // A flush through a per-core port has not reached the other cores' tracking clients.
         if matches!(&op.strategy, Strategy::Broadcast(cores) if cores.len() == 1) {
             self.runner()
@@ -201,12 +166,21 @@ impl<K: Kernel> Core<K> {
             op.pending == 0 && op.locked.is_empty(),
             "no lock outlives its operation"
         );
+        let is_shared = op.round.handles().next().is_some();
+        if is_shared && op.origin == Origin::Command {
+            return self.finish_pops(op);
+        }
+        for (member, outcome) in std::mem::take(&mut op.round.finished) {
+            self.on_outcome(member.handle, outcome);
+        }
         let outcome = match op.outcome.take() {
             Some(outcome) => outcome,
             None => Outcome::Done(self.merge_replies(&mut op)),
         };
         match op.origin {
-            Origin::Command => self.reply_to_command(&op, &outcome),
+            Origin::Command => {
+                self.reply_to_command(op.handle, &op.transaction.requests[0], &outcome)
+            }
             Origin::Transaction => self.on_outcome(op.handle, outcome),
         }
         self.publish_keyspace_events(op.events);
@@ -236,10 +210,14 @@ impl<K: Kernel> Core<K> {
         replies
     }
 
-    fn reply_to_command(&mut self, op: &CrossShardOp, outcome: &Outcome) {
-        let handle = op.handle;
+    pub(super) fn reply_to_command(
+        &mut self,
+        handle: ReplyHandle,
+        request: &Request,
+        outcome: &Outcome,
+    ) {
         if let Outcome::Refused(error) = outcome {
-            let command = usize::from(op.transaction.requests[0].command);
+            let command = usize::from(request.command);
             self.executor.metrics.commands[command].rejected += 1;
             self.executor.metrics.count_error(error);
         }

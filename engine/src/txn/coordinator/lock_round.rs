@@ -1,6 +1,7 @@
 //! The coordinator's first round: it requests the locks, and once it has all of them, decides on
 //! each participant's work.
 
+use super::rounds::Round;
 use super::{CrossShardOp, Origin, Strategy};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
@@ -8,9 +9,9 @@ use crate::namespaces::rules::adds_to;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, db_keys, keys_by_core, needs_shard};
 use crate::txn::locks::{KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind};
-use crate::txn::multi::outcome::{Outcome, ShardSet};
-use crate::txn::multi::{Suspended, Transaction};
-use crate::txn::shard_transfer::{BUSY, CoreShard};
+use crate::txn::multi::Transaction;
+use crate::txn::multi::outcome::Outcome;
+use crate::txn::shard_transfer::BUSY;
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -19,7 +20,7 @@ use shards::command::COMMANDS_BY_NUMBER;
 use std::collections::BTreeMap;
 
 /// The null reply for a blocking command whose client is no longer blocked.
-const NULL_ARRAY: &[u8] = b"*-1\r\n";
+pub(super) const NULL_ARRAY: &[u8] = b"*-1\r\n";
 
 impl<K: Kernel> Core<K> {
     /// Sends a lock request to each participant.
@@ -29,7 +30,7 @@ impl<K: Kernel> Core<K> {
         transaction: Transaction,
         origin: Origin,
         strategy: Strategy,
-    ) {
+    ) -> &mut CrossShardOp {
         self.executor.metrics.joints += 1;
         self.executor.metrics.joints_ordered += 1;
         self.track_reads(handle.conn, &transaction, origin);
@@ -79,8 +80,9 @@ impl<K: Kernel> Core<K> {
             decision: Decision::default(),
             outcome: None,
             events: Vec::new(),
+            round: Round::default(),
         };
-        self.txn.operations.insert(id.number, op);
+        self.txn.operations.entry(id.number).or_insert(op)
     }
 
     /// The participants, and what each must lock.
@@ -167,13 +169,20 @@ impl<K: Kernel> Core<K> {
             LockOutcome::InScript | LockOutcome::Busy => op.outcome = Some(Outcome::Refused(BUSY)),
         }
         if op.count_response() {
-            let op = self.txn.operations.remove(&id.number).expect("found above");
+            let op = self.txn.take_operation(id.number);
             self.end_lock_round(op);
         }
     }
 
     /// All participants have responded to the lock requests.
     fn end_lock_round(&mut self, mut op: CrossShardOp) {
+        if op.round.is_open() {
+            return match op.strategy {
+                _ if op.outcome.is_some() => self.dissolve_round(op),
+                Strategy::Transfer(_) => self.execute_transferred(op),
+                _ => self.decide_pops(op),
+            };
+        }
         let handle = op.handle;
         let requests = op.transaction.requests.clone();
         let is_command = op.origin == Origin::Command;
@@ -181,11 +190,7 @@ impl<K: Kernel> Core<K> {
             && COMMANDS_BY_NUMBER[usize::from(requests[0].command)]
                 .patience
                 .is_some();
-        // A blocking pop would take an element that its client, which has left or timed out, never
-        // receives.
-        let is_abandoned =
-            may_block && (self.connection(handle.conn).is_none() || self.blocked.is_over(handle));
-        if op.outcome.is_some() || is_abandoned {
+        if op.outcome.is_some() || (may_block && self.is_abandoned(handle)) {
             // A rejection takes precedence over this reply.
             op.decision = Decision::reply(NULL_ARRAY.to_vec());
             self.unlock_all(&mut op);
@@ -208,6 +213,12 @@ impl<K: Kernel> Core<K> {
         self.send_work(op, is_logged);
     }
 
+    /// Whether a blocking pop would take an element that its client, which has left or timed out,
+    /// never receives.
+    pub(super) fn is_abandoned(&mut self, handle: ReplyHandle) -> bool {
+        self.connection(handle.conn).is_none() || self.blocked.is_over(handle)
+    }
+
     /// A source is too large to copy, so the command must read it in place. The key locks are
     /// released first: waiting for the shards while holding them would wait for later work.
     fn restart_with_transfer(&mut self, mut op: CrossShardOp) {
@@ -221,42 +232,8 @@ impl<K: Kernel> Core<K> {
         );
     }
 
-    /// Returns the shards of a script that was rolled back, and starts it again with more.
-    pub(in crate::txn) fn rerun_with_more_shards(
-        &mut self,
-        number: u64,
-        shards: Vec<CoreShard>,
-        needed: ShardSet,
-    ) {
-        let mut op = self
-            .txn
-            .operations
-            .remove(&number)
-            .expect("the operation is in progress");
-        for (core, shard) in shards {
-            op.locked.insert(core, Some(shard));
-        }
-        self.widen(op, needed);
-    }
-
-    /// Every shard is released first: waiting for another while holding one would wait for later
-    /// work.
-    fn widen(&mut self, mut op: CrossShardOp, needed: ShardSet) {
-        let needed = needed.with(op.locked.keys().copied());
-        let script_shards = &mut self.txn.script_shards;
-        let cores = script_shards.after_rollback(&op.transaction, needed, self.placement);
-        assert!(cores.len() > op.locked.len(), "a rerun adds a shard");
-        self.unlock_all(&mut op);
-        self.request_locks(
-            op.handle,
-            op.transaction,
-            op.origin,
-            Strategy::Transfer(cores),
-        );
-    }
-
     /// Runs a dependent command on the excerpts of its keys.
-    fn decide_dependent(
+    pub(super) fn decide_dependent(
         &mut self,
         op: &mut CrossShardOp,
         request: &Request,
@@ -283,35 +260,5 @@ impl<K: Kernel> Core<K> {
         let counting_shard = (!is_retry).then_some(&mut self.executor.shard);
         self.txn.scratch.flush_counts(counting_shard);
         decision
-    }
-
-    /// Starts the transaction on the participants' shards. It ends in [`Core::return_shards`],
-    /// which may be many iterations later.
-    fn execute_transferred(&mut self, mut op: CrossShardOp) {
-        // This core's Lua VM is in use. The suspended script holds this core's shard, so asking for
-        // that waits for its end.
-        if self.txn.has_suspended() && op.transaction.has_script() {
-            return self.widen(op, ShardSet::Cores(vec![self.id]));
-        }
-        let shards: Vec<_> = op
-            .locked
-            .iter_mut()
-            .map(|(core, shard)| (*core, shard.take().expect("granted with the lock")))
-            .collect();
-        // Time must not go backwards on any of the shards.
-        let clocks_ms = shards.iter().map(|(_, shard)| shard.clock_ms());
-        let now = clocks_ms.fold(op.now.max(self.now_ms()), u64::max);
-        op.now = now;
-        let number = op.id.number;
-        let conn = op.handle.conn;
-        let transaction = op.transaction.clone();
-        self.txn.operations.insert(number, op);
-        if shards.iter().any(|(core, _)| *core == self.id) {
-            self.merge_clock(now);
-        }
-        let is_tracked = self.clients.read_tracker(self.id, conn).is_some();
-        let suspended =
-            Suspended::on_transferred(number, transaction, shards, now, is_tracked, self.placement);
-        self.resume(suspended);
     }
 }

@@ -18,7 +18,10 @@
 //! | `lock_round` | Requests the locks, and decides on each participant's work |
 //! | `commit_round` | Sends the work, and replies to the client |
 //! | `participant` | A shard's side of both rounds |
+//! | `rounds` | Lets operations that need the same locks share both rounds |
+//! | `scripts` | Runs transactions on transferred shards |
 //! | `script_shards` | Chooses the shards for each run of a script |
+//! | `pops` | Decides the blocking pops of a shared round |
 //!
 //! The lock requests share a position in the request order, so operations cannot deadlock. A
 //! participant that rejects its request makes the coordinator unlock the others, before anything
@@ -27,13 +30,18 @@
 mod commit_round;
 mod lock_round;
 mod participant;
+mod pops;
+mod rounds;
 mod script_shards;
+mod scripts;
 
+pub(super) use rounds::RoundQueues;
 pub(super) use script_shards::ScriptShards;
 
 use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::runtime::core::Core;
+use crate::txn::Transactions;
 use crate::txn::dependent::{Decision, Excerpts};
 use crate::txn::multi::Transaction;
 use crate::txn::multi::outcome::{Outcome, ShardSet};
@@ -42,6 +50,7 @@ use crate::txn::split::SplitPlan;
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use rounds::Round;
 use shards::command::{COMMANDS_BY_NUMBER, Spread};
 use std::collections::BTreeMap;
 use std::slice;
@@ -50,7 +59,8 @@ use std::sync::Arc;
 /// The coordinator's state for one operation.
 pub(crate) struct CrossShardOp {
     id: TxnId,
-    pub(super) handle: ReplyHandle,
+    /// In a shared round of scripts, this and `transaction` are those of the current member.
+    handle: ReplyHandle,
     transaction: Transaction,
     origin: Origin,
     strategy: Strategy,
@@ -66,6 +76,7 @@ pub(crate) struct CrossShardOp {
     outcome: Option<Outcome>,
     /// Published once all parts are committed.
     events: Vec<KeyspaceEvent>,
+    round: Round,
 }
 
 /// Who started an operation, and so gets its result.
@@ -96,6 +107,25 @@ impl CrossShardOp {
         self.pending -= 1;
         self.pending == 0
     }
+
+    /// The reply slots that it will fill.
+    pub(super) fn handles(&self) -> impl Iterator<Item = ReplyHandle> {
+        self.round.handles().chain([self.handle])
+    }
+}
+
+impl Transactions {
+    fn take_operation(&mut self, number: u64) -> CrossShardOp {
+        let op = self.operations.remove(&number);
+        op.expect("the operation is in progress")
+    }
+}
+
+fn single_command(request: Request) -> Transaction {
+    Transaction {
+        requests: [request].into(),
+        ..Transaction::default()
+    }
 }
 
 impl<K: Kernel> Core<K> {
@@ -115,7 +145,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Starts such a command under locks, for a reserved reply slot.
-    pub(crate) fn begin_cross_shard_for(&mut self, handle: ReplyHandle, request: Request) {
+    fn begin_cross_shard_for(&mut self, handle: ReplyHandle, request: Request) {
         let Some(conn) = self.connection(handle.conn) else {
             return;
         };
@@ -135,11 +165,7 @@ impl<K: Kernel> Core<K> {
             }
         };
         self.clients.stall(handle.conn, Stalls::JOINT);
-        let transaction = Transaction {
-            requests: [request].into(),
-            ..Transaction::default()
-        };
-        self.request_locks(handle, transaction, Origin::Command, strategy);
+        self.request_locks(handle, single_command(request), Origin::Command, strategy);
     }
 
     /// Starts a transaction that may use several shards. Its connection is already stalled.
@@ -154,7 +180,8 @@ impl<K: Kernel> Core<K> {
         let strategy = match SplitPlan::of(&transaction.requests, 0, slots, &self.executor.shard) {
             Some(plan) => Strategy::Split(plan),
             None if transaction.has_script() => {
-                Strategy::Transfer(self.txn.script_shards.first(&transaction, needed, slots))
+                let cores = self.txn.script_shards.first(&transaction, needed, slots);
+                return self.begin_script(handle, transaction, cores);
             }
             None => Strategy::Transfer(transaction.cores(slots)),
         };

@@ -261,6 +261,9 @@ impl<K: Kernel> Core<K> {
         }
         let pause = self.advance(&mut suspended.progress);
         if pause == Pause::Suspended {
+            if let Owner::CrossShard(number) = suspended.owner {
+                self.txn.note_long_script(number);
+            }
             if self.transfer.is_busy() {
                 suspended
                     .busy
@@ -293,7 +296,7 @@ impl<K: Kernel> Core<K> {
                     transferred.end_group(progress.now);
                 }
                 let replies = (!is_aborted).then_some(progress.replies);
-                self.return_shards(number, shards, replies);
+                self.end_transferred(number, shards, replies);
             }
             Owner::Connection { core, handle, lock } => {
                 let (outcome, until) = self.return_own_shard(progress, pause, is_aborted);

@@ -55,6 +55,8 @@ pub struct SplitPlan {
     /// The [`shards::modified_keys::Rank`] of the first command, if the plan is one step of a
     /// longer transaction.
     first_rank: u64,
+    /// The commands are blocking ones, which are not complete if they find no data.
+    are_attempts: bool,
 }
 
 #[derive(Debug)]
@@ -177,6 +179,20 @@ impl SplitPlan {
             "the request names streams"
         );
         plan
+    }
+
+    /// Plans attempts of blocking commands with one key each.
+    pub(super) fn of_attempts(requests: &[Request], slots: SlotMap, shard: &Shard) -> SplitPlan {
+        let mut plan = SplitPlan {
+            are_attempts: true,
+            ..SplitPlan::default()
+        };
+        assert!(plan.build(requests, &[], slots, shard), "one key is on one shard");
+        plan
+    }
+
+    pub(super) fn are_attempts(&self) -> bool {
+        self.are_attempts
     }
 
     /// Adds a command and its subcommands. Returns `false` if it cannot be split, which leaves the

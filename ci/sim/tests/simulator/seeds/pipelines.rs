@@ -30,6 +30,8 @@ enum Mix {
     WithScripts,
     /// Lock holders, and transactions that queue behind them and whose replies reveal their order.
     Contended,
+    /// Scripts and blocking pops of one core's clients, most of which need the same locks.
+    Sharing,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +86,11 @@ impl Call {
         let expected = apply(&mut after, 0, &self.words);
         let matches = match self.replies.get(self.reply_count - 1) {
             None => return vec![after, state.clone()],
-            Some(reply) if self.is_watched && reply == "nil[]" => return vec![state.clone()],
+            // A watched key has changed, or a blocking command has timed out. Its timeout is not a
+            // point at which its keys were read together.
+            Some(reply) if reply == "nil[]" && (self.is_watched || self.words[0] == "BLPOP") => {
+                return vec![state.clone()];
+            }
             Some(reply) if self.is_watched => {
                 expected == format!("[{} {}", self.replies[1], &reply[1..])
             }
@@ -129,7 +135,32 @@ fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -
     false
 }
 
+fn sharing_command(rng: &mut Rng, number: usize) -> Vec<String> {
+    let list = |number: u64| format!("l{}", number % 3);
+    let mut script = vec!["EVAL".to_owned()];
+    script.extend(["k1", "k2"].map(|key| format!("APPEND {key} +{number}")));
+    match rng.below(10) {
+        0..3 => script,
+        3 | 4 => {
+            // A name of three characters is not declared.
+            script.push(format!("APPEND u1{} +{number}", rng.below(4)));
+            script
+        }
+        5 | 6 => {
+            let first = rng.below(3);
+            let queues = (first..first + 3).map(list);
+            let words = std::iter::once("BLPOP".to_owned()).chain(queues);
+            words.chain(["0.0002".to_owned()]).collect()
+        }
+        7 | 8 => vec!["RPUSH".to_owned(), list(rng.below(3)), format!("e{number}")],
+        _ => command(rng, number),
+    }
+}
+
 fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
+    if mix == Mix::Sharing {
+        return sharing_command(rng, number);
+    }
     loop {
         let words = match (mix, rng.below(4)) {
             (Mix::Contended, 0) => vec!["RENAME".to_owned(), key(rng), key(rng)],
@@ -141,18 +172,28 @@ fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
             (_, 0 | 1) => command(rng, number),
             _ => mixed_command(rng, number),
         };
-        // A blocking command's timeout is not a point at which its keys were read together.
         if words[0] != "BLPOP" && (mix == Mix::WithScripts || !words[0].starts_with("EVAL")) {
             return words;
         }
     }
 }
 
+fn is_on_first_core(world: &mut World, client: &mut Client) -> bool {
+    let id = world.ask(client, "CLIENT ID").to_string();
+    let id: usize = id.trim_start_matches(':').parse().expect("an integer");
+    (id - 1).is_multiple_of(world.cores.len())
+}
+
 /// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only
 /// after all earlier replies.
 fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Vec<Call>> {
-    let mut clients: Vec<(Client, Vec<Call>)> =
-        (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
+    let mut clients: Vec<(Client, Vec<Call>)> = Vec::new();
+    while clients.len() < CLIENTS {
+        let mut client = world.client();
+        if mix != Mix::Sharing || is_on_first_core(world, &mut client) {
+            clients.push((client, Vec::new()));
+        }
+    }
     let requests = 10 + rng.below(REQUESTS_MAX - 10);
     let mut steps_left = rng.below(30);
     let mut sent = 0;
@@ -308,6 +349,15 @@ fn pipelined_histories_on_many_cores_are_linearizable() {
 }
 
 #[test]
+fn pipelined_histories_with_shared_rounds_are_linearizable() {
+    let count = (seeds().count() / 5).max(8);
+    for seed in seeds().take(count) {
+        let shape = if seed % 8 == 0 { Shape::Many } else { Shape::Few };
+        run(seed, Mix::Sharing, shape).unwrap_or_else(|history| panic!("{history}"));
+    }
+}
+
+#[test]
 fn pipelined_histories_of_cold_values_are_linearizable() {
     simulation::cold::with_all_cold(pipelined_histories_with_crashes_are_linearizable);
 }
@@ -336,16 +386,27 @@ fn injected_ordering_bugs_are_found() {
     }
 }
 
+/// Finds a seed that shows the bug with this symptom, and passes without it.
+fn assert_is_found(bug: CrossCoreBug, symptom: &str, mix: Mix, shape: Shape) {
+    let check = |seed| run(seed, mix, shape).unwrap_or_else(|history| panic!("{history}"));
+    let seed = with_cross_core_bug(bug, || detecting_seed(bug, symptom, 1..201, check));
+    check(seed);
+}
+
 #[test]
 fn an_incomplete_rollback_of_a_script_is_found() {
     let bug = CrossCoreBug::OnlyFirstShardRolledBack;
-    let check = |seed| {
-        run(seed, Mix::WithScripts, Shape::Many).unwrap_or_else(|history| panic!("{history}"))
-    };
-    // The seed to start from only saves time.
-    let seeds = 1..201;
-    let seed = with_cross_core_bug(bug, || {
-        detecting_seed(bug, "not linearizable", seeds, check)
-    });
-    check(seed);
+    assert_is_found(bug, "not linearizable", Mix::WithScripts, Shape::Many);
+}
+
+#[test]
+fn a_rollback_beyond_its_own_script_is_found() {
+    let bug = CrossCoreBug::RollbackDropsEarlierScripts;
+    assert_is_found(bug, "not linearizable", Mix::Sharing, Shape::Few);
+}
+
+#[test]
+fn a_barrier_that_is_too_narrow_is_found() {
+    let bug = CrossCoreBug::BarrierNeverWidened;
+    assert_is_found(bug, "a barrier splits a transaction", Mix::Plain, Shape::Many);
 }

@@ -149,9 +149,22 @@ impl WalBuffer {
         transcript
     }
 
+    /// Makes [`WalBuffer::take_entries`] leave the entries that this transcript has now.
+    #[doc(hidden)]
+    pub fn keep_entries(&mut self) {
+        self.group = None;
+        self.begin_group();
+    }
+
     /// Empties this transcript for a rollback, and returns what it held. Keys that were found
     /// expired stay so, and their expiry must still become durable.
     pub fn take_entries(&mut self) -> WalBuffer {
+        let has_kept_entries = self.group.as_ref().is_some_and(|group| group.from.1 > 0);
+        if has_kept_entries {
+            let taken = self.detach_group();
+            self.begin_group();
+            return taken;
+        }
         let mut empty = self.transcript();
         empty.expiry = std::mem::take(&mut self.expiry);
         empty.expiry.settled_ms = 0;

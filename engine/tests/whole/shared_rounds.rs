@@ -1,0 +1,195 @@
+//! Scripts and blocking pops that need the same locks share a round, and nobody can tell.
+
+use crate::script_shards::{RUN_ARGUMENTS, Server, connect_to, increments, send_script};
+use simulation::{Client, Recipe};
+use std::time::Duration;
+
+/// The messages of one round with two participants.
+const ROUND_MESSAGES: u64 = 8;
+
+/// More clients of the server's own client's core.
+fn neighbors<const N: usize>(server: &mut Server) -> [Client; N] {
+    std::array::from_fn(|_| connect_to(&mut server.world, server.home))
+}
+
+/// Lets what these clients have sent reach their core for one iteration, in this order.
+fn deliver(server: &mut Server, clients: &mut [Client]) {
+    for client in clients {
+        client.pump();
+        server.world.net.advance(Duration::from_millis(10));
+    }
+}
+
+fn replies(server: &mut Server, clients: &mut [Client]) -> Vec<String> {
+    let reply = |client| server.world.reply(client).to_string();
+    clients.iter_mut().map(reply).collect()
+}
+
+fn blocked_clients(server: &mut Server) -> bool {
+    server.ask("INFO clients").contains("blocked_clients:1")
+}
+
+#[test]
+fn concurrent_scripts_share_one_round() {
+    let mut server = Server::new(Recipe::new(1, 16));
+    let keys: [String; 2] = server.far_keys();
+    let mut clients: [Client; 8] = neighbors(&mut server);
+    let messages = server.count("mesh_messages", |server| {
+        for client in &mut clients {
+            send_script(client, RUN_ARGUMENTS, &[&keys[0], &keys[1]], &increments(&keys));
+        }
+        deliver(server, &mut clients);
+        let expected: Vec<_> = (1..=8).map(|run| format!(":{run}")).collect();
+        assert_eq!(replies(server, &mut clients), expected);
+    });
+    assert_eq!(messages, ROUND_MESSAGES);
+}
+
+#[test]
+fn a_rollback_keeps_the_earlier_scripts_of_its_round() {
+    let recipe = Recipe::new(2, 8).with_directory("/data");
+    let recipe = recipe.set("notify-keyspace-events", "KA");
+    let mut server = Server::new(recipe.set("durability", "batch"));
+    let [a, b, c] = server.far_keys();
+    let [mut watcher, mut subscriber] = neighbors(&mut server);
+    server.world.ask(&mut watcher, &format!("WATCH {a}0"));
+    server.world.ask(&mut subscriber, "PSUBSCRIBE __keyspace*");
+    let written = [
+        vec![format!("{a}0"), format!("{b}0")],
+        vec![format!("{a}1"), format!("{b}1"), format!("{c}1")],
+        vec![format!("{a}2"), format!("{b}2")],
+    ];
+    let mut clients: [Client; 3] = neighbors(&mut server);
+    let restarts = server.count("script_restarts", |server| {
+        for (client, keys) in clients.iter_mut().zip(&written) {
+            send_script(client, RUN_ARGUMENTS, &[&a, &b], &increments(keys));
+        }
+        deliver(server, &mut clients);
+        assert_eq!(replies(server, &mut clients), [":1"; 3]);
+    });
+    assert_eq!(restarts, 1);
+
+    server.world.ask(&mut watcher, "MULTI");
+    assert_eq!(server.world.ask(&mut watcher, "EXEC").to_string(), "nil[]");
+    server.ask("SET end 1");
+    let mut keys = written.concat();
+    let channels = std::iter::repeat_with(|| server.world.reply(&mut subscriber).parts()[2].text());
+    let mut notified: Vec<_> = channels
+        .map(|channel| channel.replace("__keyspace@0__:", ""))
+        .take_while(|key| key != "end")
+        .collect();
+    notified.sort();
+    keys.sort();
+    assert_eq!(notified, keys);
+
+    server.world.power_cycle(2);
+    server.client = server.world.client();
+    let values = server.ask(&format!("MGET {}", keys.join(" ")));
+    assert_eq!(values, r#"["1" "1" "1" "1" "1" "1" "1"]"#);
+}
+
+#[test]
+fn a_blocked_client_is_served_between_two_scripts() {
+    let mut server = Server::new(Recipe::new(3, 4));
+    let [queue, other] = server.far_keys();
+    let [mut worker] = neighbors(&mut server);
+    worker.send(&format!("BLPOP {queue} 0"));
+    deliver(&mut server, std::slice::from_mut(&mut worker));
+    assert!(blocked_clients(&mut server));
+    let mut clients: [Client; 2] = neighbors(&mut server);
+    let lines = [format!("RPUSH {queue} job"), format!("LPOP {queue}")];
+    for (client, line) in clients.iter_mut().zip(lines) {
+        send_script(client, RUN_ARGUMENTS, &[&queue, &other], &[line]);
+    }
+    deliver(&mut server, &mut clients);
+    assert_eq!(replies(&mut server, &mut clients), [":1", "nil"]);
+    assert_eq!(server.world.reply(&mut worker).parts()[1].text(), "job");
+}
+
+#[test]
+fn a_script_that_is_queued_behind_an_endless_one_gets_busy() {
+    let mut server = Server::new(Recipe::new(4, 2).set("busy-reply-threshold", "5"));
+    let keys: [String; 2] = server.far_keys();
+    let mut clients: [Client; 2] = neighbors(&mut server);
+    for (client, script) in clients.iter_mut().zip(["while true do end", "return 1"]) {
+        send_script(client, script, &[&keys[0], &keys[1]], &[]);
+    }
+    deliver(&mut server, &mut clients);
+    let reply = server.world.reply(&mut clients[1]).to_string();
+    assert!(reply.starts_with("-BUSY"), "{reply}");
+    assert_eq!(server.ask("SCRIPT KILL"), "+OK");
+    let reply = server.world.reply(&mut clients[0]).to_string();
+    assert!(reply.contains("killed"), "{reply}");
+}
+
+#[test]
+fn no_queued_script_writes_after_a_pause() {
+    let mut server = Server::new(Recipe::new(5, 4));
+    let keys: [String; 2] = server.far_keys();
+    // Several rounds' worth.
+    let mut clients: [Client; 100] = neighbors(&mut server);
+    for client in &mut clients {
+        send_script(client, RUN_ARGUMENTS, &[&keys[0], &keys[1]], &increments(&keys));
+    }
+    deliver(&mut server, &mut clients);
+    assert_eq!(server.ask("CLIENT PAUSE 100000 WRITE"), "+OK");
+    assert_eq!(server.ask(&format!("GET {}", keys[0])), "\"100\"");
+}
+
+#[test]
+fn concurrent_pops_share_one_round() {
+    let mut server = Server::new(Recipe::new(6, 16));
+    let [critical, default] = server.far_keys();
+    server.ask(&format!("RPUSH {default} 0 1 2 3 4 5 6 7"));
+    let mut clients: [Client; 8] = neighbors(&mut server);
+    let messages = server.count("mesh_messages", |server| {
+        for client in &mut clients {
+            client.send(&format!("BLPOP {critical} {default} {critical}low 0"));
+        }
+        deliver(server, &mut clients);
+        let expected: Vec<_> = (0..8).map(|job| format!(r#"["{default}" "{job}"]"#)).collect();
+        assert_eq!(replies(server, &mut clients), expected);
+    });
+    assert_eq!(messages, ROUND_MESSAGES);
+}
+
+#[test]
+fn pops_of_one_round_take_the_queues_in_order_and_then_block() {
+    let recipe = Recipe::new(7, 4).with_directory("/data");
+    let mut server = Server::new(recipe.set("durability", "batch"));
+    // The first and the last queue share a shard, whose owner must not skip the second.
+    let [first, second] = server.far_keys();
+    let third = format!("{first}third");
+    for queue in [&first, &second, &third] {
+        server.ask(&format!("RPUSH {queue} job"));
+    }
+    let queues = format!("{first} {second} {third}");
+    let lines = [
+        format!("BLPOP {queues} 0"),
+        format!("BLMPOP 0 3 {queues} SIDEWAYS"),
+        format!("BLMPOP 0 3 {queues} LEFT COUNT 2"),
+        format!("BRPOP {queues} 0"),
+        format!("BLPOP {queues} 0"),
+    ];
+    let mut clients: [Client; 5] = neighbors(&mut server);
+    for (client, line) in clients.iter_mut().zip(&lines) {
+        client.send(line);
+    }
+    deliver(&mut server, &mut clients);
+    let expected = [
+        format!(r#"["{first}" "job"]"#),
+        "-ERR syntax error".to_owned(),
+        format!(r#"["{second}" ["job"]]"#),
+        format!(r#"["{third}" "job"]"#),
+    ];
+    assert_eq!(replies(&mut server, &mut clients[..4]), expected);
+    assert!(blocked_clients(&mut server));
+    server.ask(&format!("RPUSH {second} late"));
+    assert_eq!(server.world.reply(&mut clients[4]).parts()[1].text(), "late");
+    let statistics = server.ask("INFO commandstats");
+    assert!(statistics.contains("cmdstat_blpop:calls=2,"), "{statistics}");
+
+    server.world.power_cycle(1);
+    server.client = server.world.client();
+    assert_eq!(server.ask("DBSIZE"), ":0");
+}
