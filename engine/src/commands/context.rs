@@ -181,6 +181,13 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.executor.take_depends()
     }
 
+    /// Puts the caller's earlier requests before whatever it publishes next. Returns `false` if the
+    /// message must also wait for their commit.
+    pub(super) fn order_earlier_requests(&mut self) -> bool {
+        self.core.mesh.order_requests();
+        self.core.may_publish_early(self.id)
+    }
+
     /// Whether a publisher should wait for the next event-loop iteration.
     pub(super) fn is_delivery_budget_spent(&self) -> bool {
         self.core.pubsub.is_delivery_budget_spent()

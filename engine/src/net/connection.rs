@@ -646,6 +646,12 @@ impl Connection {
         })
     }
 
+    /// Whether a reply of this core's shard waits for a commit.
+    pub(crate) fn has_uncommitted_reply(&self) -> bool {
+        let mut pending = self.pending.iter();
+        pending.any(|pending| matches!(pending, Pending::Parked(..)))
+    }
+
     /// Whether the reply window allows forwarding another request.
     #[inline]
     pub fn window_is_open(&self) -> bool {

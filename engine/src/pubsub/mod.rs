@@ -2,8 +2,8 @@
 //!
 //! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as
 //! one shared allocation to the cores that may have subscribers. Push queues are FIFO, so a
-//! subscriber gets each publisher's messages once and in order. A publish waits for the client's
-//! earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
+//! subscriber gets each publisher's messages once and in order. A publish follows the client's
+//! earlier requests in the request order.
 //!
 //! A message is encoded once per protocol version and core. Slow subscribers block no other client;
 //! they are closed at their output limit. Each event-loop iteration flushes a limited number of

@@ -275,3 +275,23 @@ fn the_end_of_a_push_backlog_wakes_the_sender() {
     receiver.publish();
     assert!(sender.is_woken(&net) && !sender.mesh.any_congested());
 }
+
+#[test]
+fn a_publication_follows_a_write_without_waiting_for_its_reply() {
+    let mut world = World::new(recipe(11));
+    let mut subscriber = client_on(&mut world, 1);
+    world.ask(&mut subscriber, "SUBSCRIBE changes");
+    let mut reader = client_on(&mut world, SLOW);
+    let mut publisher = client_on(&mut world, HOME);
+    let key = key_on(SLOW);
+    publisher.send(&format!("SET {key} new"));
+    publisher.send(&format!("PUBLISH changes {key}"));
+    let messages = ask_others(&mut world, &mut subscriber, &[]);
+    assert_eq!(messages, [format!(r#"["message" "changes" "{key}"]"#)]);
+    // The slow core receives this read in the same iteration as the write.
+    reader.send(&format!("GET {key}"));
+    run_others(&mut world);
+    assert_eq!(world.reply(&mut reader).to_string(), r#""new""#);
+    assert_eq!(world.reply(&mut publisher).to_string(), "+OK");
+    assert_eq!(world.reply(&mut publisher).to_string(), ":1");
+}

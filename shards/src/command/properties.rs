@@ -132,7 +132,7 @@ impl Properties {
 #[non_exhaustive]
 pub enum Attribute {
     /// An engine command that may run while earlier requests are in flight, because it uses only
-    /// the connection.
+    /// the connection or orders itself after them.
     Pipelined,
     /// Allowed to a RESP2 subscriber.
     ForSubscribers,

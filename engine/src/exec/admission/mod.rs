@@ -107,7 +107,7 @@ impl<K: Kernel> Rules<'_, K> {
         // A subscriber must be able to read what the publisher has written before.
         let publishes =
             route == Route::Engine && self.command.flags.has(Flags::PUBSUB | Flags::MAY_REPLICATE);
-        if publishes && core.clients.get(conn)?.awaits_effects() {
+        if publishes && core.clients.get(conn)?.awaits_effects() && !core.may_publish_early(conn) {
             return Some(Stalls::ORDER);
         }
         let waits = core.waits_for_pause(conn, route, request)

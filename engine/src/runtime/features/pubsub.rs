@@ -111,6 +111,21 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Whether a connection may publish as soon as its earlier requests have their place in the
+    /// request order. A subscriber's reads then follow them. That is not enough if the message must
+    /// also follow their commit, or the pushes that they cause.
+    pub(crate) fn may_publish_early(&self, id: ConnId) -> bool {
+        let Some(conn) = self.clients.get(id) else {
+            return false;
+        };
+        let wal = &self.executor.journal;
+        let must_commit = self.member.is_member()
+            || (wal.is_on() && wal.durability_policy().reads_await_commit())
+            || conn.has_uncommitted_reply();
+        let interest = &self.shared.interest;
+        !must_commit && !interest.may_cause_pushes(&self.executor.notices, || true)
+    }
+
     /// Delivers the pushes that other cores have sent so far. Call it between receiving any input
     /// and acting on it.
     #[inline]

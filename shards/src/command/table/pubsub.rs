@@ -33,6 +33,7 @@ const COMMANDS: &[Row] = &[
         .about("2.0.0", "O(n) in the subscribers and in all patterns")
         .flags(PUBLISH_FLAGS)
         .action(Action::Publish { is_sharded: false })
+        .attributes(&[Attribute::Pipelined])
         .docs(
             "channel message",
             "Sends a message to the subscribers of a channel.",
@@ -53,6 +54,7 @@ const COMMANDS: &[Row] = &[
         .flags(PUBLISH_FLAGS)
         .key(1, &[KeyAccess::NotKey])
         .action(Action::Publish { is_sharded: true })
+        .attributes(&[Attribute::Pipelined])
         .docs(
             "shardchannel message",
             "Sends a message to the subscribers of a shard channel.",

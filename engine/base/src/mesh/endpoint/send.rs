@@ -96,6 +96,20 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
+    /// Gives the requests in the outboxes their place in the request order at once. Their receivers
+    /// are woken by the next [`Mesh::publish`].
+    #[doc(hidden)]
+    pub fn order_requests(&mut self) {
+        let has_requests = |core: &CoreId| {
+            let [requests, _] = &self.links[usize::from(core.0)].queues;
+            !requests.outbox.is_empty()
+        };
+        let targets: CoreSet = self.dirty.iter().filter(has_requests).collect();
+        if !targets.is_empty() {
+            self.flush_requests(targets, None);
+        }
+    }
+
     /// Sends the request batches for `targets` under one stamp.
     fn flush_requests(&mut self, targets: CoreSet, departure: Option<Departure>) {
         let stamp = Stamp::open();
