@@ -185,7 +185,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     /// message must also wait for their commit.
     pub(super) fn order_earlier_requests(&mut self) -> bool {
         self.core.mesh.order_requests();
-        self.core.may_publish_early(self.id)
+        self.core.may_publish_early(self.conn)
     }
 
     /// Whether a publisher should wait for the next event-loop iteration.

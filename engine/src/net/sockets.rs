@@ -361,8 +361,10 @@ impl<K: Kernel> Core<K> {
             self.sessions().resume_next_upload();
         }
         if self.clients.awaits_any_core() {
-            self.clients
-                .review_awaited_cores(|core| self.mesh.is_backlogged(core));
+            // A blocking command for this core's own shard waits for the requests before it.
+            self.clients.review_awaited_cores(|core| {
+                self.mesh.is_backlogged(core) || (core == self.id && self.mesh.has_backlog())
+            });
         }
         if self.clients.has_backpressured() && !self.has_wal_backpressure() {
             self.clients.resume_backpressured();

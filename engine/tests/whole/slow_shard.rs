@@ -295,3 +295,25 @@ fn a_publication_follows_a_write_without_waiting_for_its_reply() {
     assert_eq!(world.reply(&mut publisher).to_string(), "+OK");
     assert_eq!(world.reply(&mut publisher).to_string(), ":1");
 }
+
+#[test]
+fn a_blocking_command_sleeps_behind_requests_that_cannot_be_answered() {
+    let mut world = World::new(recipe(12));
+    let key = key_on(HOME);
+    let mut reader = client_on(&mut world, SLOW);
+    let mut worker = client_on(&mut world, HOME);
+    world.cores[HOME].set_mesh_credit_bytes(1);
+    // The slow core forwards two reads, and does not take the first reply.
+    for _ in 0..2 {
+        reader.send(&format!("GET {key}"));
+        for _ in 0..2 {
+            world.net.advance(Duration::from_millis(10));
+            world.cores[SLOW].turn(Wait::Poll).unwrap();
+        }
+    }
+    run_others(&mut world);
+    worker.send(&format!("BLPOP {key} 0.001"));
+    assert_eq!(ask_others(&mut world, &mut worker, &[]), [""; 0]);
+    assert_ne!(world.cores[HOME].wait(), Wait::Poll);
+    assert_eq!(world.reply(&mut worker).to_string(), "nil[]");
+}

@@ -50,9 +50,7 @@ impl Connection {
             Route::Wait(Some(to)) if to == me && self.in_flight > 0 => {
                 return Err(Pause::Stall(Stalls::ORDER));
             }
-            Route::Wait(Some(to)) if to == me => {
-                mesh.has_backlog().then_some(Pause::Stall(Stalls::LANE))
-            }
+            Route::Wait(Some(to)) if to == me => mesh.has_backlog().then_some(Pause::Congested),
             // One request per connection needs no credit, since `maxclients` bounds them.
             _ if self.in_flight == 0 => None,
             Route::Engine if !self.modes.has(Modes::MULTI) && !is_pipelined(request.command) => {

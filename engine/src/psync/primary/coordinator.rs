@@ -246,6 +246,14 @@ impl Coordinator {
         !self.unflushed.is_empty() || self.needs_getack || self.outbox.len > 0
     }
 
+    /// Like [`Coordinator::has_work`], without the messages for cores that cannot take them.
+    pub(super) fn can_progress(&self, mut can_send_to: impl FnMut(CoreId) -> bool) -> bool {
+        let mut queues = (0..).map(CoreId).zip(&self.outbox.queues);
+        let has_sendable = self.outbox.len > 0
+            && queues.any(|(core, queue)| !queue.is_empty() && can_send_to(core));
+        !self.unflushed.is_empty() || self.needs_getack || has_sendable
+    }
+
     /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
     #[inline]
     pub(super) fn needs_poll(&mut self, now: MonotonicNs) -> bool {

@@ -224,14 +224,14 @@ impl Replication {
         queues: &mut impl Queues,
     ) -> bool {
         // Without capacity, this core is woken when there is some again.
-        let mut can_send = || me == COORDINATOR_CORE || queues.has_capacity(COORDINATOR_CORE);
-        (!effects.is_empty() && can_send())
+        let mut can_send_to = |core| core == me || queues.has_capacity(core);
+        (!effects.is_empty() && can_send_to(COORDINATOR_CORE))
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
             || self
                 .coordinator
                 .as_ref()
-                .is_some_and(|coordinator| coordinator.has_work())
+                .is_some_and(|coordinator| coordinator.can_progress(can_send_to))
     }
 
     #[inline]
