@@ -49,7 +49,7 @@ use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use coordinator::{CrossShardOp, RoundQueues, ScriptShards};
 use one_hop::OneHop;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use telemetry::metrics::CommandCount;
 
 /// The largest reply buffer that is kept for reuse.
@@ -66,6 +66,9 @@ pub(crate) struct Transactions {
     suspended: Vec<Suspended>,
     interrupted: multi::session::InterruptedPipelines,
     script_shards: ScriptShards,
+    /// The numbers of the commands whose last call read a large collection in place. The next one
+    /// likely will too, so it asks for the shards without trying key locks first.
+    in_place_readers: HashSet<u16>,
     pub(crate) barriers: Barriers,
     scratch: ScratchShard,
     one_hop: OneHop,

@@ -213,6 +213,24 @@ fn pipelined_transactions_take_no_locks_and_share_syncs() {
 }
 
 #[test]
+fn repeated_reads_of_large_sets_skip_the_key_locks() {
+    let mut server = Server::filled(3);
+    let large = "SINTERCARD 2 {a}set {b}set";
+    let small = "SINTERCARD 2 {a}few {b}few";
+    // The lock rounds and the transferred shards so far.
+    for (line, expected) in [
+        (large, [2, 2]),
+        (large, [3, 4]),
+        (small, [4, 6]),
+        (small, [5, 6]),
+    ] {
+        assert!(server.pipeline(line)[0].starts_with(':'));
+        let counts = server.counters(["joints_ordered:", "shard_transfers:"]);
+        assert_eq!(counts, expected, "{line}");
+    }
+}
+
+#[test]
 fn watched_transactions_lock_keys_only_across_shards() {
     let mut server = Server::new(1, 3);
     for (watched, written, expected) in [

@@ -42,7 +42,7 @@ use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::runtime::core::Core;
 use crate::txn::Transactions;
-use crate::txn::dependent::{Decision, Excerpts};
+use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::multi::Transaction;
 use crate::txn::multi::outcome::{Outcome, ShardSet};
 use crate::txn::shard_transfer::TransferredShard;
@@ -156,6 +156,10 @@ impl<K: Kernel> Core<K> {
                 Strategy::Broadcast(vec![self.id])
             }
             Spread::Everywhere => Strategy::Broadcast(self.placement.cores().collect()),
+            _ if self.txn.in_place_readers.contains(&request.command) => {
+                let keys = db_keys(&request, self.executor.settings.db_count);
+                Strategy::Transfer(keys_by_core(keys, self.placement).into_keys().collect())
+            }
             _ => {
                 let requests = slice::from_ref(&request);
                 match SplitPlan::of(requests, 0, self.placement, &self.executor.shard) {

@@ -207,6 +207,11 @@ impl<K: Kernel> Runner<'_, K> {
         {
             return self.carry_large_value(request, &excerpts, shards, now);
         }
+        if source_cores.is_empty() {
+            self.txn.in_place_readers.remove(&request.command);
+        } else {
+            self.txn.in_place_readers.insert(request.command);
+        }
         let key_seed = self.shared.key_seed;
         let sources = source_cores
             .iter()
