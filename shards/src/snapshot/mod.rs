@@ -9,6 +9,8 @@
 pub mod digest;
 #[doc(hidden)]
 pub mod incremental;
+#[doc(hidden)]
+pub mod verifier;
 
 pub use crate::collection::stream::StreamRest;
 
@@ -389,6 +391,7 @@ pub struct Loaded<'a> {
 }
 
 /// The error for a part that is out of sequence.
+const SLICE_OUT_OF_SEQUENCE: &str = "record slice is out of sequence";
 const PART_OUT_OF_SEQUENCE: &str = "collection part is out of sequence";
 
 /// Reassembles sliced records and validates the order of collection parts. Buffers at most one
@@ -461,7 +464,7 @@ impl Assembly {
                     || bytes.is_empty()
                     || bytes.len() as u64 > total - len
                 {
-                    return Err(LogError::new(0, "record slice is out of sequence"));
+                    return Err(LogError::new(0, SLICE_OUT_OF_SEQUENCE));
                 }
                 self.bytes.extend_from_slice(bytes);
                 if (self.bytes.len() as u64) < total {

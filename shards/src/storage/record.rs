@@ -384,6 +384,23 @@ impl<'a> Record<'a> {
         Ok(record)
     }
 
+    /// The key, the expiry time and the start of the value of a record of `total_bytes`, from its
+    /// untrusted first bytes. `None` if those end before the value, or imply another length.
+    pub(crate) fn split_front(
+        front: &'a [u8],
+        total_bytes: usize,
+    ) -> Option<(&'a [u8], Option<Deadline>, &'a [u8])> {
+        // Only the header is read through it, and `extent` checks that it is there.
+        let record = Record(front);
+        if record.extent()? != total_bytes {
+            return None;
+        }
+        let (key_bytes, _) = record.lengths();
+        let after_header = &front[header_bytes(record.head().kind_flags)..];
+        let (key, value) = after_header.split_at_checked(key_bytes)?;
+        Some((key, record.deadline(), value))
+    }
+
     /// The record's total length, or `None` if its header is truncated. Safe on untrusted bytes.
     fn extent(self) -> Option<usize> {
         let parts = header_bytes(*self.0.first()?);

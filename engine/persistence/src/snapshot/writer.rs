@@ -14,7 +14,8 @@ use config::compression::Compression;
 use config::keyring::Keyring;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::incremental::Item;
-use shards::snapshot::{SnapshotItem, Step, Tally};
+use shards::snapshot::verifier::Verifier;
+use shards::snapshot::{SnapshotItem, Step};
 use shards::stores::{self, partition_of};
 use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
@@ -493,7 +494,7 @@ impl ShardSnapshot {
             }));
         }
         let mut blocks: Option<(Blocks, Decoder)> = None;
-        let mut tally = Tally::default();
+        let mut verifier = Verifier::default();
         let mut sections = 0;
         let mut is_whole = false;
         while let Some(chunk) = chunks.next().await? {
@@ -519,7 +520,7 @@ impl ShardSnapshot {
                     while let Some(item) = Item::take(&mut items)? {
                         linker.iter_mut().for_each(|linker| linker.count(&item));
                         let Some(&item) = item.inner() else { continue };
-                        tally.add(&item)?;
+                        verifier.add(&item)?;
                         match item {
                             SnapshotItem::SectionEnd { .. } => sections += 1,
                             SnapshotItem::End { sections: expected } => {
