@@ -5,6 +5,7 @@
 //! that has lost too many neighbors becomes pending again. Links to deleted nodes may remain. They
 //! are skipped, or act as random edges once the ID is reused.
 
+mod linking;
 mod saved;
 
 pub use saved::GraphCursor;
@@ -14,6 +15,7 @@ use super::vectors::{Lookup, NewVector, Storage};
 use super::{DocId, allocation_bytes};
 use crate::vector::{Encoded, Metric, VectorOptions};
 use foldhash::{fast, quality};
+use linking::Linking;
 use roaring::RoaringBitmap;
 use saved::Restore;
 use std::cmp::{Ordering, Reverse};
@@ -25,12 +27,6 @@ const LAYERS_MAX: usize = 16;
 const NO_LINK: DocId = DocId::MAX;
 /// The beam width in upper layers. A purely greedy descent often ends in the wrong cluster.
 const DESCENT_EF: usize = 6;
-/// More copies of a vector would fill each other's links, and a search could neither find them all
-/// nor leave them.
-const LINKED_COPIES_MAX: usize = 4;
-/// Links always join Euclidean neighbors. By inner product they would all lead to a few long
-/// vectors, and leave the others unreachable.
-const LINK_METRIC: Metric = Metric::L2;
 const CACHE_LINE_BYTES: usize = 64;
 
 pub(crate) struct Vectors {
@@ -44,8 +40,9 @@ pub(crate) struct Vectors {
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
-    /// Copies of a vector beyond [`LINKED_COPIES_MAX`], and documents with several vectors. Queries
-    /// scan them.
+    /// The pending node that the last slice has left half linked.
+    linking: Option<Box<Linking>>,
+    /// Surplus copies of a vector, and documents with several vectors. Queries scan them.
     unlinked: RoaringBitmap,
     node_bytes: usize,
     /// Nodes linked or removed since the graph was last saved.
@@ -108,6 +105,7 @@ impl Vectors {
             width: 1,
             by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX],
             pending: RoaringBitmap::new(),
+            linking: None,
             unlinked: RoaringBitmap::new(),
             node_bytes: 0,
             unsaved: 0,
@@ -202,6 +200,7 @@ impl Vectors {
         self.len -= u64::from(self.options.is_hnsw);
         self.unsaved += u64::from(self.by_top_layer[top].remove(id) | self.unlinked.remove(id));
         self.pending.remove(id);
+        self.linking.take_if(|linking| linking.id == id);
         self.restore
             .iter_mut()
             .for_each(|restore| restore.forget(id));
@@ -227,128 +226,6 @@ impl Vectors {
                     .for_each(|restore| restore.forget(other));
             }
         }
-    }
-
-    /// Links one pending node. Returns the work units, or `None` if there is nothing to do.
-    pub(super) fn link_next(&mut self, lookup: Lookup<'_>) -> Option<usize> {
-        let id = self.pending.min().filter(|_| self.restore.is_none())?;
-        let top = usize::from(self.nodes.get(id)?.top_layer);
-        self.pending.remove(id);
-        self.by_top_layer[top].remove(id);
-        self.unsaved += 1;
-        let vector = self.decoded(lookup, id);
-        let mut nearest = vec![Vec::new(); LAYERS_MAX + 1];
-        let mut distances = 1;
-        for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
-            let ef = if layer > top {
-                DESCENT_EF
-            } else {
-                self.options.ef_construction.max(self.options.m)
-            };
-            let mut beam = Beam {
-                metric: LINK_METRIC,
-                ..Beam::new(self, &nearest[layer + 1], layer, ef, f32::NEG_INFINITY)
-            };
-            while beam.step(self, lookup, &vector, |other| other != id) {}
-            distances += beam.visited();
-            nearest[layer] = beam.found.into_vec();
-        }
-        let copies = nearest[0]
-            .iter()
-            .filter(|other| other.distance == 0.0)
-            .count();
-        let links = vec![NO_LINK; self.span(top).end].into();
-        let node = self.nodes.get_mut(id)?;
-        node.lost = 0;
-        if copies >= LINKED_COPIES_MAX {
-            node.links = Box::default();
-            self.unlinked.insert(id);
-        } else {
-            if node.links.is_empty() {
-                node.links = links;
-            }
-            nearest
-                .into_iter()
-                .zip(0..=top)
-                .for_each(|(nearest, layer)| self.connect(lookup, id, layer, nearest));
-            self.by_top_layer[top].insert(id);
-        }
-        Some(2 * distances * self.options.cost())
-    }
-
-    /// Links a node and its chosen neighbors in both directions.
-    fn connect(&mut self, lookup: Lookup<'_>, id: DocId, layer: usize, mut nearest: Vec<Neighbor>) {
-        let capacity = self.span(layer).len();
-        // A node that is linked again may have long links, which a search would not find.
-        nearest.extend(
-            self.measure(
-                lookup,
-                id,
-                self.links(id, layer)
-                    .filter(|link| *link != id && self.is_in(layer, *link)),
-            ),
-        );
-        let chosen = self.select(lookup, nearest, capacity);
-        self.set_links(id, layer, &chosen);
-        for other in chosen {
-            let mut links: Vec<DocId> = self
-                .links(other, layer)
-                .filter(|link| *link != id && self.is_in(layer, *link))
-                .collect();
-            links.push(id);
-            if links.len() > capacity {
-                links = self.select(
-                    lookup,
-                    self.measure(lookup, other, links.into_iter()),
-                    capacity,
-                );
-            }
-            self.set_links(other, layer, &links);
-            if let Some(node) = self.nodes.get_mut(other) {
-                node.lost = node.lost.saturating_sub(1);
-            }
-        }
-    }
-
-    /// The distances of `ids` from `base`.
-    fn measure(
-        &self,
-        lookup: Lookup<'_>,
-        base: DocId,
-        ids: impl Iterator<Item = DocId>,
-    ) -> Vec<Neighbor> {
-        let base = self.decoded(lookup, base);
-        ids.filter_map(|id| {
-            Some(Neighbor {
-                distance: self.vector(lookup, id)?.distance(LINK_METRIC, &base),
-                id,
-            })
-        })
-        .collect()
-    }
-
-    /// The paper's heuristic: nearest first, skipping a candidate that is closer to a chosen one
-    /// than to the base.
-    fn select(
-        &self,
-        lookup: Lookup<'_>,
-        mut candidates: Vec<Neighbor>,
-        capacity: usize,
-    ) -> Vec<DocId> {
-        candidates.sort_unstable();
-        candidates.dedup();
-        let mut chosen: Vec<(DocId, Box<[f32]>)> = Vec::with_capacity(capacity);
-        for Neighbor { distance, id } in candidates {
-            if chosen.len() < capacity
-                && let Some(vector) = self.vector(lookup, id)
-                && chosen
-                    .iter()
-                    .all(|(_, other)| vector.distance(LINK_METRIC, other) >= distance)
-            {
-                chosen.push((id, vector.decode()));
-            }
-        }
-        chosen.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within

@@ -104,3 +104,30 @@ fn saved_blocks_keep_their_format() {
     let block = [&[0][..], &a, &[0, 1, 1, 0], &b, &b, &[0, 1, 1, 0], &a].concat();
     assert_eq!(restart(&mut fixture, &[block]), 0);
 }
+
+#[test]
+fn linking_pauses_within_a_node_and_survives_changes_meanwhile() {
+    let mut rng = Rng(13);
+    let mut fixture = built(300, &mut rng);
+    let pending = |fixture: &Fixture| fixture.index.stats(None).stats.pending_vectors;
+    let vector = rng.vector();
+    fixture.put("new", &[("v", &blob(&vector))]);
+    fixture.index.link_vectors();
+    assert_eq!(pending(&fixture), 1, "a node takes more than one slice");
+    while pending(&fixture) > 0 {
+        let nearest = fixture.keys("*=>[KNN 1 @v $v]", &vector);
+        assert!(nearest.iter().eq([b"new"]));
+        fixture.index.link_vectors();
+    }
+
+    for _ in 0..3000 {
+        let key = rng.below(300).to_string();
+        match rng.below(12) {
+            0 => fixture.put(&key, &[]),
+            1 | 2 => fixture.put(&key, &[("v", &blob(&rng.vector()))]),
+            _ => fixture.index.link_vectors(),
+        }
+    }
+    fixture.settle();
+    assert!(fixture.recall("*=>[KNN 10 @v $v OPTIONS]", &mut rng) >= 0.9);
+}
