@@ -36,7 +36,12 @@ fn concurrent_scripts_share_one_round() {
     let mut clients: [Client; 8] = neighbors(&mut server);
     let messages = server.count("mesh_messages", |server| {
         for client in &mut clients {
-            send_script(client, RUN_ARGUMENTS, &[&keys[0], &keys[1]], &increments(&keys));
+            send_script(
+                client,
+                RUN_ARGUMENTS,
+                &[&keys[0], &keys[1]],
+                &increments(&keys),
+            );
         }
         deliver(server, &mut clients);
         let expected: Vec<_> = (1..=8).map(|run| format!(":{run}")).collect();
@@ -129,7 +134,12 @@ fn no_queued_script_writes_after_a_pause() {
     // Several rounds' worth.
     let mut clients: [Client; 100] = neighbors(&mut server);
     for client in &mut clients {
-        send_script(client, RUN_ARGUMENTS, &[&keys[0], &keys[1]], &increments(&keys));
+        send_script(
+            client,
+            RUN_ARGUMENTS,
+            &[&keys[0], &keys[1]],
+            &increments(&keys),
+        );
     }
     deliver(&mut server, &mut clients);
     assert_eq!(server.ask("CLIENT PAUSE 100000 WRITE"), "+OK");
@@ -147,7 +157,9 @@ fn concurrent_pops_share_one_round() {
             client.send(&format!("BLPOP {critical} {default} {critical}low 0"));
         }
         deliver(server, &mut clients);
-        let expected: Vec<_> = (0..8).map(|job| format!(r#"["{default}" "{job}"]"#)).collect();
+        let expected: Vec<_> = (0..8)
+            .map(|job| format!(r#"["{default}" "{job}"]"#))
+            .collect();
         assert_eq!(replies(server, &mut clients), expected);
     });
     assert_eq!(messages, ROUND_MESSAGES);
@@ -185,9 +197,15 @@ fn pops_of_one_round_take_the_queues_in_order_and_then_block() {
     assert_eq!(replies(&mut server, &mut clients[..4]), expected);
     assert!(blocked_clients(&mut server));
     server.ask(&format!("RPUSH {second} late"));
-    assert_eq!(server.world.reply(&mut clients[4]).parts()[1].text(), "late");
+    assert_eq!(
+        server.world.reply(&mut clients[4]).parts()[1].text(),
+        "late"
+    );
     let statistics = server.ask("INFO commandstats");
-    assert!(statistics.contains("cmdstat_blpop:calls=2,"), "{statistics}");
+    assert!(
+        statistics.contains("cmdstat_blpop:calls=2,"),
+        "{statistics}"
+    );
 
     server.world.power_cycle(1);
     server.client = server.world.client();

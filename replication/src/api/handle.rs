@@ -1,8 +1,8 @@
 //! The engine's ends of the channels to the replication shard.
 
 use crate::{
-    AdminError, AdminReply, AdminRequest, BarrierScope, Directory, Event, GroupId, Intervention, MemberId,
-    Network, Request, Status, Topology,
+    AdminError, AdminReply, AdminRequest, BarrierScope, Directory, Event, GroupId, Intervention,
+    MemberId, Network, Request, Status, Topology,
 };
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;

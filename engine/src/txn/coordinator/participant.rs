@@ -69,9 +69,9 @@ impl<K: Kernel> Core<K> {
             ReadKind::Loan(_) => {
                 let transcript = self.executor.journal.transcript();
                 let key_seed = self.shared.key_seed;
-                let mut shard = self
-                    .transfer
-                    .begin(&mut self.executor, transcript, key_seed, self.now);
+                let mut shard =
+                    self.transfer
+                        .begin(&mut self.executor, transcript, key_seed, self.now);
                 shard.set_has_blocked_clients(self.blocked.listens());
                 KeyView::Loan(shard)
             }

@@ -187,7 +187,10 @@ impl SplitPlan {
             are_attempts: true,
             ..SplitPlan::default()
         };
-        assert!(plan.build(requests, &[], slots, shard), "one key is on one shard");
+        assert!(
+            plan.build(requests, &[], slots, shard),
+            "one key is on one shard"
+        );
         plan
     }
 

@@ -352,7 +352,11 @@ fn pipelined_histories_on_many_cores_are_linearizable() {
 fn pipelined_histories_with_shared_rounds_are_linearizable() {
     let count = (seeds().count() / 5).max(8);
     for seed in seeds().take(count) {
-        let shape = if seed % 8 == 0 { Shape::Many } else { Shape::Few };
+        let shape = if seed % 8 == 0 {
+            Shape::Many
+        } else {
+            Shape::Few
+        };
         run(seed, Mix::Sharing, shape).unwrap_or_else(|history| panic!("{history}"));
     }
 }
@@ -408,5 +412,10 @@ fn a_rollback_beyond_its_own_script_is_found() {
 #[test]
 fn a_barrier_that_is_too_narrow_is_found() {
     let bug = CrossCoreBug::BarrierNeverWidened;
-    assert_is_found(bug, "a barrier splits a transaction", Mix::Plain, Shape::Many);
+    assert_is_found(
+        bug,
+        "a barrier splits a transaction",
+        Mix::Plain,
+        Shape::Many,
+    );
 }

@@ -71,7 +71,8 @@ impl Selection {
         let Some(vector) = graph.vector(lookup, id) else {
             return Some(0);
         };
-        let is_closer = |(_, other): &(_, Box<[f32]>)| vector.distance(LINK_METRIC, other) < distance;
+        let is_closer =
+            |(_, other): &(_, Box<[f32]>)| vector.distance(LINK_METRIC, other) < distance;
         if let Some(position) = self.chosen.iter().position(is_closer) {
             return Some(position + 1);
         }
