@@ -179,7 +179,7 @@ impl Waits<'_> {
         self.actions.push(Action::Attempt(handle, request));
     }
 
-    /// Registers a client with the owners of its keys, unless it is registered or no longer blocked.
+    /// Registers a client with the owners of its keys, unless it is registered or not blocked.
     pub(super) fn register(&mut self, handle: ReplyHandle, placement: SlotMap) {
         let search = self.blocked.search(handle);
         let Some(search) = search.filter(|search| search.cores.is_empty()) else {

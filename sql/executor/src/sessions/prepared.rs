@@ -174,7 +174,8 @@ impl Source {
                     // text. A recreated type even has the same name as the one that it replaced.
                     plan = self.new_plan(scope, &sent).map_err(|error| {
                         error.with_hint(
-                            "The types of its parameters have changed. Prepare the statement again.",
+                            "The types of its parameters have changed. \
+                             Prepare the statement again.",
                         )
                     })?;
                 }
