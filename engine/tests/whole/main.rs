@@ -2,8 +2,9 @@
 
 /// ACL users and roles.
 mod access;
-/// Blocking commands.
+/// The cores that a durability barrier involves.
 mod barriers;
+/// Blocking commands.
 mod blocked;
 /// Limits on client resources and memory.
 mod bounds;
@@ -61,8 +62,9 @@ mod script_shards;
 mod scripts;
 /// Connection and server commands.
 mod serve;
-/// Limits that tenants share.
+/// Lock rounds that several scripts or pops share.
 mod shared_rounds;
+/// Limits that tenants share.
 mod shares;
 /// The snapshot that precedes a shutdown.
 mod shutdown;

@@ -1,6 +1,7 @@
 //! Scripts and blocking pops that need the same locks share a round, and nobody can tell.
 
 use crate::script_shards::{RUN_ARGUMENTS, Server, connect_to, increments, send_script};
+use netio::Wait;
 use simulation::{Client, Recipe};
 use std::time::Duration;
 
@@ -12,12 +13,40 @@ fn neighbors<const N: usize>(server: &mut Server) -> [Client; N] {
     std::array::from_fn(|_| connect_to(&mut server.world, server.home))
 }
 
-/// Lets what these clients have sent reach their core for one iteration, in this order.
+/// Lets what these clients have sent reach their core in one iteration, in any order.
 fn deliver(server: &mut Server, clients: &mut [Client]) {
     for client in clients {
         client.pump();
         server.world.net.advance(Duration::from_millis(10));
     }
+}
+
+/// Runs only the client's core until it has received what the client has sent. The round of the
+/// first such client stays in flight, so the following ones form the next round in their order.
+fn deliver_in_order(server: &mut Server, client: &mut Client) {
+    // The network may split a request.
+    for _ in 0..20 {
+        client.pump();
+        server.world.net.advance(Duration::from_micros(500));
+        server.world.cores[server.home].turn(Wait::Poll).unwrap();
+    }
+}
+
+/// New clients whose scripts, each with its arguments, form one round in this order.
+fn send_scripts_in_order<const N: usize>(
+    server: &mut Server,
+    keys: &[&str],
+    scripts: [(&str, Vec<String>); N],
+) -> [Client; N] {
+    let [mut earlier] = neighbors(server);
+    let mut clients: [Client; N] = neighbors(server);
+    send_script(&mut earlier, "return 0", keys, &[]);
+    deliver_in_order(server, &mut earlier);
+    for (client, (script, lines)) in clients.iter_mut().zip(scripts) {
+        send_script(client, script, keys, &lines);
+        deliver_in_order(server, client);
+    }
+    clients
 }
 
 fn replies(server: &mut Server, clients: &mut [Client]) -> Vec<String> {
@@ -42,12 +71,13 @@ fn concurrent_scripts_share_one_round() {
                 &[&keys[0], &keys[1]],
                 &increments(&keys),
             );
+            deliver_in_order(server, client);
         }
-        deliver(server, &mut clients);
         let expected: Vec<_> = (1..=8).map(|run| format!(":{run}")).collect();
         assert_eq!(replies(server, &mut clients), expected);
     });
-    assert_eq!(messages, ROUND_MESSAGES);
+    // One round for the first client, and one for all others.
+    assert_eq!(messages, 2 * ROUND_MESSAGES);
 }
 
 #[test]
@@ -64,12 +94,11 @@ fn a_rollback_keeps_the_earlier_scripts_of_its_round() {
         vec![format!("{a}1"), format!("{b}1"), format!("{c}1")],
         vec![format!("{a}2"), format!("{b}2")],
     ];
-    let mut clients: [Client; 3] = neighbors(&mut server);
     let restarts = server.count("script_restarts", |server| {
-        for (client, keys) in clients.iter_mut().zip(&written) {
-            send_script(client, RUN_ARGUMENTS, &[&a, &b], &increments(keys));
-        }
-        deliver(server, &mut clients);
+        let scripts = written
+            .each_ref()
+            .map(|keys| (RUN_ARGUMENTS, increments(keys)));
+        let mut clients = send_scripts_in_order(server, &[&a, &b], scripts);
         assert_eq!(replies(server, &mut clients), [":1"; 3]);
     });
     assert_eq!(restarts, 1);
@@ -101,30 +130,40 @@ fn a_blocked_client_is_served_between_two_scripts() {
     worker.send(&format!("BLPOP {queue} 0"));
     deliver(&mut server, std::slice::from_mut(&mut worker));
     assert!(blocked_clients(&mut server));
-    let mut clients: [Client; 2] = neighbors(&mut server);
     let lines = [format!("RPUSH {queue} job"), format!("LPOP {queue}")];
-    for (client, line) in clients.iter_mut().zip(lines) {
-        send_script(client, RUN_ARGUMENTS, &[&queue, &other], &[line]);
-    }
-    deliver(&mut server, &mut clients);
+    let scripts = lines.map(|line| (RUN_ARGUMENTS, vec![line]));
+    let mut clients = send_scripts_in_order(&mut server, &[&queue, &other], scripts);
     assert_eq!(replies(&mut server, &mut clients), [":1", "nil"]);
     assert_eq!(server.world.reply(&mut worker).parts()[1].text(), "job");
 }
 
 #[test]
-fn a_script_that_is_queued_behind_an_endless_one_gets_busy() {
+fn an_endless_script_keeps_the_earlier_ones_of_its_round_and_later_ones_get_busy() {
     let mut server = Server::new(Recipe::new(4, 2).set("busy-reply-threshold", "5"));
     let keys: [String; 2] = server.far_keys();
-    let mut clients: [Client; 2] = neighbors(&mut server);
-    for (client, script) in clients.iter_mut().zip(["while true do end", "return 1"]) {
-        send_script(client, script, &[&keys[0], &keys[1]], &[]);
+    let scripts = [
+        (RUN_ARGUMENTS, increments(&keys)),
+        ("while true do end", Vec::new()),
+        ("return 1", Vec::new()),
+    ];
+    let [mut earlier, mut endless, mut later] =
+        send_scripts_in_order(&mut server, &[&keys[0], &keys[1]], scripts);
+    // While the script runs, no event advances simulated time.
+    for _ in 0..30 {
+        server.world.turn_all();
+        server.world.net.advance(Duration::from_micros(100));
     }
-    deliver(&mut server, &mut clients);
-    let reply = server.world.reply(&mut clients[1]).to_string();
+    for _ in 0..4 {
+        server.world.net.advance(Duration::from_millis(200));
+        server.world.turn_all();
+    }
+    let reply = server.world.reply(&mut later).to_string();
     assert!(reply.starts_with("-BUSY"), "{reply}");
     assert_eq!(server.ask("SCRIPT KILL"), "+OK");
-    let reply = server.world.reply(&mut clients[0]).to_string();
+    let reply = server.world.reply(&mut endless).to_string();
     assert!(reply.contains("killed"), "{reply}");
+    assert_eq!(server.world.reply(&mut earlier).to_string(), ":1");
+    assert_eq!(server.ask(&format!("GET {}", keys[0])), "\"1\"");
 }
 
 #[test]
@@ -155,14 +194,15 @@ fn concurrent_pops_share_one_round() {
     let messages = server.count("mesh_messages", |server| {
         for client in &mut clients {
             client.send(&format!("BLPOP {critical} {default} {critical}low 0"));
+            deliver_in_order(server, client);
         }
-        deliver(server, &mut clients);
         let expected: Vec<_> = (0..8)
             .map(|job| format!(r#"["{default}" "{job}"]"#))
             .collect();
         assert_eq!(replies(server, &mut clients), expected);
     });
-    assert_eq!(messages, ROUND_MESSAGES);
+    // One round for the first client, and one for all others.
+    assert_eq!(messages, 2 * ROUND_MESSAGES);
 }
 
 #[test]
@@ -177,28 +217,31 @@ fn pops_of_one_round_take_the_queues_in_order_and_then_block() {
     }
     let queues = format!("{first} {second} {third}");
     let lines = [
+        // The others miss its round, and form the next.
+        format!("BLMPOP 0 3 {queues} SIDEWAYS"),
         format!("BLPOP {queues} 0"),
         format!("BLMPOP 0 3 {queues} SIDEWAYS"),
         format!("BLMPOP 0 3 {queues} LEFT COUNT 2"),
         format!("BRPOP {queues} 0"),
         format!("BLPOP {queues} 0"),
     ];
-    let mut clients: [Client; 5] = neighbors(&mut server);
+    let mut clients: [Client; 6] = neighbors(&mut server);
     for (client, line) in clients.iter_mut().zip(&lines) {
         client.send(line);
+        deliver_in_order(&mut server, client);
     }
-    deliver(&mut server, &mut clients);
     let expected = [
+        "-ERR syntax error".to_owned(),
         format!(r#"["{first}" "job"]"#),
         "-ERR syntax error".to_owned(),
         format!(r#"["{second}" ["job"]]"#),
         format!(r#"["{third}" "job"]"#),
     ];
-    assert_eq!(replies(&mut server, &mut clients[..4]), expected);
+    assert_eq!(replies(&mut server, &mut clients[..5]), expected);
     assert!(blocked_clients(&mut server));
     server.ask(&format!("RPUSH {second} late"));
     assert_eq!(
-        server.world.reply(&mut clients[4]).parts()[1].text(),
+        server.world.reply(&mut clients[5]).parts()[1].text(),
         "late"
     );
     let statistics = server.ask("INFO commandstats");

@@ -302,10 +302,12 @@ fn a_blocking_command_sleeps_behind_requests_that_cannot_be_answered() {
     let key = key_on(HOME);
     let mut reader = client_on(&mut world, SLOW);
     let mut worker = client_on(&mut world, HOME);
+    let element = "e".repeat(BATCH_BYTES_TARGET);
+    world.ask(&mut worker, &format!("RPUSH {{{key}}}large {element}"));
     world.cores[HOME].set_mesh_credit_bytes(1);
-    // The slow core forwards two reads, and does not take the first reply.
+    // The slow core forwards two reads, and does not take the first reply, which fills a batch.
     for _ in 0..2 {
-        reader.send(&format!("GET {key}"));
+        reader.send(&format!("LRANGE {{{key}}}large 0 -1"));
         for _ in 0..2 {
             world.net.advance(Duration::from_millis(10));
             world.cores[SLOW].turn(Wait::Poll).unwrap();
