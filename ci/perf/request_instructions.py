@@ -78,6 +78,8 @@ class Counted:
         """Brings the server into the workload's steady state, and returns its requests with their replies."""
         keys = itertools.cycle(KEYS)
         if name == "far":
+            # Older servers reject this, and never move a connection.
+            self.client.call("CONFIG", "SET", "connection-migration", "no")
             halves = [[key for key in KEYS if binascii.crc_hqx(key, 0) % 16384 // 8192 == half] for half in (0, 1)]
             before = self.info("hops")
             self.exchange(((array(b"GET", key), bulk(VALUE)) for key in halves[0]), 1, 20)

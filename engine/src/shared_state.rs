@@ -18,6 +18,7 @@ use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
 use crate::net::importers::Importers;
+use crate::net::migration::SharedMigration;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::replica_set::ReplicaSet;
@@ -118,6 +119,8 @@ pub struct SharedState {
     pub interest: Interest,
     /// Sockets of clients blocked on other cores' keys.
     pub(crate) waiting_sockets: Sockets,
+    /// Connections that move, or have moved, between cores.
+    pub(crate) connection_migration: SharedMigration,
     /// The connection pool for `MIGRATE`.
     pub migrations: Idle,
     /// The link to this server's primary.
@@ -251,6 +254,7 @@ impl SharedState {
             catalog: SharedCatalog::default(),
             interest: Interest::new(placement.core_count()),
             waiting_sockets: Sockets::new(placement),
+            connection_migration: SharedMigration::new(placement.core_count()),
             migrations: Idle::default(),
             moves: SharedMoves::default(),
             following: ReplicaControl::default(),

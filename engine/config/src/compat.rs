@@ -22,6 +22,7 @@ impl Settings {
         // In reverse, so that the first of two entries with one name applies.
         for (name, text) in self.inert.iter().skip(INERT.len()).rev() {
             match *name {
+                "connection-migration" => extended.migrates_connections = text != "no",
                 "disk-limit" => extended.disk_limit = Some(parse(name, text)?),
                 "disk-spill-all" => extended.spills_all = text == "yes",
                 "history-max-percent" => extended.history_percent_max = parse(name, text)?,
@@ -67,8 +68,9 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 11] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 12] {
     let ExtendedSettings {
+        migrates_connections,
         disk_limit,
         spills_all,
         history_percent_max,
@@ -90,6 +92,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 11] {
     };
     let disk_limit = disk_limit.map_or_else(String::new, |bytes| bytes.to_string());
     [
+        ("connection-migration", flag(!migrates_connections, "no")),
         ("disk-limit", disk_limit),
         ("disk-spill-all", flag(spills_all, "yes")),
         ("history-max-percent", history_percent_max.to_string()),
@@ -117,6 +120,7 @@ mod tests {
     #[test]
     fn extended_settings_survive_the_released_type() {
         let changed = ExtendedSettings {
+            migrates_connections: false,
             disk_limit: Some(0),
             spills_all: true,
             history_percent_max: 90,

@@ -6,7 +6,6 @@ use crate::mesh::scatter_gather::{ClientFilter, ClientKind, CoreQuery, CoreRespo
 use crate::net::connection::Modes;
 use auth::Users;
 use base::request::Request;
-use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
@@ -417,8 +416,7 @@ pub(super) fn unblock<K: Kernel>(
     let Ok(client_id @ 1..) = u64::try_from(client_id) else {
         return reply.integer(0);
     };
-    // The client ID determines the connection's core; see `Core::accept`.
-    let conn_core = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
+    let (conn_core, _held) = ctx.shared().connection_migration.locate(client_id);
     let respond =
         |responses: &[CoreResponse], reply: &mut Reply<'_>| reply.integer(sum_of(responses) as i64);
     ctx.scatter_to(

@@ -521,6 +521,7 @@ impl View {
             "instantaneous_input_repl_kbps": "0.00",
             "instantaneous_output_repl_kbps": "0.00",
             "rejected_connections": metrics.connections_rejected,
+            "migrated_connections": ctx.shared().connection_migration.moves_total(),
             "sync_full": syncs.full,
             "sync_partial_ok": syncs.partial,
             "sync_partial_err": syncs.partial_refused,

@@ -4,7 +4,6 @@ use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::pubsub::tracking::{TrackingClient, TrackingOptions, redirect_of};
 use base::request::Request;
-use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
@@ -32,22 +31,18 @@ pub(super) fn tracking<K: Kernel>(
     let Some(client_id) = redirect else {
         return begin(ctx, options, &mut reply);
     };
-    // The client ID determines the connection's core.
-    let Some(number) = u64::try_from(client_id)
-        .ok()
-        .and_then(|client_id| client_id.checked_sub(1))
-    else {
+    let Ok(client_id @ 1..) = u64::try_from(client_id) else {
         return reply.error(NO_CLIENT);
     };
-    let owner = CoreId((number % u64::from(ctx.slot_map().core_count())) as u16);
+    let (owner, _held) = ctx.shared().connection_migration.locate(client_id);
     ctx.scatter_to(
         &[owner],
-        CoreQuery::FindClient(number + 1),
+        CoreQuery::FindClient(client_id),
         Box::new(
             move |ctx, responses, reply| match responses.into_iter().next() {
                 Some(CoreResponse::Client(Some(conn))) => {
                     let mut options = options;
-                    options.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
+                    options.redirect = Some((client_id, TrackingClient { core: owner, conn }));
                     begin(ctx, options, reply);
                 }
                 _ => reply.error(NO_CLIENT),

@@ -461,6 +461,9 @@ impl<K: Kernel> Core<K> {
 
     /// Answers a scatter-gather query once the writes it observed are durable.
     pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &CoreQuery) {
+        if shard_query.concerns_clients() {
+            self.adopt_arrivals();
+        }
         if !shard_query.is_read_only() {
             self.start_queued_operations();
         }

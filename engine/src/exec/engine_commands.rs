@@ -2,6 +2,7 @@
 //! start.
 
 use crate::commands::{CommandContext, CommandHandler};
+use crate::condition::Condition;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
@@ -123,6 +124,8 @@ struct Gather<K: Kernel> {
     then: Option<OnGathered<K>>,
     /// The deadline and the reply to send then.
     timeout: Option<(MonotonicNs, Vec<u8>)>,
+    /// Keeps connections on their cores, if the query is about them.
+    _connections_held: Option<Condition>,
 }
 
 /// The placeholder connection for commands called by scripts.
@@ -218,6 +221,9 @@ impl<K: Kernel> Core<K> {
                 responses: Vec::new(),
                 then: Some(then),
                 timeout: None,
+                _connections_held: query
+                    .concerns_clients()
+                    .then(|| self.shared.connection_migration.hold()),
             },
         );
         let mut own = false;

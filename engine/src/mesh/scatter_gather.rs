@@ -163,7 +163,7 @@ pub enum CoreQuery {
     },
     /// Runs a request on a search index.
     Index(Arc<crate::indexes::IndexQuery>),
-    /// Finds a connection by client ID.
+    /// Finds a connection by client ID, and keeps it on its core from then on.
     FindClient(u64),
     /// Removes a namespace's versioned stores.
     DropStores(shards::Db),
@@ -207,6 +207,18 @@ impl CoreQuery {
                 | CoreQuery::ReadSink { .. }
                 | CoreQuery::Index(_)
                 | CoreQuery::Pin(_)
+        )
+    }
+
+    /// Whether the query must find each connection on exactly one core.
+    pub(crate) fn concerns_clients(&self) -> bool {
+        matches!(
+            self,
+            CoreQuery::Stats
+                | CoreQuery::Clients(_)
+                | CoreQuery::Kill(..)
+                | CoreQuery::Unblock(..)
+                | CoreQuery::FindClient(_)
         )
     }
 

@@ -156,7 +156,8 @@ impl Clients {
         self.slots.capacity() * size_of::<usize>()
     }
 
-    /// Assigns a `CLIENT ID`. IDs are interleaved across cores, so an ID identifies its core.
+    /// Assigns a `CLIENT ID`. IDs are interleaved across cores, so an ID identifies the core that
+    /// accepted the connection.
     pub(crate) fn next_id(&mut self, core: CoreId, core_count: u16) -> u64 {
         self.ids_assigned += 1;
         (self.ids_assigned - 1) * u64::from(core_count) + u64::from(core.0) + 1

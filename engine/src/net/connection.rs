@@ -1,5 +1,6 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
+use crate::net::migration::Affinity;
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::shared_output::{EarlyValues, SharedOutput};
 use crate::net::tls::Session;
@@ -107,6 +108,8 @@ pub struct Connection {
     pub caching: Option<Box<TrackingOptions>>,
     /// Its part of a tenant's share of `maxclients`.
     pub(crate) share: Option<Box<Permit>>,
+    /// Which core its requests go to.
+    pub(crate) affinity: Affinity,
 }
 
 /// Optional client metadata.
@@ -251,6 +254,29 @@ impl Modes {
             | Self::GUEST.0
             | Self::UNCOUNTED.0
             | Self::IMPORTER.0,
+    );
+
+    /// Modes that a connection takes along when it moves to another core.
+    pub(crate) const MOVABLE: Modes = Modes(
+        Self::UNIX.0
+            | Self::TLS.0
+            | Self::READONLY.0
+            | Self::NO_EVICT.0
+            | Self::NO_TOUCH.0
+            | Self::CHECKED.0
+            | Self::GUEST.0
+            | Self::UNCOUNTED.0,
+    );
+    /// The other modes that last, so that waiting for the connection to move would be in vain.
+    pub(crate) const TIED_TO_CORE: Modes = Modes(
+        Self::LISTENS.0
+            | Self::CACHES.0
+            | Self::CLUSTER_PORT.0
+            | Self::DOOR.0
+            | Self::GATEWAY.0
+            | Self::SOURCE.0
+            | Self::IMPORTER.0
+            | Self::REPLY_OFF.0,
     );
 
     /// Whether these flags are a subset of `modes`.
@@ -422,6 +448,7 @@ impl Connection {
             ear: None,
             caching: None,
             share: None,
+            affinity: Affinity::default(),
         }
     }
 

@@ -115,22 +115,8 @@ impl<K: Kernel> Sessions<'_, K> {
     fn adopt_users(&mut self, users: Arc<Users>) -> Vec<ConnId> {
         let mut revoked = Vec::new();
         for conn in self.clients.iter_mut() {
-            let Some(user) = &conn.user else { continue };
-            match users.successor(user) {
-                Some(now) if Arc::ptr_eq(now, user) => {}
-                Some(now) => {
-                    conn.assign_user(now.clone());
-                    if conn.has_forbidden_subscription() {
-                        revoked.push(conn.id);
-                    }
-                }
-                None => revoked.push(conn.id),
-            }
-            // Anonymous clients may run commands only while the default user needs no password.
-            if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST)
-            {
-                conn.authenticated = users.default_user().is_open();
-                conn.modes.set(Modes::GUEST, conn.authenticated);
+            if !conn.follow_users(&users) {
+                revoked.push(conn.id);
             }
         }
         self.auth.set_users(users);
@@ -236,6 +222,25 @@ impl<K: Kernel> Sessions<'_, K> {
 }
 
 impl Connection {
+    /// Switches to the version of its user in `users`. Returns `false` if its access must end.
+    pub(super) fn follow_users(&mut self, users: &Users) -> bool {
+        let Some(user) = &self.user else { return true };
+        let keeps_access = match users.successor(user) {
+            Some(now) if Arc::ptr_eq(now, user) => true,
+            Some(now) => {
+                self.assign_user(now.clone());
+                !self.has_forbidden_subscription()
+            }
+            None => false,
+        };
+        // Anonymous clients may run commands only while the default user needs no password.
+        if (!self.authenticated && !self.modes.has(Modes::DOOR)) || self.modes.has(Modes::GUEST) {
+            self.authenticated = users.default_user().is_open();
+            self.modes.set(Modes::GUEST, self.authenticated);
+        }
+        keeps_access
+    }
+
     /// Whether its own command is creating or dropping a namespace.
     fn is_changing_namespaces(&self) -> bool {
         use NamespaceAction::{Configure, Create, Drop};

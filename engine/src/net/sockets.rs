@@ -29,7 +29,9 @@ impl<K: Kernel> Core<K> {
         while let Some((event, later)) = rest.split_first_mut() {
             match *event {
                 Event::Received { conn, buffer } => self.receive(conn, buffer, later),
-                Event::Woken if !self.commands.delegated.is_ready() => {}
+                Event::Woken
+                    if !self.commands.delegated.is_ready()
+                        && !self.connection_migration.has_arrivals() => {}
                 _ => self.on_rare_event(std::mem::replace(event, Event::Woken)),
             }
             rest = later;
@@ -52,12 +54,14 @@ impl<K: Kernel> Core<K> {
                 result,
             } => self.sent_rest(conn, bytes, result.is_ok()),
             Event::File { token, outcome } => self.on_file_done(token, outcome),
-            Event::Woken => self
-                .commands
-                .delegated
-                .take()
-                .into_iter()
-                .for_each(|(to, reply)| self.commands.set_timeout_reply(to, reply, true)),
+            Event::Woken => {
+                for (to, reply) in self.commands.delegated.take() {
+                    self.commands.set_timeout_reply(to, reply, true);
+                }
+                if self.connection_migration.has_arrivals() {
+                    self.adopt_arrivals();
+                }
+            }
             Event::Received { .. } => unreachable!("the caller handles it"),
         }
     }
@@ -567,6 +571,11 @@ impl<K: Kernel> Core<K> {
             .is_some_and(|conn| conn.modes.has(Modes::IMPORTER))
         {
             self.shared.importers.abandon();
+        }
+        if let Some(conn) = &closed {
+            self.shared
+                .connection_migration
+                .forget(conn.client_id, self.id);
         }
         self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);

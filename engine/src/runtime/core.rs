@@ -26,6 +26,7 @@ use crate::net::connection::{Connection, Modes};
 use crate::net::eviction::ClientMemory;
 use crate::net::listeners::Listeners;
 use crate::net::login::Auth;
+use crate::net::migration::ConnectionMigration;
 use crate::net::sessions::Sessions;
 use crate::psync::primary::Replication;
 use crate::psync::replica::state::Promotions;
@@ -85,6 +86,7 @@ pub struct Core<K: Kernel> {
     pub(crate) listeners: Listeners,
     pub(crate) clients: Clients,
     pub(crate) listings: Listings,
+    pub(crate) connection_migration: ConnectionMigration,
     pub(crate) auth: Auth,
     pub(crate) blocked: Blocked,
     pub(crate) pubsub: Pubsub,
@@ -211,6 +213,7 @@ impl<K: Kernel> Core<K> {
         let users = shared.access.users(&settings);
         let groups = GroupRequests::new(&settings);
         let member = Member::new(shared.replica_set.is_member(), &settings);
+        let connection_migration = ConnectionMigration::new(id, &shared.connection_migration);
         let mut core = Core {
             id,
             placement,
@@ -229,6 +232,7 @@ impl<K: Kernel> Core<K> {
             listeners: Listeners::new(&settings),
             clients: Clients::new(placement.core_count()),
             listings: Listings::default(),
+            connection_migration,
             auth: Auth::new(users),
             blocked: Blocked::default(),
             pubsub,
@@ -354,6 +358,8 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
         let extended = settings.extended();
         self.pubsub.set_keyspace_scope(extended.keyspace_scope);
+        self.connection_migration
+            .set_enabled(extended.migrates_connections);
         self.shared.memory_pressure.configure(extended);
         self.executor.watch_slow(&settings);
         let lfu = Lfu {
@@ -394,6 +400,7 @@ impl<K: Kernel> Core<K> {
         {
             return;
         }
+        self.adopt_arrivals();
         self.listeners.stop(&mut self.kernel);
         self.stop = Stop::Draining(MonotonicNs(self.now.monotonic.0 + DRAIN_NS_MAX));
         self.leave_all_waits(UnblockReason::Gone);

@@ -183,6 +183,9 @@ impl<K: Kernel> Core<K> {
         self.evict_tracked_keys();
         self.broadcast_invalidations();
         self.send_replies();
+        if self.connection_migration.has_departures() {
+            self.advance_departures();
+        }
         self.flush_subscribers();
         self.evict_clients();
         self.start_rounds();
@@ -344,6 +347,7 @@ impl<K: Kernel> Core<K> {
             let may_be_quiet = self.is_serving()
                 && self.recovery.is_none()
                 && !self.member.is_member()
+                && !self.connection_migration.has_departures()
                 && self.transfer.is_available();
             self.timers.quiet_until = if may_be_quiet { due } else { MonotonicNs(0) };
             due
@@ -403,6 +407,7 @@ impl<K: Kernel> Core<K> {
             || self.txn.has_suspended()
             || self.txn.has_ready_rounds()
             || !self.listings.is_empty()
+            || self.connection_migration.is_detaching()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()
             || (self.is_draining() && self.executor.effects.is_recording())
@@ -536,6 +541,7 @@ impl<K: Kernel> Core<K> {
         if let Some(id) = self.sessions().review_large_buffers() {
             self.close(id);
         }
+        self.balance_connections(elapsed_ns);
         self.blocked.note_time();
         self.wal_tick();
         if let Some(spiller) = &mut self.spiller {

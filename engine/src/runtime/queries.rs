@@ -219,7 +219,11 @@ impl<K: Kernel> Core<K> {
                     .clients
                     .iter()
                     .find(|conn| conn.client_id == *client_id);
-                return CoreResponse::Client(found.map(|conn| conn.id));
+                let id = found.map(|conn| conn.id);
+                if let Some(conn) = id.and_then(|id| self.clients.get_mut(id)) {
+                    conn.affinity.pin();
+                }
+                return CoreResponse::Client(id);
             }
             CoreQuery::TrackPrefixes(client, prefixes) => {
                 self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(*client, prefixes))

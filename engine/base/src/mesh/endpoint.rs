@@ -247,6 +247,11 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
+    /// The waker of another core.
+    pub fn waker_of(&mut self, core: CoreId) -> Option<&W> {
+        self.link(core).waker.as_ref()
+    }
+
     /// Every other core.
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<W, M> {
         let me = self.me;

@@ -17,6 +17,8 @@ pub const DISK_LIMIT_PER_CORE_MIN: u64 = 8 << 20;
 /// The values of the settings that have no field in [`Settings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExtendedSettings {
+    /// `connection-migration`.
+    pub migrates_connections: bool,
     /// `disk-limit`. `None` if it was not configured: the data directory's value then applies,
     /// whereas a configured 0 turns spilling off. Fixed at start.
     pub disk_limit: Option<u64>,
@@ -45,6 +47,7 @@ pub struct ExtendedSettings {
 impl Default for ExtendedSettings {
     fn default() -> ExtendedSettings {
         ExtendedSettings {
+            migrates_connections: true,
             disk_limit: None,
             spills_all: false,
             history_percent_max: 25,

@@ -185,6 +185,15 @@ pub static SETTINGS: &[Setting] = &[
         set: None,
     },
     Setting {
+        name: "connection-migration",
+        summary: "Move a connection to the core that owns nearly all of the keys that it uses.",
+        kind: Switch,
+        get: |s| yes(s.extended().migrates_connections),
+        set: Some(|s, text| {
+            s.change_extended(|extended| keep(&mut extended.migrates_connections, text == "yes"))
+        }),
+    },
+    Setting {
         name: "databases",
         summary: "Number of databases.",
         kind: DATABASES,

@@ -7,7 +7,7 @@ use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
 use crate::txn::multi::session::script_owner;
 use base::request::Request;
-use netio::Kernel;
+use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::stores::ServiceCommand;
@@ -77,14 +77,21 @@ impl Requests {
             core.reply_buffer = output;
             return run.release(&mut core.kernel);
         };
-        if conn.in_flight > 0 && was_idle && next > run.requests.start + 1 {
-            core.corks.cork(conn, core.now.monotonic);
+        let mut wants_sample = false;
+        if conn.in_flight > 0 {
+            if was_idle && next > run.requests.start + 1 {
+                core.corks.cork(conn, core.now.monotonic);
+            }
+            wants_sample = conn.affinity.wants_sample();
         }
         let is_closing = conn.ended || conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if all_ran && run.is_whole && conn.input.is_empty() && !conn.paused {
             conn.input_bytes_wanted = 0;
         } else {
             self.save_remaining_input(core, run, next);
+        }
+        if wants_sample {
+            sample_affinity(core, id, &self.requests[run.requests.start..next]);
         }
         run.release(&mut core.kernel);
         if is_one_of_many
@@ -361,6 +368,28 @@ impl Requests {
             bytes: bytes[request.start..request.end].to_vec(),
             spans: self.spans[request.spans.clone()].to_vec(),
         }
+    }
+}
+
+/// Notes where one of the `executed` requests went, and moves the connection if nearly all go to
+/// one other core.
+#[cold]
+fn sample_affinity<K: Kernel>(core: &mut Core<K>, id: ConnId, executed: &[ParsedRequest]) {
+    let Some(conn) = core.clients.get_mut(id).filter(|_| !executed.is_empty()) else {
+        return;
+    };
+    let request = &executed[conn.affinity.sample_index(executed.len())];
+    let destination = match request.route {
+        Route::Engine => conn.multi.as_ref().and_then(|multi| multi.script_core()),
+        _ => Some(request.destination(core.id)),
+    };
+    let other_core = destination.filter(|to| *to != core.id);
+    let commands = conn.totals.commands;
+    if let Some(to) = conn
+        .affinity
+        .add_sample(other_core, executed.len(), commands)
+    {
+        core.begin_departure(id, to);
     }
 }
 

@@ -22,6 +22,7 @@ use crate::net::connection::{Connection, Modes};
 use crate::runtime::core::Core;
 use crate::watches::Watched;
 use base::request::Request;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::records::catalog::SharedCatalog;
 use queries::{QueriedPrefixes, WRITE_AFTER_QUERY};
@@ -145,6 +146,11 @@ impl Multi {
     /// Whether there is no open transaction and no watched key.
     pub(crate) fn is_closed(&self) -> bool {
         !self.is_open && self.watched.is_empty()
+    }
+
+    /// The core to which the running script was sent.
+    pub(crate) fn script_core(&self) -> Option<CoreId> {
+        self.scripts.owner
     }
 
     /// Whether part of a reply is still to come.
