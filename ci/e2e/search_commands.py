@@ -1,5 +1,6 @@
 """Search on a real server: aliases, FT.ALTER, cursors, ranking in transactions, and the indexes of an earlier release."""
 
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -30,6 +31,32 @@ class Commands(unittest.TestCase):
     def fill(self, client: resp.Client) -> None:
         call(client, "FT.CREATE docs PREFIX 1 doc: SCHEMA text TEXT")
         client.pipeline_raw([["HSET", f"doc:{n}", "text", "shoes " * (n + 1), "n", n] for n in range(10)])
+
+    def test_large_merges_reply_like_small_ones(self) -> None:
+        count = 3000
+        client = self.connect()
+        call(client, "FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC")
+        client.pipeline_raw([["HSET", f"doc:{n}", "n", n % count] for n in range(2 * count)])
+        query = f"FT.AGGREGATE docs * GROUPBY 1 @n REDUCE COUNT 0 AS c SORTBY 2 @n ASC LIMIT 0 {count}"
+        rows = [[b"n", b"%d" % n, b"c", b"2"] for n in range(count)]
+
+        # More clients than a core has helper threads. Each has closed its side, and gets its replies in order.
+        others = [self.enterContext(connect(self.server)) for _ in range(12)]
+        for other in others:
+            other.send(resp.encode(query.split()) + resp.encode(["PING"]))
+            other.socket.shutdown(socket.SHUT_WR)
+        for other in others:
+            self.assertEqual(other.value()[1:], rows)
+            self.assertEqual(other.value(), b"PONG")
+
+        for line in ("MULTI", query, "ECHO after"):
+            call(client, line)
+        result, echo = call(client, "EXEC")
+        self.assertEqual((result[1:], echo), (rows, b"after"))
+
+        first, cursor = call(client, f"{query} WITHCURSOR COUNT 10")
+        second, _ = call(client, f"FT.CURSOR READ docs {cursor} COUNT 10")
+        self.assertEqual(first[1:] + second[1:], rows[:20])
 
     def test_definitions_and_aliases_survive_restarts(self) -> None:
         client = self.connect("--dir", self.dir, "--audit-log", self.dir / "audit.log")

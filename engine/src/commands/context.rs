@@ -7,7 +7,7 @@
 use super::GatherCallback;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::engine_commands::OnGathered;
+use crate::exec::engine_commands::{HelperWork, OnGathered};
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::migration::Plan;
 use crate::net::admission::AdmissionError;
@@ -318,10 +318,17 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         query: CoreQuery,
         then: GatherCallback<K>,
     ) {
-        let then: OnGathered<K> = Box::new(|core, conn, responses, reply| {
-            then(&mut CommandContext::new(core, conn), responses, reply)
-        });
-        self.core.scatter_to(self.conn, cores, query, then);
+        self.core
+            .scatter_to(self.conn, cores, query, in_context(then));
+    }
+
+    pub(super) fn may_offload(&self) -> bool {
+        self.core.may_offload(self.conn)
+    }
+
+    /// Runs `work` on a helper thread; `then` gets its reply as the only response.
+    pub(super) fn offload(&mut self, work: HelperWork, then: GatherCallback<K>) {
+        self.core.offload(self.conn, work, in_context(then));
     }
 
     // Operations on behalf of the calling connection.
@@ -398,4 +405,10 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched>;
         fn send_unwatch(&mut self, watched: Vec<Watched>);
     });
+}
+
+fn in_context<K: Kernel>(then: GatherCallback<K>) -> OnGathered<K> {
+    Box::new(|core, conn, responses, reply| {
+        then(&mut CommandContext::new(core, conn), responses, reply)
+    })
 }

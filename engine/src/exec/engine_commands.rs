@@ -29,7 +29,16 @@ pub(crate) struct EngineCommands<K: Kernel> {
     /// Collects the reply while a script calls an engine command. See [`Core::serve_script`].
     script_reply: Option<(Proto, Vec<u8>)>,
     pub(crate) delegated: Arc<Replies>,
+    /// Each running helper thread has a clone. See [`Core::offload`].
+    helpers: Arc<()>,
 }
+
+/// The most helper threads of one core. More work runs on the core itself, which slows down those
+/// who send it.
+const HELPERS_MAX: usize = 2;
+
+/// Work that needs nothing of a core, and returns a reply.
+pub(crate) type HelperWork = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
 /// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts
 /// another query.
@@ -44,6 +53,7 @@ impl<K: Kernel> EngineCommands<K> {
             timeout_next: NEVER,
             script_reply: None,
             delegated: Default::default(),
+            helpers: Arc::default(),
         }
     }
 
@@ -128,6 +138,18 @@ struct Gather<K: Kernel> {
     _connections_held: Option<Condition>,
 }
 
+impl<K: Kernel> Gather<K> {
+    fn new(waiting: usize, then: OnGathered<K>) -> Gather<K> {
+        Gather {
+            waiting,
+            responses: Vec::new(),
+            then: Some(then),
+            timeout: None,
+            _connections_held: None,
+        }
+    }
+}
+
 /// The placeholder connection for commands called by scripts.
 const NO_CONNECTION: ConnId = ConnId {
     index: u32::MAX,
@@ -206,26 +228,15 @@ impl<K: Kernel> Core<K> {
             self.commands.script_reply = Some((proto, script_output));
             return;
         }
-        let Some(conn) = self.connection(id) else {
+        let gather = Gather {
+            _connections_held: query
+                .concerns_clients()
+                .then(|| self.shared.connection_migration.hold()),
+            ..Gather::new(cores.len(), then)
+        };
+        let Some(handle) = self.begin_gather(id, gather) else {
             return;
         };
-        let handle = ReplyHandle {
-            conn: id,
-            sequence: conn.reserve_reply(),
-        };
-        self.clients.stall(id, Stalls::JOINT);
-        self.commands.gathers.insert(
-            handle,
-            Gather {
-                waiting: cores.len(),
-                responses: Vec::new(),
-                then: Some(then),
-                timeout: None,
-                _connections_held: query
-                    .concerns_clients()
-                    .then(|| self.shared.connection_migration.hold()),
-            },
-        );
         let mut own = false;
         for core in cores {
             // A whole-keyspace read needs the same position in the request order on all shards.
@@ -241,6 +252,57 @@ impl<K: Kernel> Core<K> {
         }
         if own {
             self.on_query(self.id, handle, &query);
+        }
+    }
+
+    /// Stalls the connection, unless it is closed, and reserves the reply of `gather`.
+    fn begin_gather(&mut self, id: ConnId, gather: Gather<K>) -> Option<ReplyHandle> {
+        let handle = ReplyHandle {
+            conn: id,
+            sequence: self.connection(id)?.reserve_reply(),
+        };
+        self.clients.stall(id, Stalls::JOINT);
+        self.commands.gathers.insert(handle, gather);
+        Some(handle)
+    }
+
+    /// Whether [`Core::offload`] is possible. A script has no connection, and cannot wait.
+    pub(crate) fn may_offload(&self, id: ConnId) -> bool {
+        let running = Arc::strong_count(&self.commands.helpers) - 1;
+        running < HELPERS_MAX && self.clients.get(id).is_some()
+    }
+
+    /// Runs `work` on a helper thread. The connection stalls until `then` has got its result, as
+    /// the only response.
+    pub(crate) fn offload(&mut self, id: ConnId, work: HelperWork, then: OnGathered<K>) {
+        let Some(handle) = self.begin_gather(id, Gather::new(1, then)) else {
+            return;
+        };
+        let responder = || {
+            let replies = &self.commands.delegated;
+            replies.responder(handle, self.kernel.waker())
+        };
+        let respond = responder();
+        let running = self.commands.helpers.clone();
+        let spawned = base::spawn_helper("replies", move || {
+            let reply = work();
+            // Before the reply, so that the client's next request finds the place free.
+            drop(running);
+            respond(reply);
+        });
+        if let Err(error) = spawned {
+            responder()(format!("-ERR cannot start a thread: {error}\r\n").into_bytes());
+        }
+    }
+
+    /// Handles a reply from another thread.
+    pub(crate) fn on_delegated_reply(&mut self, handle: ReplyHandle, reply: Vec<u8>) {
+        let gather = self.commands.gathers.get(&handle);
+        if gather.is_some_and(|gather| gather.waiting > 0) {
+            self.on_response(handle, CoreResponse::Reply(reply));
+        } else {
+            // The query waits only for its timeout, or has already timed out.
+            self.commands.set_timeout_reply(handle, reply, true);
         }
     }
 

@@ -56,7 +56,7 @@ impl<K: Kernel> Core<K> {
             Event::File { token, outcome } => self.on_file_done(token, outcome),
             Event::Woken => {
                 for (to, reply) in self.commands.delegated.take() {
-                    self.commands.set_timeout_reply(to, reply, true);
+                    self.on_delegated_reply(to, reply);
                 }
                 if self.connection_migration.has_arrivals() {
                     self.adopt_arrivals();

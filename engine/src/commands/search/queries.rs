@@ -24,6 +24,9 @@ use std::sync::Arc;
 use wire::error::SearchError;
 use wire::{Proto, Reply};
 
+/// A larger [merge](Partial::merge_cost) takes over a millisecond, and runs on a helper thread.
+const INLINE_MERGE_COST_MAX: usize = 1024;
+
 /// Parses a request for an existing index, and starts it.
 pub(super) fn start<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
@@ -317,15 +320,14 @@ fn run_on_cores<K: Kernel>(
 
 fn gather<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
-    query: &IndexQuery,
+    query: &Arc<IndexQuery>,
     next: Option<Plan>,
     mut timing: Timing,
     responses: Vec<CoreResponse>,
     reply: &mut Reply<'_>,
 ) -> Result<()> {
-    let IndexQuery { request, plan, .. } = query;
-    let mut merged = Partial::default();
-    let mut outcome = Ok(());
+    let IndexQuery { request, plan, .. } = &**query;
+    let mut results = Vec::new();
     let mut total_ns = 0;
     timing.cores.resize(responses.len(), (0, 0));
     for (response, core) in responses.into_iter().zip(&mut timing.cores) {
@@ -337,24 +339,87 @@ fn gather<K: Kernel>(
             core.0 + busy_ns,
             result.as_ref().as_ref().map_or(0, Partial::matches),
         );
-        outcome = outcome
-            .and(*result)
-            .and_then(|partial| merged.merge(plan, partial));
+        results.push(*result);
     }
-    ctx.count_deferred(request, total_ns, outcome.is_err());
-    outcome?;
     timing.total_ns += total_ns;
-    match (plan.verb, next) {
-        (_, Some(next)) => run_on_cores(ctx, request, next.with_corpus(&merged), None, timing),
-        _ if plan.partial.is_some() => reply.bulk(&merged.encode()),
-        (verb, _) if verb != Verb::Info && merged.partitions != Partitions::ALL => {
-            reply.error("TRYAGAIN some partitions have moved to another group")
+    // The other cases go on to use this core.
+    let only_replies = next.is_none() && (plan.verb != Verb::Drop || plan.partial.is_some());
+    let cost: usize = results.iter().flatten().map(Partial::merge_cost).sum();
+    if only_replies && cost > INLINE_MERGE_COST_MAX && ctx.may_offload() {
+        merge_on_helper(ctx, query.clone(), results, timing, total_ns);
+        return Ok(());
+    }
+    let merged = merge(plan, results);
+    ctx.count_deferred(request, total_ns, merged.is_err());
+    let merged = merged?;
+    match next {
+        Some(next) => run_on_cores(ctx, request, next.with_corpus(&merged), None, timing),
+        None if !only_replies && merged.partitions == Partitions::ALL => {
+            definitions::remove(ctx, request.db, &plan.schema)
         }
-        (Verb::Drop, _) => definitions::remove(ctx, request.db, &plan.schema),
-        _ => {
+        None => {
             let opening = opening(ctx, request, plan);
-            write_result(ctx.shared(), plan, merged, opening, &timing, reply)?;
+            write_merged(ctx.shared(), plan, merged, opening, &timing, reply)?;
         }
+    }
+    Ok(())
+}
+
+/// Merges and replies without holding up the core. `cores_ns` is what the cores have spent.
+fn merge_on_helper<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    query: Arc<IndexQuery>,
+    results: Vec<Result<Partial>>,
+    timing: Timing,
+    cores_ns: u64,
+) {
+    let opening = opening(ctx, &query.request, &query.plan);
+    let shared = ctx.shared().clone();
+    let plan = query.plan.clone();
+    let proto = query.request.proto;
+    let work = move || {
+        let mut out = Vec::new();
+        let reply = &mut Reply::new(&mut out, proto);
+        let written = merge(&plan, results)
+            .and_then(|merged| write_merged(&shared, &plan, merged, opening, &timing, reply));
+        if let Err(error) = written {
+            reply.error(&error.to_string());
+        }
+        out
+    };
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        let [CoreResponse::Reply(bytes)] = &responses[..] else {
+            unreachable!("a helper thread gives one reply")
+        };
+        ctx.count_deferred(&query.request, cores_ns, bytes.starts_with(b"-"));
+        reply.raw(bytes);
+    });
+    ctx.offload(Box::new(work), then);
+}
+
+fn merge(plan: &Plan, results: Vec<Result<Partial>>) -> Result<Partial> {
+    let mut merged = Partial::default();
+    for result in results {
+        merged.merge(plan, result?)?;
+    }
+    Ok(merged)
+}
+
+/// Replies with this node's result, to a client or to another group.
+fn write_merged(
+    shared: &SharedState,
+    plan: &Plan,
+    merged: Partial,
+    opening: Option<Opening>,
+    timing: &Timing,
+    reply: &mut Reply<'_>,
+) -> Result<()> {
+    if plan.partial.is_some() {
+        reply.bulk(&merged.encode());
+    } else if plan.verb != Verb::Info && merged.partitions != Partitions::ALL {
+        reply.error("TRYAGAIN some partitions have moved to another group");
+    } else {
+        write_result(shared, plan, merged, opening, timing, reply)?;
     }
     Ok(())
 }

@@ -16,6 +16,8 @@ use store::{Error, Result};
 const WIRE_VERSION: u8 = 1;
 /// The first byte of a list of two.
 const WIRE_PAIR: u8 = 2;
+/// Copying this much takes about as long as handling a small row.
+const BYTES_PER_ROW_COST: usize = 2048;
 
 /// What some partitions contribute to a result.
 #[derive(Clone, Debug, Default)]
@@ -162,6 +164,13 @@ impl Partial {
     #[doc(hidden)]
     pub fn matches(&self) -> u64 {
         self.total
+    }
+
+    /// The work of merging this result and replying with it, in small rows.
+    #[doc(hidden)]
+    pub fn merge_cost(&self) -> usize {
+        let second = self.second.as_deref().map_or(0, Partial::merge_cost);
+        self.rows.len() + self.bytes / BYTES_PER_ROW_COST + second
     }
 
     fn decode_one(plan: &Plan, bytes: &[u8]) -> Result<Partial> {
