@@ -195,6 +195,8 @@ def corewheel(binary: str) -> contextlib.AbstractContextManager[Counted]:
     flags = f"--cores {cpu} --io epoll --http-port off --grpc-port off --cluster-ports off --maxmemory 256mb".split()
     # Under valgrind every request is slow. Sampling would make the counts random.
     flags += ["--set", "slowlog-log-slower-than=100000000", "--set", "hotkeys-sample=0", "--set", "log-levels=error"]
+    # Valkey does not defragment by default, and a step of it would be counted for whichever command runs then.
+    flags += ["--set", "activedefrag=no"]
     return counted([binary, "server", *flags], "shards::command::hyperloglog::pfdebug", ["*::periodic_tick"])
 
 

@@ -185,9 +185,53 @@ fn run_size(value: &[u8], at: usize) -> Option<(usize, usize)> {
     }
 }
 
+/// The registers that these runs cover. `None` if the last one is truncated.
+fn register_count(mut runs: &[u8]) -> Option<usize> {
+    let mut count = 0;
+    loop {
+        runs = match *runs {
+            // A run of zeros and one of values, which is the usual order.
+            [high @ 0x40..0x80, low, value @ 0x80..=0xFF, ref rest @ ..] => {
+                count += usize::from(high & 0x3f) << 8 | usize::from(low);
+                count += usize::from(value & 3) + 2;
+                rest
+            }
+            [zeros @ 0..0x40, value @ 0x80..=0xFF, ref rest @ ..] => {
+                count += usize::from(zeros) + usize::from(value & 3) + 2;
+                rest
+            }
+            [] => return Some(count),
+            _ => {
+                let (bytes, len) = run_size(runs, 0)?;
+                count += len;
+                &runs[bytes..]
+            }
+        };
+    }
+}
+
 /// The runs of a sparse value, up to its last byte. Does not check their total length.
 fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
     runs_from(value, Cursor::START)
+}
+
+/// Visits the first register, length and rank of each run of a validated sparse value that is not
+/// zero.
+#[inline(always)]
+fn visit_value_runs(value: &[u8], mut visit: impl FnMut(usize, usize, u8)) {
+    let mut first = 0;
+    let mut bytes = value[HEADER_BYTES..].iter();
+    while let Some(&head) = bytes.next() {
+        if head >= 0x80 {
+            let len = usize::from(head & 3) + 1;
+            visit(first, len, (head >> 2 & 0x1f) + 1);
+            first += len;
+        } else if head < 0x40 {
+            first += usize::from(head) + 1;
+        } else if let Some(&low) = bytes.next() {
+            first += (usize::from(head & 0x3f) << 8 | usize::from(low)) + 1;
+        }
+    }
 }
 
 fn runs_from(value: &[u8], mut cursor: Cursor) -> impl Iterator<Item = Run> + '_ {
@@ -214,19 +258,23 @@ impl<'a> Sketch<'a> {
     /// # Errors
     /// If the string is not a valid HyperLogLog.
     pub(crate) fn check(value: &'a [u8]) -> Result<Sketch<'a>, SketchError> {
+        let sketch = Sketch::check_header(value)?;
+        if let Sketch::Sparse(value) = sketch
+            && register_count(&value[HEADER_BYTES..]) != Some(REGISTERS)
+        {
+            return Err(SketchError::Corrupt);
+        }
+        Ok(sketch)
+    }
+
+    /// Validates all but the runs of a sparse value.
+    fn check_header(value: &'a [u8]) -> Result<Sketch<'a>, SketchError> {
         if value.len() < HEADER_BYTES || !value.starts_with(MAGIC) {
             return Err(SketchError::WrongFormat);
         }
         match value[ENCODING_AT] {
             DENSE if value.len() == DENSE_BYTES => Ok(Sketch::Dense(value)),
-            SPARSE => {
-                let end = Cursor::START.seek(value, usize::MAX);
-                if end.at == value.len() && end.first == REGISTERS {
-                    Ok(Sketch::Sparse(value))
-                } else {
-                    Err(SketchError::Corrupt)
-                }
-            }
+            SPARSE => Ok(Sketch::Sparse(value)),
             _ => Err(SketchError::WrongFormat),
         }
     }
@@ -259,9 +307,10 @@ impl<'a> Sketch<'a> {
         runs(value)
     }
 
-    /// The cached cardinality, unless it is stale.
-    pub(crate) fn cached_count(&self) -> Option<u64> {
-        let (Sketch::Sparse(value) | Sketch::Dense(value)) = self;
+    /// The cached cardinality of a string with a valid header, unless it is stale. As in Redis, the
+    /// runs are not validated for it.
+    pub(crate) fn cached_count(value: &[u8]) -> Option<u64> {
+        Sketch::check_header(value).ok()?;
         let count: [u8; 8] = value[COUNT_AT..HEADER_BYTES]
             .try_into()
             .expect("eight bytes");
@@ -287,13 +336,18 @@ impl Registers {
                 kernels::merge(&mut self.0, packed);
             }
             Sketch::Sparse(value) => {
-                for run in runs(value).filter(|run| run.rank > 0) {
-                    // A slice of this length would get the prologue of a vectorized loop.
-                    for offset in 0..run.len.min(VALUE_RUN_MAX) {
-                        let rank = &mut self.0[run.first + offset];
-                        *rank = run.rank.max(*rank);
+                visit_value_runs(value, |first, len, rank| {
+                    // The remainder changes nothing in a validated value, and saves a bounds check.
+                    let mut raise = |offset: usize| {
+                        let own = &mut self.0[(first + offset) % REGISTERS];
+                        *own = rank.max(*own);
+                    };
+                    raise(0);
+                    // A loop to `len` would get the prologue of a vectorized one.
+                    if len > 1 {
+                        (1..VALUE_RUN_MAX).filter(|nth| *nth < len).for_each(raise);
                     }
-                }
+                });
             }
         }
     }
@@ -346,9 +400,13 @@ pub(crate) fn count(sketch: &Sketch<'_>) -> u64 {
         return registers.count();
     }
     let mut histogram = [0; 64];
-    for run in sketch.runs() {
-        histogram[usize::from(run.rank)] += run.len as u32;
-    }
+    let mut zeros = REGISTERS;
+    let (Sketch::Sparse(value) | Sketch::Dense(value)) = sketch;
+    visit_value_runs(value, |_, len, rank| {
+        histogram[usize::from(rank)] += len as u32;
+        zeros -= len;
+    });
+    histogram[0] = zeros as u32;
     estimate(&histogram)
 }
 

@@ -98,12 +98,12 @@ fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(value) = call.string_of(&found) else {
         return;
     };
+    if let Some(count) = Sketch::cached_count(value) {
+        return call.reply.integer(count as i64);
+    }
     let Some(sketch) = call.sketch(value) else {
         return;
     };
-    if let Some(count) = sketch.cached_count() {
-        return call.reply.integer(count as i64);
-    }
     let count = sketches::count(&sketch);
     let bytes = value.len();
     if !shard.is_passive() {

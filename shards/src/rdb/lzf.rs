@@ -17,13 +17,18 @@ const SAVED_BYTES_MIN: usize = 4;
 /// The index width of the hash table, which maps three-byte sequences to their last position.
 const TABLE_BITS: u32 = 13;
 
+/// The most that an output buffer starts with.
+const PRESIZED_BYTES_MAX: usize = 64 * 1024;
+
 /// Compresses `value`. `None` if that would save fewer than four bytes.
 pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
     let compressed_bytes_max = value.len().checked_sub(SAVED_BYTES_MIN)?;
-    // Positions plus one; zero is an empty slot. The table is 32 KiB, so it is kept off the
-    // worker's stack.
-    let mut table = vec![0u32; 1 << TABLE_BITS];
-    let mut compressed = Vec::new();
+    // Positions plus one; zero is an empty slot. Clearing the whole table would be most of the
+    // work for a short value.
+    let slots = (4 * value.len()).next_power_of_two().min(1 << TABLE_BITS);
+    let mut table = vec![0u32; slots];
+    let hash = |bytes| hash(bytes) & (slots - 1);
+    let mut compressed = Vec::with_capacity(value.len().min(PRESIZED_BYTES_MAX));
     let mut at = 0;
     let mut literals_from = 0;
     while let Some(next) = value.get(at..at + LENGTH_MIN) {
@@ -57,10 +62,10 @@ pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
     (compressed.len() <= compressed_bytes_max).then_some(compressed)
 }
 
-/// Decompresses data whose result must be exactly `value_bytes` long. Never preallocates based on a
-/// declared length.
+/// Decompresses data whose result must be exactly `value_bytes` long. That length is not trusted
+/// with a large allocation.
 pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
-    let mut value = Vec::new();
+    let mut value = Vec::with_capacity(value_bytes.min(PRESIZED_BYTES_MAX));
     let mut rest = compressed;
     while let [control, after @ ..] = rest {
         let control = usize::from(*control);
