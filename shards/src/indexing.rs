@@ -9,10 +9,14 @@
 //! hash's elements must either report the key to the feed, or call
 //! [`Indexing::invalidate_addresses`].
 
-use crate::collection::elements::Elements;
+use crate::collection::compact::Layout;
+use crate::collection::element::Element;
+use crate::collection::elements::{Elements, Form};
+use crate::collection::pack::Pack;
 use crate::key::{Db, PartitionId};
 use crate::modified_keys::{Fate, ModifiedKeys};
 use crate::storage::heap::{Handle, Heap};
+use std::cell::OnceCell;
 
 /// A feed that outgrows this, as in one huge script, reports whole databases instead.
 const FEED_BYTES_MAX: usize = 64 << 20;
@@ -125,6 +129,8 @@ fn entry_of(by_db: &mut Vec<usize>, db: Db) -> &mut usize {
 /// A live hash, read in place without its expired fields.
 pub struct HashView<'a> {
     pub(crate) elements: Elements<'a>,
+    /// The fields as text, once a value that is stored as an integer has been asked for.
+    pub(crate) text: OnceCell<Vec<u8>>,
     /// The key's partition.
     pub partition: PartitionId,
     /// When the key or its last field expires.
@@ -134,9 +140,19 @@ pub struct HashView<'a> {
 impl HashView<'_> {
     /// A field's value and expiry time.
     pub fn field(&self, name: &[u8]) -> Option<(&[u8], Option<u64>)> {
-        self.elements
-            .field(name)
-            .map(|field| (field.value, field.deadline.map(|deadline| deadline.0)))
+        match (self.elements.form, self.elements.value(name)?) {
+            (Form::Timed(timed), Element::Text(value)) => {
+                let deadline = timed.get(name)?.deadline;
+                Some((value, deadline.map(|deadline| deadline.0)))
+            }
+            (_, Element::Text(value)) => Some((value, None)),
+            (Form::Packed(pack), Element::Integer(_)) => {
+                let text = self.text.get_or_init(|| pack.to_text(Layout::Pairs));
+                let (_, value) = Pack::trusted(text).pairs().find(|pair| pair.0 == name)?;
+                Some((value, None))
+            }
+            (_, Element::Integer(_)) => unreachable!("only a packed hash has integers"),
+        }
     }
 
     /// Visits names and values until `visit` returns false.

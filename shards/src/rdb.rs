@@ -22,6 +22,7 @@ mod writer;
 pub(crate) mod ziplist;
 pub(crate) mod zipmap;
 
+use crate::collection::element::Element;
 use crate::collection::pack::Pack;
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
@@ -216,6 +217,25 @@ fn encode_for(dialect: Dialect, value_type: Type, packed: &[u8], out: &mut Vec<u
     append_footer(version, from, out);
 }
 
+/// Appends the `DUMP` payload of a list, without packing it first.
+pub(crate) fn encode_list<'e>(
+    len: usize,
+    elements: impl Iterator<Item = Element<'e>>,
+    out: &mut Vec<u8>,
+) {
+    let from = out.len();
+    let (number, version) = format_of(Dialect::default(), Type::List);
+    out.push(number);
+    encode_length(len, out);
+    for element in elements {
+        match element {
+            Element::Integer(number) if encode_number(number, out) => {}
+            _ => element.read(|text| encode_text(text, out)),
+        }
+    }
+    append_footer(version, from, out);
+}
+
 /// Completes the payload that starts at `out[from]`.
 fn append_footer(version: u16, from: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&version.to_le_bytes());
@@ -347,10 +367,16 @@ fn encode_text_plain(value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends the compact integer encoding of `value`, if it has one. Returns whether it did.
+#[inline]
 fn encode_integer(value: &[u8], out: &mut Vec<u8>) -> bool {
-    let Some(number) = number::parse_i64(value) else {
-        return false;
-    };
+    // Letters sort after the digits and the minus sign.
+    let may_be_number = value.first().is_some_and(|first| *first <= b'9');
+    may_be_number && number::parse_i64(value).is_some_and(|number| encode_number(number, out))
+}
+
+/// Like [`encode_integer`], for a value that is already parsed.
+#[inline]
+fn encode_number(number: i64, out: &mut Vec<u8>) -> bool {
     if let Ok(small) = i8::try_from(number) {
         out.extend_from_slice(&[ENCODED_I8, small as u8]);
     } else if let Ok(small) = i16::try_from(number) {
@@ -365,12 +391,17 @@ fn encode_integer(value: &[u8], out: &mut Vec<u8>) -> bool {
     true
 }
 
+#[inline]
 fn encode_length(length: usize, out: &mut Vec<u8>) {
     match length {
         0..0x40 => out.push(length as u8),
-        0x40..0x4000 => {
-            out.extend_from_slice(&[LEN_14_BIT << 6 | (length >> 8) as u8, length as u8])
-        }
+        _ => encode_long_length(length, out),
+    }
+}
+
+fn encode_long_length(length: usize, out: &mut Vec<u8>) {
+    match length {
+        0..0x4000 => out.extend_from_slice(&[LEN_14_BIT << 6 | (length >> 8) as u8, length as u8]),
         0x4000..=0xFFFF_FFFF => {
             out.push(LEN_32_BIT);
             out.extend_from_slice(&(length as u32).to_be_bytes());

@@ -62,6 +62,7 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
 }
 
 /// The decimal text of an integer, stored on the stack.
+#[derive(Clone, Copy)]
 pub struct Digits {
     bytes: [u8; I64_BYTES_MAX],
     start: u8,

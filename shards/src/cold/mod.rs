@@ -24,6 +24,7 @@ pub(crate) use hand::{Hand, Source, SpillProgress};
 pub(crate) use linked::Placeholder;
 pub(crate) use lost::LostKeys;
 
+use crate::collection::compact;
 use crate::expire::Expirer;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
@@ -286,7 +287,11 @@ impl Residency {
         (place, old): (Place, Handle),
     ) -> Handle {
         let stub = cx.heap.record(old);
-        let bytes = self.resolve_once(stub).into_owned();
+        let mut bytes = self.resolve_once(stub).into_owned();
+        let whole = Record::trusted(&bytes);
+        if let Some(value) = compact::compacted(whole.tag(), whole.value()) {
+            bytes = with_value(whole, whole.tag(), &value);
+        }
         let access = stub.access();
         // The record may have had spare capacity, or a request's buffer. A read must not change
         // what its quota counts.

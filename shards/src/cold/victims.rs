@@ -5,6 +5,7 @@
 //! nothing is left to spill.
 
 use super::{Context, DiskTier, Residency, SpillProgress, SpillStep};
+use crate::collection::compact;
 use crate::evict::AccessTracker;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::ScanPosition;
@@ -85,6 +86,13 @@ impl Residency {
     }
 }
 
+/// Whether a value that has at most `bytes_max` stays within them when its integers become text.
+fn fits_expanded(record: Record<'_>, bytes_max: usize) -> bool {
+    record.value().len() <= bytes_max / compact::EXPANSION_MAX
+        || compact::expanded(record.tag(), record.value())
+            .is_none_or(|text| text.len() <= bytes_max)
+}
+
 impl DiskTier {
     /// Advances the hand to fill `batch`, visiting about `visits` entries at most.
     fn collect_candidates(
@@ -129,6 +137,7 @@ impl DiskTier {
                 !record.is_stub() && !record.tag().is_large() && !record.tag().is_timed();
             is_packed
                 && value_bytes.contains(&record.value().len())
+                && fits_expanded(record, *value_bytes.end())
                 && !must_stay(candidate.db, record.key())
         });
     }
@@ -143,7 +152,11 @@ impl DiskTier {
         } = *victim;
         let old = entry.handle;
         let record = cx.heap.record(old);
-        let id = self.log.append(record.value())?;
+        // A snapshot may refer to the entry, so it has the form of a file.
+        let expanded = compact::expanded(record.tag(), record.value());
+        let id = self
+            .log
+            .append(expanded.as_deref().unwrap_or(record.value()))?;
         let stub_shape = Shape::new(record.key().len(), STUB_VALUE_BYTES, record.deadline());
         let table = cx.dbs[usize::from(db.0)]
             .table(partition)

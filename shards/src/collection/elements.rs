@@ -4,13 +4,15 @@
 //! are implemented once.
 
 use super::View;
-use super::field_ttl::{Field, Timed};
+use super::compact::{Compact, Layout};
+use super::element::{Element, Needle, Text};
+use super::field_ttl::Timed;
 use super::members::Members;
-use super::pack::Pack;
 use crate::rng::Rng;
 use crate::storage::heap::Heap;
-use crate::storage::record::Kind;
-use std::collections::BTreeSet;
+use crate::storage::record::{Deadline, Kind};
+use foldhash::fast::FixedState;
+use std::collections::HashSet;
 
 /// Home buckets that a scan step visits per requested element. Bounds the work on a sparse table.
 const RANGES_PER_COUNT: usize = 10;
@@ -28,7 +30,7 @@ pub(crate) struct Elements<'a> {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Form<'a> {
-    Packed(Pack<'a>),
+    Packed(Compact<'a>),
     Large(&'a Members, &'a Heap),
     /// A hash with field TTLs.
     Timed(Timed<'a>),
@@ -69,52 +71,83 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The value of a member, empty in a set.
+    /// The layout of the packed form.
     #[inline]
-    pub(crate) fn get(&self, member: &[u8]) -> Option<&'a [u8]> {
-        match self.form {
-            Form::Packed(pack) if self.is_paired => pack
-                .pairs()
-                .find(|(field, _)| *field == member)
-                .map(|(_, value)| value),
-            Form::Packed(pack) => pack.iter().any(|element| element == member).then_some(b""),
-            Form::Large(members, heap) => members.get(heap, member),
-            Form::Timed(timed) => timed.get(member).map(|field| field.value),
+    pub(crate) fn layout(&self) -> Layout {
+        if self.is_paired {
+            Layout::Pairs
+        } else {
+            Layout::Plain
         }
     }
 
-    /// A field of a hash.
-    pub(crate) fn field(&self, name: &[u8]) -> Option<Field<'a>> {
+    /// The value of a member as it is stored, empty in a set.
+    #[inline]
+    pub(crate) fn value(&self, member: &[u8]) -> Option<Element<'a>> {
+        let text = match self.form {
+            Form::Packed(pack) if self.is_paired => {
+                let found = pack.find(Layout::Pairs, &Needle::of(member))?;
+                return Some(pack.value_at(&found));
+            }
+            Form::Packed(pack) => {
+                pack.find(Layout::Plain, &Needle::of(member))?;
+                b""
+            }
+            Form::Large(members, heap) => members.get(heap, member)?,
+            Form::Timed(timed) => timed.get(member)?.value,
+        };
+        Some(Element::Text(text))
+    }
+
+    /// The value of a member, empty in a set.
+    #[inline]
+    pub(crate) fn get(&self, member: &[u8]) -> Option<Text<'a>> {
+        self.value(member).map(Element::text)
+    }
+
+    /// The expiry time of a hash's field, if it has one. The outer `None` means that the field does
+    /// not exist.
+    pub(crate) fn field_deadline(&self, name: &[u8]) -> Option<Option<Deadline>> {
         match self.form {
-            Form::Timed(timed) => timed.get(name),
-            _ => self.get(name).map(|value| Field {
-                name: b"",
-                value,
-                deadline: None,
-            }),
+            Form::Timed(timed) => timed.get(name).map(|field| field.deadline),
+            _ => self.contains(name).then_some(None),
         }
     }
 
     #[inline]
     pub(crate) fn contains(&self, member: &[u8]) -> bool {
-        self.get(member).is_some()
+        self.value(member).is_some()
     }
 
     /// Visits every member and its value.
-    pub(crate) fn visit(&self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
+    pub(crate) fn visit(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
         match self.form {
-            Form::Packed(pack) if self.is_paired => {
-                pack.pairs().for_each(|(field, value)| visit(field, value))
-            }
-            Form::Packed(pack) => pack.iter().for_each(|member| visit(member, b"")),
+            Form::Packed(pack) if self.is_paired => pack.pairs().for_each(|(field, value)| {
+                field.read(|field| value.read(|value| visit(field, value)))
+            }),
+            Form::Packed(pack) => pack
+                .iter()
+                .for_each(|member| member.read(|member| visit(member, b""))),
             Form::Large(members, heap) => members.visit(heap, visit),
             Form::Timed(timed) => timed.visit(&mut |field| visit(field.name, field.value)),
         }
     }
 
+    /// Visits every member of a set as it is stored.
+    #[inline]
+    pub(crate) fn visit_members(&self, mut visit: impl FnMut(Element<'a>)) {
+        match self.form {
+            Form::Packed(pack) => pack.iter().for_each(visit),
+            Form::Large(members, heap) => {
+                members.visit(heap, &mut |member, _| visit(Element::Text(member)))
+            }
+            Form::Timed(_) => unreachable!("only a hash has field TTLs"),
+        }
+    }
+
     /// Visits members until `visit` returns false. The underlying scan rarely reads more than a few
     /// further members.
-    pub(crate) fn visit_until(&self, visit: &mut dyn FnMut(&'a [u8]) -> bool) {
+    pub(crate) fn visit_until(&self, visit: &mut dyn FnMut(&[u8]) -> bool) {
         let mut cursor = 0;
         let mut continues = true;
         while continues {
@@ -126,34 +159,33 @@ impl<'a> Elements<'a> {
     }
 
     /// A uniformly random member and its value, or `None` if the collection is empty.
-    pub(crate) fn pick(&self, rng: &mut Rng) -> Option<(&'a [u8], &'a [u8])> {
-        match self.form {
-            Form::Large(members, heap) => members.pick(heap, || rng.next()),
-            Form::Timed(timed) => timed.pick(rng).map(|field| (field.name, field.value)),
-            Form::Packed(pack) if pack.len() == 0 => None,
-            Form::Packed(pack) if self.is_paired => pack.pairs().nth(rng.below(pack.len())),
-            Form::Packed(pack) => pack
-                .iter()
-                .nth(rng.below(pack.len()))
-                .map(|member| (member, &b""[..])),
-        }
+    pub(crate) fn pick(&self, rng: &mut Rng) -> Option<(Element<'a>, Element<'a>)> {
+        let (member, value) = match self.form {
+            Form::Large(members, heap) => members.pick(heap, || rng.next())?,
+            Form::Timed(timed) => timed.pick(rng).map(|field| (field.name, field.value))?,
+            Form::Packed(pack) if pack.len() == 0 => return None,
+            Form::Packed(pack) => {
+                let mut picked = pack.after(self.layout(), rng.below(pack.len())).iter();
+                let member = picked.next()?;
+                let value = if self.is_paired { picked.next() } else { None };
+                return Some((member, value.unwrap_or(Element::Text(b""))));
+            }
+        };
+        Some((Element::Text(member), Element::Text(value)))
     }
 
     /// Visits `count` distinct random members, or all if there are fewer.
-    pub(crate) fn sample(
-        &self,
-        count: usize,
-        rng: &mut Rng,
-        visit: &mut dyn FnMut(&'a [u8], &'a [u8]),
-    ) {
+    pub(crate) fn sample(&self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(&[u8], &[u8])) {
         if self.is_large() && self.len() / SPARSE_SAMPLE_RATIO >= count {
-            let mut seen = BTreeSet::new();
+            // Each member of a large collection has its own address.
+            let mut seen = HashSet::with_capacity_and_hasher(count, FixedState::default());
             while seen.len() < count {
                 let Some((member, value)) = self.pick(rng) else {
                     return;
                 };
-                if seen.insert(member) {
-                    visit(member, value);
+                let member = member.text();
+                if seen.insert(member.as_ptr()) {
+                    visit(&member, &value.text());
                 }
             }
             return;
@@ -172,7 +204,7 @@ impl<'a> Elements<'a> {
         &self,
         cursor: u64,
         count: usize,
-        visit: &mut dyn FnMut(&'a [u8], &'a [u8]),
+        visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> u64 {
         if !self.is_large() {
             self.visit(visit);

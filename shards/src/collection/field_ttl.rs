@@ -8,6 +8,8 @@
 //! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been
 //! freed.
 
+use super::compact::{Compact, Layout};
+use super::element::Needle;
 use super::indexed::indexed_members_methods;
 use super::members::{Index, Members};
 use super::order::{Direction, Entry, Order};
@@ -123,7 +125,11 @@ impl<'a> Timed<'a> {
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'a>> {
         match self.form {
-            Form::Packed(pack) => self.alive(&pack).find(|field| field.name == name),
+            Form::Packed(pack) => {
+                let found = Compact::from(pack).find(Layout::Pairs, &Needle::of(name))?;
+                let field = fields(&Pack::of(1, &pack.elements()[found.start..])).next();
+                field.filter(|field| !field.is_over(self.now))
+            }
             Form::Large(members, heap) => members
                 .get(heap, name)
                 .filter(|field| !field.is_over(self.now)),

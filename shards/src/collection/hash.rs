@@ -5,13 +5,13 @@ mod value;
 pub(crate) use value::{HashType, TimedHashType};
 
 use super::PackLimits;
-use super::pack::Pack;
+use super::compact::Compact;
 
 impl PackLimits {
     /// Whether a packed hash stays packed with this field and its value.
     pub(crate) fn admits_pair(
         &self,
-        pack: &Pack<'_>,
+        pack: &Compact<'_>,
         is_new: bool,
         field: &[u8],
         value: &[u8],

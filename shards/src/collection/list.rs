@@ -4,6 +4,7 @@
 //! element. Both ends are O(1). An access in the middle sums node counts from the nearer end and
 //! then changes one node.
 
+mod encoding;
 mod node;
 pub(crate) mod packed;
 mod snapshot_cursor;
@@ -14,6 +15,8 @@ mod value;
 
 pub(crate) use value::ListType;
 
+use super::compact::Layout;
+use super::element::{Element, Needle};
 use super::undo::UndoLog;
 use super::{Large, PackLimits, View};
 use crate::storage::heap::Heap;
@@ -74,17 +77,17 @@ impl List {
 
     /// Whether the list might be small enough to be packed. O(nodes).
     pub(super) fn may_fit(&self, limits: &PackLimits) -> bool {
-        // A node repeats each length. That takes one byte, and at most one more per 128 bytes.
+        // A node repeats each frame. That takes one byte, and at most one more per 128 bytes.
         let used_bytes: usize = self.nodes.iter().map(Node::used_bytes).sum();
         let packed_bytes_min = used_bytes - self.len - used_bytes / 128;
         limits.fits_list(self.len, packed_bytes_min)
     }
 
     /// Builds a list from elements in order.
-    pub(crate) fn of<'e>(elements: impl Iterator<Item = &'e [u8]>, heap: &mut Heap) -> List {
+    pub(crate) fn of<'e>(elements: impl Iterator<Item = Element<'e>>, heap: &mut Heap) -> List {
         let mut list = List::default();
         for element in elements {
-            list.push(heap, End::Tail, element);
+            list.push_element(heap, End::Tail, element.smallest());
         }
         list
     }
@@ -103,6 +106,11 @@ impl List {
     /// Adds an element at one end.
     #[inline]
     pub(crate) fn push(&mut self, heap: &mut Heap, end: End, element: &[u8]) {
+        self.push_element(heap, end, Element::of(element));
+    }
+
+    #[inline]
+    fn push_element(&mut self, heap: &mut Heap, end: End, element: Element<'_>) {
         if self.snapshot.is_some() {
             self.preserve_edge(end);
         }
@@ -118,7 +126,7 @@ impl List {
 
     /// The slow path of a push, which allocates.
     #[inline(never)]
-    fn grow(&mut self, heap: &mut Heap, end: End, element: &[u8]) {
+    fn grow(&mut self, heap: &mut Heap, end: End, element: Element<'_>) {
         self.account(heap, |list| {
             if !list.nodes.is_empty() {
                 let edge = if end == End::Head {
@@ -127,7 +135,7 @@ impl List {
                     list.nodes.len() - 1
                 };
                 if list.edit_node(edge, |node| {
-                    node.grow(end, element.len()) && node.push(end, element)
+                    node.grow(end, element) && node.push(end, element)
                 }) {
                     return;
                 }
@@ -151,7 +159,7 @@ impl List {
         let Some(node) = self.edge_mut(end) else {
             return false;
         };
-        visit(node.edge(end).unwrap_or_default());
+        node.edge(end).expect("no node is empty").read(visit);
         node.drop_edge(end);
         let is_emptied = node.len() == 0;
         self.len -= 1;
@@ -207,14 +215,13 @@ impl List {
         let (at, within) = self.locate(index);
         self.preserve_node(at);
         self.log_undo(|list| {
+            let old = list.iter_from(index, End::Tail).next();
             Undo::Set(
                 index,
-                list.iter_from(index, End::Tail)
-                    .next()
-                    .unwrap_or_default()
-                    .into(),
+                old.expect("the index is in range").read(|old| old.into()),
             )
         });
+        let element = Element::of(element);
         if !self.nodes[at].overwrite(within, element) {
             self.splice(heap, index, 1, Some(element));
         }
@@ -228,11 +235,11 @@ impl List {
             self.push(heap, End::Tail, element);
         } else {
             self.undo.record(|| Undo::Remove(index));
-            self.splice(heap, index, 0, Some(element));
+            self.splice(heap, index, 0, Some(Element::of(element)));
         }
     }
 
-    fn splice(&mut self, heap: &mut Heap, index: usize, cut: usize, with: Option<&[u8]>) {
+    fn splice(&mut self, heap: &mut Heap, index: usize, cut: usize, with: Option<Element<'_>>) {
         let (at, within) = self.locate(index);
         self.account(heap, |list| {
             let node = list.take_node(at);
@@ -256,6 +263,7 @@ impl List {
         from: End,
     ) -> usize {
         self.log_undo(|list| list.inverse_of_remove_equal(element, limit, from));
+        let sought = &Needle::of(element);
         let mut removed = 0;
         self.account(heap, |list| {
             let mut edited = 0;
@@ -269,7 +277,7 @@ impl List {
                 } else {
                     list.nodes.len() - 1 - step
                 };
-                let matches = list.nodes[at].count_equal(element);
+                let matches = list.nodes[at].count_equal(sought);
                 if matches > 0 {
                     let to_remove = matches.min(limit - removed);
                     let skip = if from == End::Head {
@@ -277,7 +285,7 @@ impl List {
                     } else {
                         matches - to_remove
                     };
-                    list.edit_node(at, |node| node.remove_equal(element, skip, to_remove));
+                    list.edit_node(at, |node| node.remove_equal(sought, skip, to_remove));
                     removed += to_remove;
                     edited += 1;
                     last = at;
@@ -458,10 +466,10 @@ pub(crate) struct ElementIter<'a> {
 }
 
 impl<'a> Iterator for ElementIter<'a> {
-    type Item = &'a [u8];
+    type Item = Element<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
+    fn next(&mut self) -> Option<Element<'a>> {
         // Moving toward the tail takes elements from the head of the unread bytes.
         let from = self.toward.other();
         if self.rest.is_empty() {
@@ -471,15 +479,19 @@ impl<'a> Iterator for ElementIter<'a> {
             }?
             .content();
         }
-        node::take(&mut self.rest, from)
+        encoding::take(&mut self.rest, from)
     }
 }
 
 impl View<'_> {
     /// Visits up to `count` elements of a list from `index`.
-    pub(crate) fn visit_range(&self, index: usize, count: usize, visit: impl FnMut(&[u8])) {
+    pub(crate) fn visit_range(&self, index: usize, count: usize, mut visit: impl FnMut(&[u8])) {
+        let visit = |element: Element<'_>| element.read(&mut visit);
         match self {
-            View::Packed(pack) => pack.iter().skip(index).take(count).for_each(visit),
+            View::Packed(pack) => {
+                let rest = pack.after(Layout::Plain, index.min(pack.len()));
+                rest.iter().take(count).for_each(visit)
+            }
             View::Large(Large::List(list), _) => {
                 list.iter_from(index, End::Tail).take(count).for_each(visit)
             }
@@ -487,39 +499,46 @@ impl View<'_> {
         }
     }
 
-    /// Visits a list's indexes and elements from one end until `visit` returns false.
-    pub(crate) fn visit_from(&self, end: End, visit: &mut dyn FnMut(usize, &[u8]) -> bool) {
-        let mut index = 0;
+    /// Visits the indexes at which a list has `element`, among the first `limit` from one end,
+    /// until `visit` returns false.
+    pub(crate) fn visit_equal(
+        &self,
+        element: &[u8],
+        from: End,
+        limit: usize,
+        visit: &mut dyn FnMut(usize) -> bool,
+    ) {
+        let sought = Needle::of(element);
         let last = self.len().saturating_sub(1);
-        let mut visit_next = |element: &[u8]| {
-            let position = if end == End::Head {
-                index
+        let index_of = |steps: usize| {
+            if from == End::Head {
+                steps
             } else {
-                last - index
-            };
-            index += 1;
-            visit(position, element)
+                last - steps
+            }
         };
-        let identity = |continues: bool| continues;
-        match (self, end) {
-            (View::Packed(pack), End::Head) => pack.iter().map(&mut visit_next).all(identity),
-            // A pack can only be read forwards, but it is small.
-            (View::Packed(pack), End::Tail) => pack
-                .iter()
-                .collect::<Vec<_>>()
-                .into_iter()
-                .rev()
-                .map(&mut visit_next)
-                .all(identity),
-            (View::Large(Large::List(list), _), End::Head) => list
-                .iter_from(0, End::Tail)
-                .map(&mut visit_next)
-                .all(identity),
-            (View::Large(Large::List(list), _), End::Tail) => list
-                .iter_from(last, End::Head)
-                .map(&mut visit_next)
-                .all(identity),
+        match self {
+            View::Packed(pack) => {
+                let mut indexes = pack.occurrences(&sought);
+                let mut visit_near = |index: usize| index_of(index) < limit && visit(index);
+                match from {
+                    End::Head => indexes.all(visit_near),
+                    // A pack can only be read forwards.
+                    End::Tail => Vec::from_iter(indexes)
+                        .into_iter()
+                        .rev()
+                        .all(&mut visit_near),
+                };
+            }
+            View::Large(Large::List(list), _) => {
+                let elements = list.iter_from(index_of(0), from.other()).take(limit);
+                for (steps, other) in elements.enumerate() {
+                    if sought.matches(other) && !visit(index_of(steps)) {
+                        break;
+                    }
+                }
+            }
             _ => unreachable!("only a list has ends"),
-        };
+        }
     }
 }

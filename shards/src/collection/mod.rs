@@ -1,12 +1,14 @@
 //! Collection types: lists, sets, sorted sets, hashes and streams.
 //!
-//! A small collection is packed in its record ([`pack`]). One that outgrows [`PackLimits`] becomes
-//! a separate structure ([`Large`]) that stays fast at any size, and never converts back. Its
-//! record then holds only its ID. Streams are always large ([`stream`]).
+//! A small collection is packed in its record ([`pack`], [`compact`]). One that outgrows
+//! [`PackLimits`] becomes a separate structure ([`Large`]) that stays fast at any size, and never
+//! converts back. Its record then holds only its ID. Streams are always large ([`stream`]).
 //!
 //! A deleted large collection is freed incrementally by later ticks. What differs between types is
 //! behind the traits in [`crate::value`]. The code here knows nothing of keys or shards.
 
+pub(crate) mod compact;
+pub(crate) mod element;
 pub(crate) mod elements;
 pub(crate) mod field_ttl;
 pub(crate) mod hash;
@@ -31,6 +33,7 @@ use crate::key::Db;
 use crate::storage::heap::Heap;
 use crate::storage::record::{FieldEnds, Record};
 use crate::value::{LargeValue, with_large};
+use compact::Compact;
 use field_ttl::{Field, Timed};
 use list::End;
 use members::Members;
@@ -386,7 +389,7 @@ impl Large {
 /// A borrowed view of a collection.
 #[derive(Clone, Copy)]
 pub(crate) enum View<'a> {
-    Packed(Pack<'a>),
+    Packed(Compact<'a>),
     Large(&'a Large, &'a Heap),
     /// A hash with field TTLs.
     Timed(Timed<'a>),
@@ -402,7 +405,7 @@ impl<'a> View<'a> {
         } else if tag.is_large() {
             View::Large(larges.get(LargeId::of(record)), heap)
         } else {
-            View::Packed(Pack::trusted(record.value()))
+            View::Packed(Compact::trusted(record.value()))
         }
     }
 
@@ -418,11 +421,13 @@ impl<'a> View<'a> {
     /// Visits the elements of a list, in order, or the members of a set.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&[u8])) {
         match self {
-            View::Packed(pack) => pack.iter().for_each(visit),
+            View::Packed(pack) => pack.iter().for_each(|element| element.read(&mut *visit)),
             View::Large(Large::Set(members), heap) => {
                 members.visit(heap, &mut |member, _| visit(member))
             }
-            View::Large(Large::List(list), _) => list.iter_from(0, End::Tail).for_each(visit),
+            View::Large(Large::List(list), _) => list
+                .iter_from(0, End::Tail)
+                .for_each(|element| element.read(&mut *visit)),
             View::Large(..) | View::Timed(_) => {
                 unreachable!("only lists and sets have plain elements")
             }
@@ -434,8 +439,8 @@ impl<'a> View<'a> {
         match self {
             View::Packed(pack) => pack.pairs().for_each(|(name, value)| {
                 visit(Field {
-                    name,
-                    value,
+                    name: &name.text(),
+                    value: &value.text(),
                     deadline: None,
                 })
             }),
@@ -456,7 +461,7 @@ impl<'a> View<'a> {
         match self {
             View::Packed(pack) => pack
                 .scored()
-                .for_each(|(member, score)| visit(member, score)),
+                .for_each(|(member, score)| visit(&member.text(), score)),
             View::Large(Large::SortedSet(ranked), heap) => {
                 ranked.visit(heap, 0..ranked.len(), Direction::Up, visit)
             }
@@ -490,12 +495,7 @@ impl PackLimits {
     }
 
     /// Whether a set is a small set of integers.
-    pub(crate) fn fits_int_set(&self, pack: &Pack<'_>) -> bool {
-        pack.len() <= self.int_set && pack.iter().all(is_integer)
+    pub(crate) fn fits_int_set(&self, pack: &Compact<'_>) -> bool {
+        pack.len() <= self.int_set && pack.iter().all(|member| member.integer().is_some())
     }
-}
-
-/// Whether Redis would store the member as an integer.
-fn is_integer(member: &[u8]) -> bool {
-    crate::number::parse_i64(member).is_some()
 }

@@ -16,9 +16,14 @@
 use crate::storage::record::Kind;
 use crate::value::Type;
 use crate::wal::varint;
+use foldhash::fast::RandomState;
+use std::collections::HashSet;
 
 /// The size of a score: a little-endian double that is never NaN.
 pub(crate) const SCORE_BYTES: usize = 8;
+
+/// Validation allocates for at most this many elements before it has seen them.
+const PRESIZED_LEN_MAX: usize = 1 << 16;
 
 /// Borrowed packed elements. Bytes from outside the shard's heap must first pass [`Pack::check`].
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +47,7 @@ impl<'a> Pack<'a> {
         Pack { count, elements }
     }
 
-    /// Whether `bytes` are a complete, canonical collection of this kind. O(n log n).
+    /// Whether `bytes` are a complete, canonical collection of this kind.
     pub(crate) fn check(kind: Kind, bytes: &[u8]) -> bool {
         Type::of_kind(kind).is_valid(bytes)
     }
@@ -62,17 +67,19 @@ impl<'a> Pack<'a> {
             && bytes.is_empty()
     }
 
-    /// Like [`Pack::check_each`], for elements that must be distinct. O(n log n).
+    /// Like [`Pack::check_each`], for elements that must be distinct.
     pub(crate) fn check_unique(
         bytes: &'a [u8],
         mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>,
     ) -> bool {
-        let mut seen = Vec::new();
-        let is_valid = Pack::check_each(bytes, |element, rest| {
-            check(element, rest).map(|()| seen.push(element))
-        });
-        seen.sort_unstable();
-        is_valid && seen.windows(2).all(|pair| pair[0] != pair[1])
+        // The count is not trusted yet, but each element takes at least a byte.
+        let count = varint::take(&mut { bytes }).map_or(0, |count| count.min(bytes.len() as u64));
+        let capacity = (count as usize).min(PRESIZED_LEN_MAX);
+        let mut seen = HashSet::with_capacity_and_hasher(capacity, RandomState::default());
+        Pack::check_each(bytes, |element, rest| {
+            check(element, rest)?;
+            seen.insert(element).then_some(())
+        })
     }
 
     /// The number of elements, or of a hash's pairs.
@@ -111,14 +118,6 @@ impl<'a> Pack<'a> {
 /// See [`Pack::iter`].
 #[derive(Clone, Debug)]
 pub(crate) struct Elements<'a>(&'a [u8]);
-
-impl Elements<'_> {
-    /// The number of unread bytes.
-    #[inline]
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.len()
-    }
-}
 
 impl<'a> Iterator for Elements<'a> {
     type Item = &'a [u8];
@@ -162,6 +161,14 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
+    /// An empty packer with space for `bytes` of elements.
+    pub(crate) fn with_capacity(bytes: usize) -> Packer {
+        Packer {
+            count: 0,
+            elements: Vec::with_capacity(bytes),
+        }
+    }
+
     /// Packs the elements that `fill` pushes.
     pub(crate) fn build(fill: impl FnOnce(&mut Packer)) -> Vec<u8> {
         let mut packer = Packer::default();
@@ -181,6 +188,12 @@ impl Packer {
     pub(crate) fn push_pair(&mut self, field: &[u8], value: &[u8]) {
         self.count += 1;
         self.put(field);
+        self.put(value);
+    }
+
+    /// Appends the value of a field that [`Packer::push`] has just appended.
+    #[inline]
+    pub(crate) fn push_value(&mut self, value: &[u8]) {
         self.put(value);
     }
 

@@ -1,39 +1,14 @@
-//! Finds and changes elements in the packed form of a set or a hash.
+//! Changes elements in the packed form of a set or a hash.
 
-use crate::collection::pack::{Pack, take_element};
+use crate::collection::compact::{self, Compact, write_varint};
+use crate::collection::element::Element;
+use crate::collection::pack::Pack;
 use crate::wal::varint;
 use std::ops::Range;
 
 /// Spare capacity in an edited copy of packed bytes, so that adding one element does not
 /// reallocate.
-const SPARE_BYTES: usize = 144;
-
-/// The position of an element in packed bytes.
-pub(crate) struct ElementSpan {
-    pub(crate) start: usize,
-    /// The length-prefixed value. In a set, the empty range after the member.
-    pub(crate) value: Range<usize>,
-}
-
-#[inline]
-pub(crate) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<ElementSpan> {
-    let elements = pack.elements();
-    let mut rest = elements;
-    loop {
-        let start = elements.len() - rest.len();
-        let element = take_element(&mut rest)?;
-        let value_start = elements.len() - rest.len();
-        if is_paired {
-            take_element(&mut rest)?;
-        }
-        if element == member {
-            return Some(ElementSpan {
-                start,
-                value: value_start..elements.len() - rest.len(),
-            });
-        }
-    }
-}
+pub(crate) const SPARE_BYTES: usize = 144;
 
 /// An editable copy of packed elements.
 pub(crate) struct Packed {
@@ -67,26 +42,24 @@ impl Packed {
         }
     }
 
-    /// Copies elements that have no count prefix.
-    pub(crate) fn with(count: usize, elements: &[u8]) -> Packed {
-        let mut packed = Packed::empty();
-        packed.bytes.extend_from_slice(elements);
-        Packed { count, ..packed }
-    }
-
     #[inline]
     pub(crate) fn elements(&self) -> &[u8] {
         &self.bytes[self.head_bytes..]
     }
 
     #[inline]
+    pub(crate) fn compact(&self) -> Compact<'_> {
+        Compact::of(self.count, self.elements())
+    }
+
+    /// The elements, if all were given as text.
+    #[inline]
     pub(crate) fn pack(&self) -> Pack<'_> {
         Pack::of(self.count, self.elements())
     }
 
-    /// Replaces the byte range `at` of the elements with length-prefixed `parts`. `count` is the
-    /// new element count.
-    pub(crate) fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
+    /// Replaces the byte range `at` of the elements with `parts`. `count` is the new element count.
+    pub(crate) fn splice(&mut self, at: Range<usize>, parts: &[Element<'_>], count: usize) {
         let start = self.head_bytes + at.start;
         let end = self.head_bytes + at.end;
         let len = self.bytes.len();
@@ -105,7 +78,7 @@ impl Packed {
     pub(crate) fn finish(mut self) -> Vec<u8> {
         let mut head = [0; varint::VARINT_BYTES_MAX];
         let head = &mut head[..varint::len(self.count as u64)];
-        put_length(self.count, head);
+        write_varint(self.count, head);
         if head.len() == self.head_bytes {
             self.bytes[..head.len()].copy_from_slice(head);
         } else {
@@ -115,31 +88,18 @@ impl Packed {
     }
 }
 
-/// The encoded size of `parts`, including length prefixes.
-pub(crate) fn bytes_of(parts: &[&[u8]]) -> usize {
-    parts
-        .iter()
-        .map(|part| varint::len(part.len() as u64) + part.len())
-        .sum()
+/// The encoded size of `parts`.
+#[inline]
+pub(crate) fn bytes_of(parts: &[Element<'_>]) -> usize {
+    parts.iter().copied().map(compact::bytes_of).sum()
 }
 
-/// Writes length-prefixed parts, which must fill `target` exactly.
-pub(crate) fn write_parts(parts: &[&[u8]], mut target: &mut [u8]) {
+/// Writes parts that fill `target` exactly.
+#[inline]
+pub(crate) fn write_parts(parts: &[Element<'_>], mut target: &mut [u8]) {
     for part in parts {
-        let (length, following) = target.split_at_mut(varint::len(part.len() as u64));
-        put_length(part.len(), length);
-        let (content, following) = following.split_at_mut(part.len());
-        content.copy_from_slice(part);
+        let (own, following) = target.split_at_mut(compact::bytes_of(*part));
+        compact::write(*part, own);
         target = following;
     }
-}
-
-/// Writes a varint that fills `target` exactly.
-pub(crate) fn put_length(mut number: usize, target: &mut [u8]) {
-    let last = target.len() - 1;
-    for byte in &mut target[..last] {
-        *byte = (number & 0x7F) as u8 | 0x80;
-        number >>= 7;
-    }
-    target[last] = number as u8; // At most seven bits remain.
 }

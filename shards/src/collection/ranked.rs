@@ -23,6 +23,9 @@ use std::ops::Range;
 /// A range of this many members is freed incrementally.
 const DEFERRED_LEN_MIN: usize = 1024;
 
+/// From this many members, cutting a range out of the index costs less than removing each.
+const BULK_LEN_MIN: usize = 16;
+
 /// A large sorted set.
 pub(crate) struct Ranked {
     members: Members,
@@ -70,13 +73,17 @@ pub(crate) struct ScoredLookup {
 }
 
 impl Ranked {
-    /// Builds a set from distinct members in sorted order.
+    /// Builds a set from `count` distinct members in sorted order.
     pub(crate) fn of<'e>(
+        count: usize,
         scored: impl Iterator<Item = (&'e [u8], f64)>,
         key_seed: &KeySeed,
         heap: &mut Heap,
     ) -> Ranked {
-        let mut ranked = Ranked::new(key_seed);
+        let mut ranked = Ranked {
+            members: Members::with_capacity(key_seed, count, heap),
+            ..Ranked::new(key_seed)
+        };
         for (place, (member, score)) in scored.enumerate() {
             let handle = ranked.members.put(heap, member, &score.to_le_bytes()).1;
             ranked.order.change(heap, |order, _| {
@@ -272,6 +279,10 @@ impl Ranked {
         {
             self.tombstones += places.len();
             self.order.change(heap, |order, _| order.cut(places));
+        } else if places.len() >= BULK_LEN_MIN && !is_observed && !self.needs_purge() {
+            self.tombstones += places.len();
+            self.order.change(heap, |order, _| order.cut(places));
+            self.purge(heap, usize::MAX);
         } else {
             places
                 .clone()

@@ -4,29 +4,32 @@ mod value;
 
 pub(crate) use value::SetType;
 
+use super::PackLimits;
+use super::compact::Compact;
+use super::element::Element;
 use super::elements::Elements;
-use super::pack::Pack;
-use super::{PackLimits, is_integer};
 use crate::key::KeySeed;
-use crate::number::I64_BYTES_MAX;
+use crate::number::{I64_BYTES_MAX, parse_i64};
 use std::collections::HashSet;
 
 impl PackLimits {
     /// Whether a packed set stays packed with this new member.
-    pub(crate) fn admits_member(&self, pack: &Pack<'_>, member: &[u8]) -> bool {
+    pub(crate) fn admits_member(&self, pack: &Compact<'_>, member: &[u8]) -> bool {
         let (count_max, bytes_max) = self.set;
         let count = pack.len() + 1;
         // Packed members are short or integers, and integers are short too unless the limit is
         // configured very low.
-        let others_are_short =
-            || bytes_max >= I64_BYTES_MAX || pack.iter().all(|other| other.len() <= bytes_max);
+        let others_are_short = || {
+            bytes_max >= I64_BYTES_MAX || pack.iter().all(|other| other.text().len() <= bytes_max)
+        };
         if count <= count_max && member.len() <= bytes_max && others_are_short() {
             return true;
         }
         // A larger set is packed only if all members are integers, which was checked when it first
         // exceeded `count_max`.
-        let others_are_integers = || count > count_max + 1 || pack.iter().all(is_integer);
-        count <= self.int_set && is_integer(member) && others_are_integers()
+        let others_are_integers =
+            || count > count_max + 1 || pack.iter().all(|other| other.integer().is_some());
+        count <= self.int_set && parse_i64(member).is_some() && others_are_integers()
     }
 }
 
@@ -44,11 +47,11 @@ pub(crate) enum Algebra {
 impl Algebra {
     /// Visits each member of the result once. An intersection stops when `visit` returns false. A
     /// `None` set is empty.
-    pub(crate) fn apply<'a>(
+    pub(crate) fn apply(
         self,
         key_seed: &KeySeed,
-        sets: &[Option<Elements<'a>>],
-        visit: &mut dyn FnMut(&'a [u8]) -> bool,
+        sets: &[Option<Elements<'_>>],
+        visit: &mut dyn FnMut(Element<'_>) -> bool,
     ) {
         match self {
             Algebra::Intersection => intersect(sets, visit),
@@ -58,7 +61,7 @@ impl Algebra {
     }
 }
 
-fn intersect<'a>(sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
+fn intersect(sets: &[Option<Elements<'_>>], visit: &mut dyn FnMut(Element<'_>) -> bool) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else {
         return;
     };
@@ -69,38 +72,41 @@ fn intersect<'a>(sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) 
         return;
     };
     smallest.visit_until(&mut |member| {
-        !others.iter().all(|other| other.contains(member)) || visit(member)
+        !others.iter().all(|other| other.contains(member)) || visit(Element::Text(member))
     });
 }
 
-fn unite<'a>(
+fn unite(
     key_seed: &KeySeed,
-    sets: &[Option<Elements<'a>>],
-    visit: &mut dyn FnMut(&'a [u8]) -> bool,
+    sets: &[Option<Elements<'_>>],
+    visit: &mut dyn FnMut(Element<'_>) -> bool,
 ) {
-    let mut seen = HashSet::with_hasher(key_seed.hashing());
+    let capacity = sets.iter().flatten().map(Elements::len).max().unwrap_or(0);
+    let mut seen = HashSet::with_capacity_and_hasher(2 * capacity, key_seed.hashing());
     for set in sets.iter().flatten() {
-        set.visit(&mut |member, _| {
-            if seen.insert(member) {
+        set.visit_members(|member| {
+            if seen.insert(member.smallest()) {
                 visit(member);
             }
         });
     }
 }
 
-fn subtract<'a>(
+fn subtract(
     key_seed: &KeySeed,
-    sets: &[Option<Elements<'a>>],
-    visit: &mut dyn FnMut(&'a [u8]) -> bool,
+    sets: &[Option<Elements<'_>>],
+    visit: &mut dyn FnMut(Element<'_>) -> bool,
 ) {
     let Some((Some(first), others)) = sets.split_first() else {
         return;
     };
     // Large sets have O(1) lookups. Packed sets are short, so they are merged into one hash set.
-    let mut excluded = HashSet::with_hasher(key_seed.hashing());
-    for other in others.iter().flatten().filter(|other| !other.is_large()) {
-        other.visit(&mut |member, _| {
-            excluded.insert(member);
+    let packed = || others.iter().flatten().filter(|other| !other.is_large());
+    let capacity = packed().map(Elements::len).max().unwrap_or(0);
+    let mut excluded = HashSet::with_capacity_and_hasher(capacity, key_seed.hashing());
+    for other in packed() {
+        other.visit_members(|member| {
+            excluded.insert(member.smallest());
         });
     }
     let large: Vec<_> = others
@@ -108,8 +114,9 @@ fn subtract<'a>(
         .flatten()
         .filter(|other| other.is_large())
         .collect();
-    first.visit(&mut |member, _| {
-        if !excluded.contains(member) && !large.iter().any(|other| other.contains(member)) {
+    first.visit_members(|member| {
+        let is_in_packed = !excluded.is_empty() && excluded.contains(&member.smallest());
+        if !is_in_packed && !large.iter().any(|other| other.contains(&member.text())) {
             visit(member);
         }
     });
@@ -172,7 +179,7 @@ mod tests {
                     });
                 let mut visited = Vec::new();
                 algebra.apply(shard.key_seed(), &sets, &mut |member| {
-                    visited.push(String::from_utf8_lossy(member).parse::<u32>().unwrap());
+                    visited.push(member.integer().unwrap() as u32);
                     true
                 });
                 visited.sort();

@@ -7,12 +7,13 @@ mod value;
 
 pub(crate) use value::SortedSetType;
 
+use super::compact::{Compact, Layout};
+use super::element::{Element, Needle, Text};
 use super::order::Direction;
-use super::pack::Pack;
 use super::ranked::Ranked;
 use super::{Large, View};
 use crate::storage::heap::Heap;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 /// A point between two members.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -36,15 +37,19 @@ pub(crate) enum Point<'a> {
 impl Point<'_> {
     /// Whether a member lies before this point. `member` is called only if needed.
     #[inline]
-    pub(crate) fn is_past<'m>(&self, score: f64, member: impl FnOnce() -> &'m [u8]) -> bool {
+    pub(crate) fn is_past<M: Deref<Target = [u8]>>(
+        &self,
+        score: f64,
+        member: impl FnOnce() -> M,
+    ) -> bool {
         match *self {
             Point::Start => false,
             Point::End => true,
             Point::BeforeScore(bound) => score < bound,
             Point::AfterScore(bound) => score <= bound,
-            Point::BeforeMember(bound) => member() < bound,
-            Point::AfterMember(bound) => member() <= bound,
-            Point::At(bound, other) => score < bound || (score == bound && member() < other),
+            Point::BeforeMember(bound) => *member() < *bound,
+            Point::AfterMember(bound) => *member() <= *bound,
+            Point::At(bound, other) => score < bound || (score == bound && *member() < *other),
         }
     }
 }
@@ -52,7 +57,7 @@ impl Point<'_> {
 /// A borrowed view of a sorted set.
 #[derive(Clone, Copy)]
 pub(crate) enum SortedSet<'a> {
-    Packed(Pack<'a>),
+    Packed(Compact<'a>),
     Large(&'a Ranked, &'a Heap),
 }
 
@@ -77,10 +82,7 @@ impl<'a> SortedSet<'a> {
     /// The score of a member.
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
-            SortedSet::Packed(pack) => pack
-                .scored()
-                .find(|(other, _)| *other == member)
-                .map(|(_, score)| score),
+            SortedSet::Packed(_) => self.find(member).map(|(_, score)| score),
             SortedSet::Large(ranked, heap) => ranked.score(heap, member),
         }
     }
@@ -88,11 +90,10 @@ impl<'a> SortedSet<'a> {
     /// A member's rank and score.
     pub(crate) fn find(&self, member: &[u8]) -> Option<(usize, f64)> {
         match self {
-            SortedSet::Packed(pack) => pack
-                .scored()
-                .enumerate()
-                .find(|(_, (other, _))| *other == member)
-                .map(|(place, (_, score))| (place, score)),
+            SortedSet::Packed(pack) => {
+                let found = pack.find(Layout::Scored, &Needle::of(member))?;
+                Some((found.index, pack.score_at(&found)))
+            }
             SortedSet::Large(ranked, heap) => ranked.find(heap, member),
         }
     }
@@ -100,9 +101,10 @@ impl<'a> SortedSet<'a> {
     /// The number of members before a point.
     pub(crate) fn place(&self, point: &Point<'_>) -> usize {
         match self {
+            SortedSet::Packed(pack) if *point == Point::End => pack.len(),
             SortedSet::Packed(pack) => pack
                 .scored()
-                .take_while(|(member, score)| point.is_past(*score, || member))
+                .take_while(|(member, score)| point.is_past(*score, || member.text()))
                 .count(),
             SortedSet::Large(ranked, heap) => ranked.place(heap, point),
         }
@@ -115,10 +117,17 @@ impl<'a> SortedSet<'a> {
     }
 
     /// The member and score at a rank, which must exist.
-    pub(crate) fn at(&self, place: usize) -> (&'a [u8], f64) {
+    pub(crate) fn at(&self, place: usize) -> (Text<'a>, f64) {
         match self {
-            SortedSet::Packed(pack) => pack.scored().nth(place).expect("the rank is in range"),
-            SortedSet::Large(ranked, heap) => ranked.at(heap, place),
+            SortedSet::Packed(pack) => {
+                let first = pack.after(Layout::Scored, place).scored().next();
+                let (member, score) = first.expect("the rank is in range");
+                (member.text(), score)
+            }
+            SortedSet::Large(ranked, heap) => {
+                let (member, score) = ranked.at(heap, place);
+                (Text::Borrowed(member), score)
+            }
         }
     }
 
@@ -127,28 +136,49 @@ impl<'a> SortedSet<'a> {
         &self,
         places: Range<usize>,
         direction: Direction,
-        visit: &mut dyn FnMut(&'a [u8], f64),
+        visit: &mut dyn FnMut(&[u8], f64),
     ) {
         match self {
-            SortedSet::Packed(pack) => {
-                let part = pack.scored().skip(places.start).take(places.len());
-                // A pack can only be read forwards.
-                match direction {
-                    Direction::Down if places.len() > 1 => {
-                        part.collect::<Vec<_>>()
-                            .into_iter()
-                            .rev()
-                            .for_each(|(member, score)| visit(member, score));
-                    }
-                    _ => part.for_each(|(member, score)| visit(member, score)),
-                }
-            }
+            SortedSet::Packed(_) => self.visit_stored(places, direction, |member, score| {
+                member.read(|member| visit(member, score))
+            }),
             SortedSet::Large(ranked, heap) => ranked.visit(heap, places, direction, visit),
         }
     }
 
+    /// Like [`SortedSet::visit`], with members that can be kept.
+    #[inline]
+    pub(crate) fn visit_stored(
+        &self,
+        places: Range<usize>,
+        direction: Direction,
+        mut visit: impl FnMut(Element<'a>, f64),
+    ) {
+        match self {
+            SortedSet::Packed(_) if places.is_empty() => {}
+            SortedSet::Packed(pack) => {
+                let part = pack.after(Layout::Scored, places.start).scored();
+                let part = part.take(places.len());
+                // A pack can only be read forwards.
+                if direction == Direction::Down && places.len() > 1 {
+                    let mut members = Vec::with_capacity(places.len());
+                    members.extend(part);
+                    let reversed = members.into_iter().rev();
+                    reversed.for_each(|(member, score)| visit(member, score));
+                } else {
+                    part.for_each(|(member, score)| visit(member, score));
+                }
+            }
+            SortedSet::Large(ranked, heap) => {
+                ranked.visit(heap, places, direction, &mut |member, score| {
+                    visit(Element::Text(member), score)
+                })
+            }
+        }
+    }
+
     /// Visits all members and their scores in ascending order.
-    pub(crate) fn visit_all(&self, visit: &mut dyn FnMut(&'a [u8], f64)) {
+    pub(crate) fn visit_all(&self, visit: &mut dyn FnMut(&[u8], f64)) {
         self.visit(0..self.len(), Direction::Up, visit);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::properties::{Inputs, Properties, Transfer};
 use super::{Category, Command, Keys, Spread, keys_of, sort, streams};
+use crate::collection::element::Element;
 use crate::collection::list::End;
 use crate::collection::pack::Packer;
 use crate::collection::{Large, View};
@@ -55,7 +56,7 @@ impl Shard {
                     has_member.then_some(member),
                     (set.len() > usize::from(has_member)).then_some(filler),
                 ];
-                elements(Kind::Set, members.into_iter().flatten())
+                elements(Kind::Set, members.into_iter().flatten().map(Element::Text))
             }
             (_, Some(Kind::List)) if command.spread == Spread::Move => {
                 list_ends(self, db, key, now)?
@@ -124,8 +125,8 @@ fn list_ends(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> Option<Content> 
     ))
 }
 
-fn elements<'a>(kind: Kind, elements: impl Iterator<Item = &'a [u8]>) -> Content {
+fn elements<'a>(kind: Kind, elements: impl Iterator<Item = Element<'a>>) -> Content {
     let mut packer = Packer::default();
-    elements.for_each(|element| packer.push(element));
+    elements.for_each(|element| packer.push(&element.text()));
     Content::Elements(kind, packer.finish())
 }

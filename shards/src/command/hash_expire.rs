@@ -217,11 +217,9 @@ fn reply_expiry_times(shard: &mut Shard, call: &mut Call<'_, '_>, convert: impl 
     let hash = shard.view_hash(call.db, &call.key, call.now).ok().flatten();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
-        let field = hash.and_then(|hash: Elements<'_>| hash.field(name));
-        call.reply.integer(field.map_or(NO_FIELD, |field| {
-            field
-                .deadline
-                .map_or(NO_TTL, |deadline| convert(deadline.0) as i64)
+        let field = hash.and_then(|hash: Elements<'_>| hash.field_deadline(name));
+        call.reply.integer(field.map_or(NO_FIELD, |deadline| {
+            deadline.map_or(NO_TTL, |deadline| convert(deadline.0) as i64)
         }));
     }
 }
@@ -290,7 +288,7 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
             .args
             .iter_from(first)
             .filter_map(|name| hash.get(name))
-            .map(<[u8]>::len)
+            .map(|value| value.len())
             .sum();
         if bytes > shard.reply_bytes_max(call.db) {
             return call.reply.error(TOO_LARGE);
@@ -353,7 +351,7 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
         match hash.get(name) {
-            Some(value) => call.reply.bulk(value),
+            Some(value) => call.reply.bulk(&value),
             None => call.reply.null(),
         }
         if hash.remove(name) {

@@ -3,6 +3,7 @@
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
+use crate::collection::element::Text;
 use crate::collection::elements::Elements;
 use crate::long_double::LongDouble;
 use crate::number::{self, Digits};
@@ -133,9 +134,9 @@ pub(super) fn reply_values(shard: &mut Shard, call: &mut Call<'_, '_>, first: us
     }
 }
 
-fn reply_value(value: Option<&[u8]>, reply: &mut Reply<'_>) {
+fn reply_value(value: Option<Text<'_>>, reply: &mut Reply<'_>) {
     match value {
-        Some(value) => reply.bulk(value),
+        Some(value) => reply.bulk(&value),
         None => reply.null(),
     }
 }
@@ -201,7 +202,8 @@ pub fn hstrlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return;
     };
     let value = hash.and_then(|hash| hash.get(call.args.get(2)));
-    call.reply.integer(value.map_or(0, <[u8]>::len) as i64);
+    call.reply
+        .integer(value.map_or(0, |value| value.len()) as i64);
 }
 
 /// `HDEL key field [field ...]`
@@ -227,7 +229,10 @@ pub fn hincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return;
     };
     let field = call.args.get(2);
-    let Some(current) = hash.get(field).map_or(Some(0), number::parse_i64) else {
+    let Some(current) = hash
+        .get(field)
+        .map_or(Some(0), |value| number::parse_i64(&value))
+    else {
         return call.reply.error("ERR hash value is not an integer");
     };
     let Some(sum) = current.checked_add(increment) else {
@@ -254,7 +259,7 @@ pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let field = call.args.get(2);
     let Some(current) = hash
         .get(field)
-        .map_or(Some(LongDouble::ZERO), LongDouble::parse)
+        .map_or(Some(LongDouble::ZERO), |value| LongDouble::parse(&value))
     else {
         return call.reply.error("ERR hash value is not a float");
     };
@@ -319,7 +324,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 if limit.refuses(&mut call.reply) {
                     break;
                 }
-                reply_pair(field, value, with_values, &mut call.reply);
+                reply_pair(&field.text(), &value.text(), with_values, &mut call.reply);
             }
         }
     }
@@ -335,7 +340,7 @@ fn reply_random_field(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let picked = shard
         .peek_hash(call.db, &call.key, call.now)
         .and_then(|hash| hash.pick(&mut rng));
-    reply_value(picked.map(|(field, _)| field), &mut call.reply);
+    reply_value(picked.map(|(field, _)| field.text()), &mut call.reply);
     *shard.rng_mut() = rng;
 }
 

@@ -345,16 +345,12 @@ pub fn lpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Ok(Some(view)) => {
             let mut found = Vec::new();
             let mut matches = 0;
-            let mut seen = 0;
-            view.visit_from(options.from, &mut |position, other| {
-                seen += 1;
-                if other == element {
-                    matches += 1;
-                    if matches > options.skip {
-                        found.push(position);
-                    }
+            view.visit_equal(element, options.from, options.len_max, &mut |position| {
+                matches += 1;
+                if matches > options.skip {
+                    found.push(position);
                 }
-                found.len() < options.matches_max() && seen < options.len_max
+                found.len() < options.matches_max()
             });
             found
         }

@@ -3,6 +3,7 @@
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
+use crate::collection::element::Element;
 use crate::collection::elements::Elements;
 use crate::collection::pack::Packer;
 use crate::collection::set::Algebra;
@@ -80,7 +81,7 @@ pub fn smembers(shard: &mut Shard, call: &mut Call<'_, '_>) {
 fn reply_members(set: Elements<'_>, reply: &mut Reply<'_>) {
     let mut numbers = IntMembers::default();
     if set.len() <= INTSET_MEMBERS_MAX {
-        set.visit(&mut |member, _| numbers.push(member));
+        set.visit_members(|member| numbers.push_element(member));
     }
     if set.len() > INTSET_MEMBERS_MAX || !numbers.reply_sorted(reply) {
         set.visit(&mut |member, _| reply.bulk(member));
@@ -102,8 +103,15 @@ pub(super) struct IntMembers {
 impl IntMembers {
     /// Records a member that is part of the reply.
     pub(super) fn push(&mut self, member: &[u8]) {
-        match number::parse_i64(member) {
-            _ if self.is_ineligible => {}
+        self.push_element(Element::Text(member));
+    }
+
+    #[inline]
+    fn push_element(&mut self, member: Element<'_>) {
+        if self.is_ineligible {
+            return;
+        }
+        match member.integer() {
             Some(value) if self.found.len() < INTSET_MEMBERS_MAX => self.found.push(value),
             _ => self.is_ineligible = true,
         }
@@ -253,7 +261,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         (Some(set), None) => set
             .pick(&mut rng)
             .into_iter()
-            .for_each(|(member, _)| call.reply.bulk(member)),
+            .for_each(|(member, _)| call.reply.bulk(&member.text())),
         (Some(set), Some(Draw::Different(count))) if count >= set.len() => {
             call.reply.array(set.len());
             reply_members(set, &mut call.reply);
@@ -269,7 +277,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 if limit.refuses(&mut call.reply) {
                     break;
                 }
-                call.reply.bulk(member);
+                call.reply.bulk(&member.text());
             }
         }
     }
@@ -312,8 +320,8 @@ fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) 
     let mut numbers = IntMembers::default();
     let mut bulks = Reply::new(&mut bytes, call.reply.proto());
     let combined = combine(shard, call, 1..call.args.len(), algebra, &mut |member| {
-        bulks.bulk(member);
-        numbers.push(member);
+        member.read(|member| bulks.bulk(member));
+        numbers.push_element(member);
         members += 1;
         true
     });
@@ -328,7 +336,7 @@ fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) 
 fn store_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) {
     let mut packer = Packer::default();
     let combined = combine(shard, call, 2..call.args.len(), algebra, &mut |member| {
-        packer.push(member);
+        member.read(|member| packer.push(member));
         true
     });
     if combined.is_some() {
@@ -402,7 +410,7 @@ fn combine(
     call: &mut Call<'_, '_>,
     keys: std::ops::Range<usize>,
     algebra: Algebra,
-    visit: &mut dyn FnMut(&[u8]) -> bool,
+    visit: &mut dyn FnMut(Element<'_>) -> bool,
 ) -> Option<()> {
     for index in keys.clone() {
         let key = call.key_at(shard, index);

@@ -206,7 +206,8 @@ impl<'a> Pattern<'a> {
                     .view_hash(db, &key, now)
                     .ok()
                     .flatten()
-                    .and_then(|hash| hash.get(field)),
+                    .and_then(|hash| hash.get(field))
+                    .as_deref(),
             ),
             None => visit(
                 shard

@@ -6,6 +6,7 @@
 
 use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
+use crate::collection::element::Element;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
 use crate::shard::Shard;
@@ -217,7 +218,11 @@ pub(super) fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
     } else {
         Vec::from([with_prefix(&set, prefix.as_bytes())])
     } {
-        set.visit(ranks, Direction::Up, &mut |member, _| {
+        set.visit_stored(ranks, Direction::Up, |member, _| {
+            // No suggestion is encoded as a number.
+            let Element::Text(member) = member else {
+                return;
+            };
             let Some(Suggestion { folded, score, .. }) = Suggestion::decode(member) else {
                 return;
             };
@@ -276,7 +281,8 @@ fn within_one_edit(set: &SortedSet<'_>, prefix: &str) -> Vec<Range<usize>> {
         // substituting.
         let mut rest = with_prefix(set, head);
         while !rest.is_empty() && !after.is_empty() {
-            let tail = set.at(rest.start).0.get(at..).unwrap_or_default();
+            let (member, _) = set.at(rest.start);
+            let tail = member.get(at..).unwrap_or_default();
             let next = tail[..tail.len().min(4)]
                 .utf8_chunks()
                 .next()

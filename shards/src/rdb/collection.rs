@@ -17,7 +17,7 @@ use super::source::{ReadError, Source};
 use super::structure::Family;
 use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
 use crate::collection::field_ttl;
-use crate::collection::pack::{Pack, Packer};
+use crate::collection::pack::{Pack, Packer, take_score};
 use crate::collection::ranked::sort_by_score;
 use crate::collection::stream::{EntryId, NodeLimits, ReadOrder, Stream};
 use crate::number;
@@ -301,6 +301,9 @@ pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
 /// a re-encoded collection within the maximum string length.
 const ELEMENT_BYTES: usize = 16;
 
+/// The initial capacity for the elements, which saves a small collection its reallocations.
+const PACKED_BYTES_TYPICAL: usize = 1024;
+
 pub(super) const INVALID_ENCODING: &str = "invalid collection encoding";
 /// Node types of [`Form::MarkedNodes`].
 const NODE_PLAIN: u64 = 1;
@@ -324,10 +327,10 @@ pub(super) fn read<R: BufRead>(
         Form::Plain => {
             let count = source.length()?;
             for _ in 0..count.saturating_mul(if kind == Kind::Hash { 2 } else { 1 }) {
-                if !source.string(text)? {
-                    builder.discard();
-                } else if builder.add(text).is_none() {
-                    return source.damaged(INVALID_ENCODING);
+                match source.with_string(text, |element| builder.add(element))? {
+                    Some(Some(())) => {}
+                    Some(None) => return source.damaged(INVALID_ENCODING),
+                    None => builder.discard(),
                 }
             }
         }
@@ -493,8 +496,9 @@ struct Builder {
     packer: Packer,
     bytes: usize,
     is_too_long: bool,
-    /// A field or member, whose value or score comes next if `is_half`.
+    /// The member whose score comes next.
     first: Vec<u8>,
+    /// A field or member still lacks its value or score.
     is_half: bool,
 }
 
@@ -502,7 +506,7 @@ impl Builder {
     fn new(kind: Kind) -> Builder {
         Builder {
             kind,
-            packer: Packer::default(),
+            packer: Packer::with_capacity(PACKED_BYTES_TYPICAL),
             bytes: 0,
             is_too_long: false,
             first: Vec::new(),
@@ -519,23 +523,34 @@ impl Builder {
 
     /// Adds an element. Hashes alternate fields and values, and sorted sets members and textual
     /// scores. `None` for an invalid score.
+    #[inline]
     fn add(&mut self, element: &[u8]) -> Option<()> {
-        if matches!(self.kind, Kind::List | Kind::Set) {
-            if self.charge(element.len()) {
+        if self.kind == Kind::SortedSet {
+            return self.add_member_or_score(element);
+        }
+        self.is_half = self.kind == Kind::Hash && !self.is_half;
+        let is_value = self.kind == Kind::Hash && !self.is_half;
+        // The overhead is charged once per pair.
+        let overhead_bytes = if is_value { 0 } else { ELEMENT_BYTES };
+        if self.charge_exactly(element.len() + overhead_bytes) {
+            if is_value {
+                self.packer.push_value(element);
+            } else {
                 self.packer.push(element);
             }
-            return Some(());
         }
+        Some(())
+    }
+
+    fn add_member_or_score(&mut self, element: &[u8]) -> Option<()> {
         self.is_half = !self.is_half;
         if self.is_half {
             self.first.clear();
             self.first.extend_from_slice(element);
-        } else if self.kind == Kind::SortedSet {
+        } else {
             let first = std::mem::take(&mut self.first);
             self.add_scored(&first, number::parse_f64(element)?);
             self.first = first;
-        } else if self.charge(self.first.len() + element.len()) {
-            self.packer.push_pair(&self.first, element);
         }
         Some(())
     }
@@ -556,7 +571,12 @@ impl Builder {
     }
 
     fn charge(&mut self, bytes: usize) -> bool {
-        self.bytes = self.bytes.saturating_add(bytes + ELEMENT_BYTES);
+        self.charge_exactly(bytes + ELEMENT_BYTES)
+    }
+
+    #[inline]
+    fn charge_exactly(&mut self, bytes: usize) -> bool {
+        self.bytes = self.bytes.saturating_add(bytes);
         if self.bytes > STRING_BYTES_MAX && !self.is_too_long {
             self.discard();
         }
@@ -588,7 +608,7 @@ impl Builder {
         let packed = self.packer.finish();
         match self.kind {
             Kind::List => Ok(Read::Packed(packed)),
-            Kind::SortedSet => sorted(&packed)
+            Kind::SortedSet => sorted(packed)
                 .map(Read::Packed)
                 .ok_or("duplicate sorted set member"),
             kind if Pack::check(kind, &packed) => Ok(Read::Packed(packed)),
@@ -598,14 +618,21 @@ impl Builder {
 }
 
 /// Sorts the members by score, then lexicographically. `None` if there is a duplicate.
-fn sorted(packed: &[u8]) -> Option<Vec<u8>> {
-    let mut members: Vec<(&[u8], f64)> = Pack::trusted(packed).scored().collect();
-    members.sort_unstable_by_key(|(member, _)| *member);
-    if members.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+fn sorted(packed: Vec<u8>) -> Option<Vec<u8>> {
+    if !Pack::check_unique(&packed, |_, rest| take_score(rest).map(drop)) {
         return None;
     }
+    let pack = Pack::trusted(&packed);
+    if pack
+        .scored()
+        .is_sorted_by_key(|(member, score)| (score, member))
+    {
+        return Some(packed);
+    }
+    let mut members = Vec::with_capacity(pack.len());
+    members.extend(pack.scored());
     sort_by_score(&mut members);
-    let mut packer = Packer::default();
+    let mut packer = Packer::with_capacity(packed.len());
     members
         .iter()
         .for_each(|(member, score)| packer.push_scored(member, *score));

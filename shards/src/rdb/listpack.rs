@@ -4,7 +4,8 @@
 //! little-endian.
 
 use super::intset::{signed, take_bytes};
-use crate::number::{self, Digits};
+use crate::collection::element::Element;
+use crate::number;
 
 const HEADER_BYTES: usize = 6;
 /// The count stored when the real one does not fit in the header.
@@ -14,6 +15,15 @@ const END: u8 = 0xFF;
 /// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or
 /// `take` fails.
 pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+    visit_elements(bytes, |element| element.read(&mut *take))
+}
+
+/// Like [`visit`], with integers as they are stored.
+#[inline]
+pub(super) fn visit_elements<'a>(
+    bytes: &'a [u8],
+    mut take: impl FnMut(Element<'a>) -> Option<()>,
+) -> Option<()> {
     let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let [total @ .., count_low, count_high] = head;
     if u32::from_le_bytes(*total) as usize != bytes.len() {
@@ -23,7 +33,7 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
     let mut seen = 0usize;
     while *rest.first()? != END {
         let before = rest.len();
-        entry(&mut rest, take)?;
+        take(entry(&mut rest)?)?;
         let length = before - rest.len();
         skip_back_length(&mut rest, length)?;
         seen += 1;
@@ -31,33 +41,42 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
     (rest.len() == 1 && (count == COUNT_UNKNOWN || usize::from(count) == seen)).then_some(())
 }
 
-fn entry(rest: &mut &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+#[inline(always)]
+fn entry<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     let (first, after) = rest.split_first()?;
     *rest = after;
     let low = |bits: u32| usize::from(first & ((1 << bits) - 1));
     let length = match first {
-        0x00..=0x7F => return take(Digits::of_u64(u64::from(*first)).as_bytes()),
+        0x00..=0x7F => return Some(Element::Integer(i64::from(*first))),
         0x80..=0xBF => low(6),
         0xC0..=0xDF => {
             let number = low(5) << 8 | usize::from(take_bytes(rest, 1)?[0]);
             // A signed 13-bit integer.
             let number = number as i64 - if number >= 1 << 12 { 1 << 13 } else { 0 };
-            return take(Digits::of_i64(number).as_bytes());
+            return Some(Element::Integer(number));
         }
         0xE0..=0xEF => low(4) << 8 | usize::from(take_bytes(rest, 1)?[0]),
         0xF0 => u32::from_le_bytes(take_bytes(rest, 4)?.try_into().ok()?) as usize,
         0xF1..=0xF4 => {
             let width = [2, 3, 4, 8][usize::from(first - 0xF1)];
-            return take(Digits::of_i64(signed(take_bytes(rest, width)?)).as_bytes());
+            return Some(Element::Integer(signed(take_bytes(rest, width)?)));
         }
         _ => return None,
     };
-    take(take_bytes(rest, length)?)
+    take_bytes(rest, length).map(Element::Text)
 }
 
 /// Validates and skips the back-length of an entry of `length` bytes. It is big-endian with seven
 /// bits per byte, and every byte but the first has its top bit set.
+#[inline(always)]
 fn skip_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
+    if length >= 0x80 {
+        return skip_long_back_length(rest, length);
+    }
+    (usize::from(*rest.split_off_first()?) == length).then_some(())
+}
+
+fn skip_long_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
     // The padded form starts with a zero byte; the minimal form never does.
     let is_minimal = is_boundary(length) && *rest.first()? != 0;
     let encoded = take_bytes(rest, back_width(length) - usize::from(is_minimal))?;
@@ -161,7 +180,9 @@ impl Listpack {
         } else {
             text
         };
-        if let Some(number) = number::parse_i64(text) {
+        if matches!(text.first(), Some(b'-' | b'0'..=b'9'))
+            && let Some(number) = number::parse_i64(text)
+        {
             return self.put_number(number);
         }
         let from = self.entries.len();
@@ -180,24 +201,54 @@ impl Listpack {
     }
 
     /// Appends an integer entry.
+    #[inline]
     pub(super) fn put_number(&mut self, number: i64) {
-        let from = self.entries.len();
-        let wide = |mark: u8, width: usize| [&[mark], &number.to_le_bytes()[..width]].concat();
-        match number {
-            0..0x80 => self.entries.push(number as u8),
-            -0x1000..0x1000 => self
-                .entries
-                .extend([0xC0 | (number >> 8 & 0x1F) as u8, number as u8]),
-            -0x8000..0x8000 => self.entries.extend(wide(0xF1, 2)),
-            -0x80_0000..0x80_0000 => self.entries.extend(wide(0xF2, 3)),
-            -0x8000_0000..0x8000_0000 => self.entries.extend(wide(0xF3, 4)),
-            _ => self.entries.extend(wide(0xF4, 8)),
+        if let 0..0x80 = number {
+            self.entries.extend_from_slice(&[number as u8, 1]);
+            self.count += 1;
+        } else {
+            self.put_wide_number(number);
         }
+    }
+
+    fn put_wide_number(&mut self, number: i64) {
+        let from = self.entries.len();
+        let (mark, width) = match number {
+            -0x1000..0x1000 => (0xC0 | (number >> 8 & 0x1F) as u8, 1),
+            -0x8000..0x8000 => (0xF1, 2),
+            -0x80_0000..0x80_0000 => (0xF2, 3),
+            -0x8000_0000..0x8000_0000 => (0xF3, 4),
+            _ => (0xF4, 8),
+        };
+        self.entries.push(mark);
+        self.entries.extend_from_slice(&number.to_le_bytes());
+        self.entries.truncate(from + 1 + width);
         self.end_entry(from);
     }
 
+    /// Appends the entries of another listpack.
+    pub(super) fn append(&mut self, other: &Listpack) {
+        self.entries.extend_from_slice(&other.entries);
+        self.count += other.count;
+    }
+
+    /// The number of entries.
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    #[inline]
     fn end_entry(&mut self, from: usize) {
         let length = self.entries.len() - from;
+        self.count += 1;
+        if length < 0x80 {
+            self.entries.push(length as u8);
+        } else {
+            self.put_long_back_length(length);
+        }
+    }
+
+    fn put_long_back_length(&mut self, length: usize) {
         let width = back_width(length)
             - usize::from(self.back == BackLength::Minimal && is_boundary(length));
         for nth in 0..width {
@@ -205,7 +256,6 @@ impl Listpack {
             self.entries
                 .push((length >> (7 * (width - 1 - nth)) & 0x7F) as u8 | mark);
         }
-        self.count += 1;
     }
 
     /// Returns the encoded listpack.

@@ -20,10 +20,11 @@ use super::source::{ReadError, Source};
 use super::{
     Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
 };
+use crate::collection::element::{Element, Text};
 use crate::collection::stream::{
     ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, ReadOrder, Stream,
 };
-use crate::number::{self, Digits};
+use crate::number::Digits;
 use crate::storage::record::Kind;
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -335,15 +336,9 @@ struct Nodes {
 struct Open {
     base: EntryId,
     names: Vec<Vec<u8>>,
-    entries: Vec<Item>,
+    entries: Listpack,
     len: usize,
     bytes: usize,
-}
-
-/// An element of a listpack.
-enum Item {
-    Number(i64),
-    Text(Vec<u8>),
 }
 
 impl Nodes {
@@ -363,7 +358,7 @@ impl Nodes {
         let open = self.open.get_or_insert_with(|| Open {
             base: entry.id,
             names: entry.fields.map(|(name, _)| name.to_vec()).collect(),
-            entries: Vec::new(),
+            entries: Listpack::new(self.back),
             len: 0,
             bytes: 0,
         });
@@ -376,20 +371,21 @@ impl Nodes {
         let flags = if same_fields { FLAG_SAME_FIELDS } else { 0 };
         let ms = entry.id.ms.wrapping_sub(open.base.ms);
         let seq = entry.id.seq.wrapping_sub(open.base.seq);
-        open.entries
-            .extend([flags, ms as i64, seq as i64].map(Item::Number));
+        for number in [flags, ms as i64, seq as i64] {
+            open.entries.put_number(number);
+        }
         if !same_fields {
-            open.entries.push(Item::Number(entry.fields.len() as i64));
+            open.entries.put_number(entry.fields.len() as i64);
         }
         for (name, value) in entry.fields {
             if !same_fields {
-                open.entries.push(Item::Text(name.to_vec()));
+                open.entries.put(name);
             }
-            open.entries.push(Item::Text(value.to_vec()));
+            open.entries.put(value);
             open.bytes += name.len() + value.len();
         }
         let elements = open.entries.len() - from;
-        open.entries.push(Item::Number(elements as i64));
+        open.entries.put_number(elements as i64);
         open.len += 1;
     }
 
@@ -401,12 +397,7 @@ impl Nodes {
             .for_each(|number| node.put_number(*number as i64));
         open.names.iter().for_each(|name| node.put(name));
         node.put_number(0);
-        for item in &open.entries {
-            match item {
-                Item::Number(number) => node.put_number(*number),
-                Item::Text(text) => node.put(text),
-            }
-        }
+        node.append(&open.entries);
         self.count += 1;
         (self.text)(&raw(open.base), &mut self.written);
         (self.text)(&node.finish(), &mut self.written);
@@ -570,31 +561,25 @@ fn read_group<R: BufRead>(
 
 /// Adds the entries of a node to `stream`. `None` if the node is malformed.
 fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
-    let mut bytes = Vec::with_capacity(node.len());
-    let mut ends = Vec::new();
-    listpack::visit(node, &mut |element| {
-        bytes.extend_from_slice(element);
-        ends.push(bytes.len());
+    let mut elements = Vec::with_capacity(node.len() / 4);
+    listpack::visit_elements(node, |element| {
+        elements.push(element);
         Some(())
     })?;
-    let mut at = 0;
-    let mut next = || {
-        let end = *ends.get(at)?;
-        let start = if at == 0 { 0 } else { ends[at - 1] };
-        at += 1;
-        Some(&bytes[start..end])
-    };
-    let number = |element: Option<&[u8]>| number::parse_i64(element?);
+    let mut elements = elements.into_iter();
+    let mut next = || elements.next();
+    let number = |element: Option<Element<'_>>| element?.integer();
     let live = number(next())?;
     let removed = number(next())?;
     let names_count = number(next())?;
     let names = (0..names_count)
-        .map(|_| next())
-        .collect::<Option<Vec<&[u8]>>>()?;
+        .map(|_| next().map(Element::text))
+        .collect::<Option<Vec<Text<'_>>>>()?;
     if number(next())? != 0 {
         return None;
     }
     let mut found = 0;
+    let mut fields: Vec<(Text<'_>, Text<'_>)> = Vec::new();
     for _ in 0..live.checked_add(removed)? {
         let flags = number(next())?;
         let ms = number(next())?;
@@ -603,14 +588,14 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
             ms: base.ms.wrapping_add(ms as u64),
             seq: base.seq.wrapping_add(seq as u64),
         };
-        let mut fields: Vec<(&[u8], &[u8])> = Vec::new();
+        fields.clear();
         if flags & FLAG_SAME_FIELDS != 0 {
             for name in &names {
-                fields.push((name, next()?));
+                fields.push((*name, next()?.text()));
             }
         } else {
             for _ in 0..number(next())? {
-                fields.push((next()?, next()?));
+                fields.push((next()?.text(), next()?.text()));
             }
         }
         number(next())?;
@@ -620,7 +605,8 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
         if fields.is_empty() || id <= stream.last() {
             return None;
         }
-        stream.push(NodeLimits::default(), id, fields.into_iter());
+        let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
+        stream.push(NodeLimits::default(), id, pairs);
         found += 1;
     }
     (found == live && next().is_none()).then_some(())

@@ -4,7 +4,9 @@
 //! [`Shard::close`], usually through one of the [editors](super::editors).
 
 use super::{Expiry, Shard};
+use crate::collection::compact;
 use crate::collection::pack::Pack;
+use crate::collection::packed_elements::SPARE_BYTES;
 use crate::collection::stream::Stream;
 use crate::collection::{Large, LargeId, PackLimits, View, WrongKind};
 use crate::key::{Db, Key};
@@ -124,7 +126,15 @@ impl Shard {
             return Err(WrongKind);
         }
         if !record.tag().is_large() {
-            return Ok(Open::Packed(Some(record.value().to_vec())));
+            // A cold value comes back as text.
+            let is_cold = self.raw_record(handle).is_stub();
+            let compacted = is_cold.then(|| compact::compacted(record.tag(), record.value()));
+            let copy = compacted.flatten().unwrap_or_else(|| {
+                let mut copy = Vec::with_capacity(record.value().len() + SPARE_BYTES);
+                copy.extend_from_slice(record.value());
+                copy
+            });
+            return Ok(Open::Packed(Some(copy)));
         }
         let id = LargeId::of(record);
         self.before_change(db, key);
@@ -248,12 +258,18 @@ impl Shard {
         Some(self.value_of(self.live_record(db, key, now)?, now))
     }
 
-    /// Like [`Shard::unpack`], but only if the value exceeds the pack limits.
-    pub(crate) fn unpack_if_large(&mut self, tag: Tag, value: &[u8]) -> Option<Vec<u8>> {
+    /// The tag and value that a validated external value gets in this shard: the large form if it
+    /// exceeds the pack limits, or else the compact one. `None` if it stays as it is.
+    #[inline]
+    pub(crate) fn convert_for_memory(&mut self, tag: Tag, value: &[u8]) -> Option<(Tag, Vec<u8>)> {
         let value_type = Type::identify(tag, value).expect("the caller validated the value");
         let fits =
             with_type!(value_type, T => T::fits(value_type.split(value).1, &self.pack_limits));
-        (!fits).then(|| self.unpack(value_type, value))
+        if fits {
+            compact::compacted(tag, value).map(|value| (tag, value))
+        } else {
+            Some((tag.with_large(true), self.unpack(value_type, value)))
+        }
     }
 
     /// Builds the large form of a record's validated value. Returns the value of a record that

@@ -9,6 +9,7 @@ use crate::collection::list::List;
 use crate::collection::pack::Packer;
 use crate::collection::{Large, LargeId, View};
 use crate::key::{Db, Key};
+use crate::modified_keys::Fate;
 use crate::storage::record::Record;
 
 /// What a command needs of an existing key.
@@ -125,22 +126,53 @@ impl Shard {
     /// Stores the value of `from` in `source` under `to`, with the expiry time of the record
     /// `placeholder`. Returns the bytes copied.
     ///
-    /// With `is_move`, the caller must delete `from` next. A list, a stream or a detached
-    /// collection then changes owner in O(1), unless a snapshot still has to write it.
+    /// With `is_move`, the caller must delete `from` next. A long string, a list, a stream or a
+    /// detached collection then changes owner in O(1), unless a snapshot still has to write it.
     ///
     /// # Panics
     /// If `from` does not exist.
     pub fn carry_from(
         &mut self,
         source: &mut Shard,
-        [from, to]: [(Db, Key<'_>); 2],
+        keys: [(Db, Key<'_>); 2],
         placeholder: &[u8],
         is_move: bool,
         now: u64,
     ) -> usize {
-        let expiry = Record::trusted(placeholder)
-            .deadline()
-            .map_or(Expiry::Never, Expiry::At);
+        let deadline = Record::trusted(placeholder).deadline();
+        self.carry(source, keys, deadline, is_move, now)
+    }
+
+    /// Like [`Shard::carry_from`], with the source's expiry time.
+    pub(crate) fn carry_with_ttl(
+        &mut self,
+        source: &mut Shard,
+        keys: [(Db, Key<'_>); 2],
+        is_move: bool,
+        now: u64,
+    ) {
+        let (db, key) = &keys[0];
+        let record = source.live_raw_record(*db, key, now);
+        let deadline = record.expect("the source exists").deadline();
+        self.carry(source, keys, deadline, is_move, now);
+    }
+
+    fn carry(
+        &mut self,
+        source: &mut Shard,
+        [from, to]: [(Db, Key<'_>); 2],
+        deadline: Option<Deadline>,
+        is_move: bool,
+        now: u64,
+    ) -> usize {
+        let expiry = deadline.map_or(Expiry::Never, Expiry::At);
+        if is_move && let Some(string) = source.take_long_string(from.0, &from.1, now) {
+            source.touch_key(from.0, from.1.bytes, Fate::Removed);
+            let access = source.access.clock(now).coarse(string.access);
+            let copied = self.put_long_string(to.0, &to.1, string.value, deadline, now);
+            self.set_access(to.0, &to.1, access);
+            return copied;
+        }
         if is_move {
             source.before_change(from.0, &from.1);
         }

@@ -9,6 +9,7 @@ use crate::modified_keys::Touch;
 use crate::storage::heap::Handle;
 use crate::storage::record::{Record, Shape};
 use crate::value::Large;
+use std::cell::OnceCell;
 
 impl Shard {
     /// Sets the key prefixes that the feed reports, ordered by database. With none, it costs
@@ -52,6 +53,7 @@ impl Shard {
             .filter(|record| record.is(Kind::Hash))?;
         let elements = Elements::of(self.view_of(record, now), Kind::Hash);
         Some(HashView {
+            text: OnceCell::new(),
             elements,
             partition: key.partition(),
             expires_at: record.ends_at().map(|end| end.0),

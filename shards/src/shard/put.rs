@@ -259,14 +259,9 @@ impl Shard {
         expiry: Expiry,
         now: u64,
     ) {
-        let large = self.unpack_if_large(tag, value);
-        self.put_tagged(
-            db,
-            key,
-            tag.with_large(large.is_some()),
-            large.as_deref().unwrap_or(value),
-            expiry,
-            now,
-        );
+        match self.convert_for_memory(tag, value) {
+            Some((tag, value)) => self.put_tagged(db, key, tag, &value, expiry, now),
+            None => self.put_tagged(db, key, tag, value, expiry, now),
+        }
     }
 }

@@ -28,6 +28,7 @@ use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::Entry;
 use crate::value::RecordDigest;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The value of `Shard::scanned_from` while no scan is running. It is above every partition number.
@@ -399,8 +400,8 @@ impl SnapshotScan {
                 continue;
             }
             let whole = shard.whole(record);
-            // Slices are read from the record, which does not hold a large value.
-            if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
+            // Slices are read from the record, so it must be what is written.
+            if whole.len() <= RECORD_BYTES_WHOLE_MAX || matches!(whole, Cow::Owned(_)) {
                 self.emit(*db, Record::trusted(&whole), shard.access.latest_clock());
             } else {
                 let digest = RecordDigest::new(record.key(), record.value().len());

@@ -17,6 +17,7 @@ pub(crate) mod string;
 
 pub(crate) use digest::RecordDigest;
 
+use crate::collection::compact;
 use crate::collection::members::Members;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX};
@@ -460,19 +461,25 @@ impl<'a> Stored<'a> {
             .then(|| self.larges.get(LargeId::of(self.record)))
     }
 
-    /// The packed form. O(n) for a large value.
+    /// The packed form. O(n), unless the record holds it.
     pub(crate) fn packed(self) -> Cow<'a, [u8]> {
-        match self.large() {
-            Some(large) => with_large!(large, large: T => T::pack(large, self.heap)).into(),
+        if let Some(large) = self.large() {
+            return with_large!(large, large: T => T::pack(large, self.heap)).into();
+        }
+        match compact::expanded(self.record.tag(), self.record.value()) {
+            Some(packed) => packed.into(),
             None => self.value_type().split(self.record.value()).1.into(),
         }
     }
 
-    /// The value that a large value's record would have if it were packed, or `None` if it already
-    /// is.
+    /// The value that the record has outside its shard, or `None` if that is its own.
+    #[inline]
     pub(crate) fn flattened(self) -> Option<Vec<u8>> {
-        let is_large = self.record.tag().is_large();
-        is_large.then(|| self.value_type().with_prefix(self.packed()).into_owned())
+        if self.record.tag().is_large() {
+            Some(self.value_type().with_prefix(self.packed()).into_owned())
+        } else {
+            compact::expanded(self.record.tag(), self.record.value())
+        }
     }
 
     /// The elements of a list, set, sorted set or hash.

@@ -10,6 +10,7 @@ use crate::rng::Rng;
 use crate::shard::editors::Editor;
 use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
+use crate::storage::record::Record;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::{Args, Proto, Reply, Span};
@@ -51,7 +52,7 @@ fn contents(shard: &Shard, key: &[u8], kind: Kind) -> Model {
                 model.insert(member.to_vec(), value.to_vec()).is_none(),
                 "duplicate member"
             );
-            assert_eq!(elements.get(member), Some(value));
+            assert_eq!(elements.get(member).as_deref(), Some(value));
         });
         assert_eq!(elements.len(), model.len());
     }
@@ -335,7 +336,7 @@ proptest! {
         let elements = Elements::of(view, Kind::Set);
         let mut seen = BTreeSet::new();
         elements.sample(count, &mut Rng::new(seed), &mut |member, _| {
-            assert!(seen.insert(member) && elements.contains(member))
+            assert!(seen.insert(member.to_vec()) && elements.contains(member))
         });
         prop_assert_eq!(seen.len(), count.min(len));
     }
@@ -358,7 +359,7 @@ fn sampling_is_uniform() {
             let mut counts = BTreeMap::new();
             for _ in 0..DRAWS / different {
                 elements.sample(different, &mut rng, &mut |member, _| {
-                    *counts.entry(member).or_insert(0usize) += 1
+                    *counts.entry(member.to_vec()).or_insert(0usize) += 1
                 });
             }
             let mean = DRAWS / different * different / len;
@@ -435,10 +436,7 @@ fn count_crosses_varint_length_boundary() {
             .map(|index| (index.to_string().into_bytes(), vec![7; 64]))
             .collect();
         assert_eq!(contents(&shard, b"k", Kind::Hash), wanted);
-        assert!(Pack::check(
-            Kind::Hash,
-            shard.peek(DB, &key, NOW).unwrap().value
-        ));
+        assert!(Record::check(&shard.export(DB, &key, NOW).unwrap()).is_ok());
     }
 }
 
@@ -470,8 +468,7 @@ fn in_place_edits_work_at_all_record_lengths() {
         if step % 50 == 0 {
             assert_eq!(contents(&shard, b"k", Kind::Hash), model);
             assert!(
-                model.is_empty()
-                    || Pack::check(Kind::Hash, shard.peek(DB, &key, NOW).unwrap().value)
+                model.is_empty() || Record::check(&shard.export(DB, &key, NOW).unwrap()).is_ok()
             );
             shard.check();
         }

@@ -1,12 +1,12 @@
 //! A node of a large list: consecutive elements that can be read from either end.
 //!
-//! Each element is `length (varint) | bytes | the length's bytes backwards`. The elements can start
-//! anywhere in the buffer, so a pop moves nothing, and neither does a push while that side has
-//! space.
+//! The elements are in the [node encoding](super::encoding). They can start anywhere in the buffer,
+//! so a pop moves nothing, and neither does a push while that side has space.
 
 use super::End;
+use super::encoding::{encode, encoded_bytes, skip, take};
+use crate::collection::element::{Element, Needle};
 use crate::storage::heap::Relocation;
-use crate::wal::varint;
 
 /// Maximum buffer size, unless a single element needs more. Small enough to copy cheaply.
 pub(super) const NODE_BYTES: usize = 4096;
@@ -32,8 +32,8 @@ pub(super) struct Node {
 
 impl Node {
     /// A node with one element. A small element leaves free space at `end`.
-    pub(super) fn of(element: &[u8], end: End) -> Node {
-        let bytes = encoded_bytes(element.len());
+    pub(super) fn of(element: Element<'_>, end: End) -> Node {
+        let bytes = encoded_bytes(element);
         let buffer = vec![0; bytes.max(BUFFER_BYTES_MIN)].into_boxed_slice();
         let at = match end {
             End::Head => buffer.len(),
@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// Iterates from first to last.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = Element<'_>> {
         Run(self.content())
     }
 
@@ -104,8 +104,8 @@ impl Node {
 
     /// Adds an element at one end. Returns `false` if it does not fit.
     #[inline]
-    pub(super) fn push(&mut self, end: End, element: &[u8]) -> bool {
-        let bytes = encoded_bytes(element.len());
+    pub(super) fn push(&mut self, end: End, element: Element<'_>) -> bool {
+        let bytes = encoded_bytes(element);
         match end {
             End::Head if self.start >= bytes => {
                 encode(&mut self.buffer[self.start - bytes..self.start], element);
@@ -121,10 +121,10 @@ impl Node {
         true
     }
 
-    /// Makes space at one end for an element of `element_bytes`, unless it belongs in a new node.
+    /// Makes space at one end for an element, unless it belongs in a new node.
     /// The buffer gets at least as much free space as is copied, which amortizes the copy.
-    pub(super) fn grow(&mut self, end: End, element_bytes: usize) -> bool {
-        let more = encoded_bytes(element_bytes);
+    pub(super) fn grow(&mut self, end: End, element: Element<'_>) -> bool {
+        let more = encoded_bytes(element);
         let wanted = self.used_bytes() + more;
         let is_full = if self.buffer.len() >= NODE_BYTES {
             wanted > NODE_BYTES / 2
@@ -159,21 +159,19 @@ impl Node {
 
     /// The element at one end.
     #[inline]
-    pub(super) fn edge(&self, end: End) -> Option<&[u8]> {
+    pub(super) fn edge(&self, end: End) -> Option<Element<'_>> {
         take(&mut self.content(), end)
     }
 
     /// Removes the element at one end.
     #[inline]
     pub(super) fn drop_edge(&mut self, end: End) {
-        let mut rest = self.content();
-        let taken = usize::from(take(&mut rest, end).is_some());
-        let rest_bytes = rest.len();
+        let rest_bytes = skip(self.content(), end).len();
         match end {
             End::Head => self.start = self.end - rest_bytes,
             End::Tail => self.end = self.start + rest_bytes,
         }
-        self.len -= taken;
+        self.len -= 1;
     }
 
     /// The byte offset of element `within` in the content, or the content's length if `within` is
@@ -182,12 +180,12 @@ impl Node {
         let mut rest = self.content();
         if within <= self.len / 2 {
             for _ in 0..within {
-                take(&mut rest, End::Head);
+                rest = skip(rest, End::Head);
             }
             self.used_bytes() - rest.len()
         } else {
             for _ in within..self.len {
-                take(&mut rest, End::Tail);
+                rest = skip(rest, End::Tail);
             }
             rest.len()
         }
@@ -202,27 +200,25 @@ impl Node {
         self.len = to - from;
     }
 
-    /// Counts the occurrences of `element`.
-    pub(super) fn count_equal(&self, element: &[u8]) -> usize {
+    /// Counts the occurrences of an element.
+    pub(super) fn count_equal(&self, sought: &Needle<'_>) -> usize {
         Run(self.content())
-            .filter(|other| *other == element)
+            .filter(|other| sought.matches(*other))
             .count()
     }
 
-    /// Removes up to `limit` occurrences of `element`, skipping the first `skip`.
-    pub(super) fn remove_equal(&mut self, element: &[u8], skip: usize, limit: usize) {
+    /// Removes up to `limit` occurrences of an element, after its `first` ones.
+    pub(super) fn remove_equal(&mut self, sought: &Needle<'_>, first: usize, limit: usize) {
         let mut read = self.start;
         let mut write = self.start;
         let mut seen = 0;
         let end = self.end;
-        let bytes = encoded_bytes(element.len());
         while read < end {
             let mut rest = &self.buffer[read..end];
-            let is_equal = take(&mut rest, End::Head) == Some(element);
+            let is_equal = take(&mut rest, End::Head).is_some_and(|other| sought.matches(other));
             let after = end - rest.len();
             seen += usize::from(is_equal);
-            if is_equal && seen > skip && seen - skip <= limit {
-                debug_assert_eq!(after - read, bytes);
+            if is_equal && seen > first && seen - first <= limit {
                 self.len -= 1;
             } else {
                 if write < read {
@@ -239,29 +235,30 @@ impl Node {
     }
 
     /// Overwrites element `within` if the new one has the same length. Returns whether it did.
-    pub(super) fn overwrite(&mut self, within: usize, element: &[u8]) -> bool {
+    pub(super) fn overwrite(&mut self, within: usize, element: Element<'_>) -> bool {
         let from = self.start + self.offset(within);
-        let mut rest = &self.buffer[from..self.end];
-        let is_same_length =
-            take(&mut rest, End::Head).is_some_and(|old| old.len() == element.len());
+        let old_end = self.end - skip(&self.buffer[from..self.end], End::Head).len();
+        let is_same_length = old_end - from == encoded_bytes(element);
         if is_same_length {
-            encode(
-                &mut self.buffer[from..from + encoded_bytes(element.len())],
-                element,
-            );
+            encode(&mut self.buffer[from..old_end], element);
         }
         is_same_length
     }
 
     /// The up to three nodes that result from replacing `cut` elements at `within`, each filled as
     /// far as allowed.
-    pub(super) fn replaced(&self, within: usize, cut: usize, with: Option<&[u8]>) -> Vec<Node> {
+    pub(super) fn replaced(
+        &self,
+        within: usize,
+        cut: usize,
+        with: Option<Element<'_>>,
+    ) -> Vec<Node> {
         let content = self.content();
         let head = &content[..self.offset(within)];
         let tail = &content[self.offset(within + cut)..];
         let head_len = within;
         let tail_len = self.len - within - cut;
-        let mut new = vec![0; with.map_or(0, |element| encoded_bytes(element.len()))];
+        let mut new = vec![0; with.map_or(0, encoded_bytes)];
         if let Some(element) = with {
             encode(&mut new, element);
         }
@@ -317,9 +314,10 @@ impl Node {
             self.buffer.len() <= NODE_BYTES || self.len == 1,
             "an oversized node holds exactly one element"
         );
-        let forwards: Vec<&[u8]> = Run(self.content()).collect();
+        let forwards: Vec<Element<'_>> = Run(self.content()).collect();
         let mut rest = self.content();
-        let mut backwards: Vec<&[u8]> = std::iter::from_fn(|| take(&mut rest, End::Tail)).collect();
+        let mut backwards: Vec<Element<'_>> =
+            std::iter::from_fn(|| take(&mut rest, End::Tail)).collect();
         backwards.reverse();
         assert_eq!(forwards, backwards);
         assert_eq!(forwards.len(), self.len);
@@ -330,82 +328,10 @@ impl Node {
 struct Run<'a>(&'a [u8]);
 
 impl<'a> Iterator for Run<'a> {
-    type Item = &'a [u8];
+    type Item = Element<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
+    fn next(&mut self) -> Option<Element<'a>> {
         take(&mut self.0, End::Head)
-    }
-}
-
-/// The encoded size of an element in a node.
-#[inline]
-fn encoded_bytes(element_bytes: usize) -> usize {
-    element_bytes + 2 * varint::len(element_bytes as u64)
-}
-
-/// Encodes an element that fills `target` exactly.
-#[inline]
-fn encode(target: &mut [u8], element: &[u8]) {
-    let mut rest = element.len();
-    let mut low = 0;
-    let mut high = target.len() - 1;
-    loop {
-        // Seven bits in each byte, the lowest first; the top bit says that more follow.
-        let byte = (rest & 0x7F) as u8 | if rest >= 0x80 { 0x80 } else { 0 };
-        target[low] = byte;
-        target[high] = byte;
-        rest >>= 7;
-        low += 1;
-        if rest == 0 {
-            break;
-        }
-        high -= 1;
-    }
-    target[low..high].copy_from_slice(element);
-}
-
-/// Takes the element at one end of encoded bytes. `None` if they are empty.
-#[inline]
-pub(super) fn take<'a>(rest: &mut &'a [u8], end: End) -> Option<&'a [u8]> {
-    let bytes = *rest;
-    let edge = match end {
-        End::Head => *bytes.first()?,
-        End::Tail => *bytes.last()?,
-    };
-    let (length, frame) = if edge < 0x80 {
-        (usize::from(edge), 1)
-    } else {
-        long_length(bytes, end)
-    };
-    let taken = length + 2 * frame;
-    match end {
-        End::Head => {
-            *rest = &bytes[taken..];
-            Some(&bytes[frame..frame + length])
-        }
-        End::Tail => {
-            let at = bytes.len() - taken;
-            *rest = &bytes[..at];
-            Some(&bytes[at + frame..at + frame + length])
-        }
-    }
-}
-
-/// Decodes a multi-byte length. Returns it and its encoded size.
-#[cold]
-fn long_length(bytes: &[u8], end: End) -> (usize, usize) {
-    let mut length = 0;
-    let mut frame = 0;
-    loop {
-        let byte = match end {
-            End::Head => bytes[frame],
-            End::Tail => bytes[bytes.len() - 1 - frame],
-        };
-        length |= usize::from(byte & 0x7F) << (7 * frame);
-        frame += 1;
-        if byte < 0x80 {
-            return (length, frame);
-        }
     }
 }

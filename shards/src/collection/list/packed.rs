@@ -1,7 +1,8 @@
 //! Edits a list that is packed in its record.
 
 use super::End;
-use crate::collection::pack::Pack;
+use crate::collection::compact::{self, Compact, Layout, write_varint};
+use crate::collection::element::{Element, Needle};
 use crate::wal::varint;
 use std::ops::Range;
 
@@ -17,7 +18,7 @@ impl PackedList {
     /// Wraps a record's value, or starts an empty list.
     pub(crate) fn of(bytes: Option<Vec<u8>>) -> PackedList {
         let bytes = bytes.unwrap_or_else(|| vec![0]);
-        let len = Pack::trusted(&bytes).len();
+        let len = Compact::trusted(&bytes).len();
         PackedList {
             head_bytes: varint::len(len as u64),
             bytes,
@@ -38,27 +39,23 @@ impl PackedList {
 
     /// The elements.
     #[inline]
-    pub(crate) fn pack(&self) -> Pack<'_> {
-        Pack::trusted(&self.bytes)
+    pub(crate) fn pack(&self) -> Compact<'_> {
+        Compact::trusted(&self.bytes)
     }
 
-    /// Pushes each element in turn at one end.
-    pub(crate) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
-        let (count, more) = elements.clone().fold((0, 0), |(count, bytes), element| {
-            (count + 1, bytes + packed_bytes(element.len()))
-        });
-        let at = self.splice(
-            if end == End::Head {
-                0..0
-            } else {
-                self.len..self.len
-            },
-            count,
-            more,
-        );
-        let mut rest = &mut self.bytes[at..at + more];
+    /// Pushes each of `count` elements in turn at one end. They take `bytes` in all.
+    pub(crate) fn push<'e>(
+        &mut self,
+        end: End,
+        elements: impl Iterator<Item = Element<'e>>,
+        count: usize,
+        bytes: usize,
+    ) {
+        let index = if end == End::Head { 0 } else { self.len };
+        let at = self.splice(index..index, count, bytes);
+        let mut rest = &mut self.bytes[at..at + bytes];
         for element in elements {
-            let bytes = packed_bytes(element.len());
+            let bytes = compact::bytes_of(element);
             let (target, after) = match end {
                 End::Tail => rest.split_at_mut(bytes),
                 // Each is pushed in front of the one before.
@@ -67,16 +64,16 @@ impl PackedList {
                     (target, after)
                 }
             };
-            write(target, element);
+            compact::write(element, target);
             rest = after;
         }
     }
 
     /// Replaces `cut` elements at `index` with `element`.
-    pub(crate) fn replace(&mut self, index: usize, cut: usize, element: &[u8]) {
-        let bytes = packed_bytes(element.len());
+    pub(crate) fn replace(&mut self, index: usize, cut: usize, element: Element<'_>) {
+        let bytes = compact::bytes_of(element);
         let at = self.splice(index..index + cut, 1, bytes);
-        write(&mut self.bytes[at..at + bytes], element);
+        compact::write(element, &mut self.bytes[at..at + bytes]);
     }
 
     /// Removes up to `count` elements from one end, passing each to `visit` in pop order.
@@ -87,7 +84,8 @@ impl PackedList {
             End::Tail => self.len - count..self.len,
         };
         let cut = self.byte_range(popped);
-        let elements = Pack::of(count, &self.bytes[cut.clone()]).iter();
+        let elements = Compact::of(count, &self.bytes[cut.clone()]).iter();
+        let visit = |element: Element<'_>| element.read(&mut *visit);
         match end {
             End::Tail if count > 1 => elements
                 .collect::<Vec<_>>()
@@ -101,12 +99,19 @@ impl PackedList {
 
     /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number
     /// removed.
-    pub(crate) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
-        let matches = self.pack().iter().filter(|other| *other == element).count();
-        let to_remove = matches.min(limit);
-        if to_remove == 0 {
+    pub(crate) fn remove_equal(&mut self, sought: &Needle<'_>, limit: usize, from: End) -> usize {
+        let Some(first) = self.pack().find(Layout::Plain, sought) else {
             return 0;
+        };
+        let later_bytes = &self.pack().elements()[first.value.end..];
+        let later = Compact::of(self.len - first.index - 1, later_bytes);
+        let matches = 1 + later.occurrences(sought).count();
+        if matches == 1 && limit > 0 {
+            let cut = self.head_bytes + first.start..self.head_bytes + first.value.end;
+            self.splice_bytes(cut, self.len - 1, 0);
+            return 1;
         }
+        let to_remove = matches.min(limit);
         let skip = if from == End::Head {
             0
         } else {
@@ -115,15 +120,15 @@ impl PackedList {
         let mut retained = Vec::with_capacity(self.bytes.len());
         let mut seen = 0;
         varint::put((self.len - to_remove) as u64, &mut retained);
-        self.head_bytes = retained.len();
+        let head_bytes = retained.len();
         for other in self.pack().iter() {
-            let is_equal = other == element;
+            let is_equal = sought.matches(other);
             seen += usize::from(is_equal);
             if !is_equal || seen <= skip || seen > skip + to_remove {
-                varint::put(other.len() as u64, &mut retained);
-                retained.extend_from_slice(other);
+                compact::put(other, &mut retained);
             }
         }
+        self.head_bytes = head_bytes;
         self.bytes = retained;
         self.len -= to_remove;
         to_remove
@@ -162,61 +167,16 @@ impl PackedList {
             self.bytes.copy_within(suffix, suffix_to);
         }
         self.bytes.truncate(bytes);
-        write_varint(&mut self.bytes[..head_bytes], self.len);
+        write_varint(self.len, &mut self.bytes[..head_bytes]);
         self.head_bytes = head_bytes;
         from
     }
 
     /// The bytes of a range of elements. Scans the list at most once.
     fn byte_range(&self, elements: Range<usize>) -> Range<usize> {
-        let total = self.bytes.len();
-        if elements.start == self.len {
-            return total..total;
-        }
-        let start = self.skip(self.head_bytes, elements.start);
-        if elements.end == self.len {
-            start..total
-        } else {
-            start..self.skip(start, elements.len())
-        }
-    }
-
-    /// The byte offset after `count` elements that start at the offset `at`.
-    fn skip(&self, mut at: usize, count: usize) -> usize {
-        for _ in 0..count {
-            match self.bytes[at] {
-                // Most elements are short, with a one-byte length.
-                length @ ..0x80 => at += 1 + usize::from(length),
-                _ => {
-                    let mut rest = Pack::of(1, &self.bytes[at..]).iter();
-                    rest.next();
-                    at = self.bytes.len() - rest.bytes();
-                }
-            }
-        }
-        at
-    }
-}
-
-/// The encoded size of an element in a pack.
-#[inline]
-pub(crate) fn packed_bytes(element_bytes: usize) -> usize {
-    varint::len(element_bytes as u64) + element_bytes
-}
-
-/// Writes an element that fills `target` exactly.
-fn write(target: &mut [u8], element: &[u8]) {
-    let frame = target.len() - element.len();
-    write_varint(&mut target[..frame], element.len());
-    target[frame..].copy_from_slice(element);
-}
-
-/// Writes a varint that fills `target` exactly.
-fn write_varint(target: &mut [u8], mut number: usize) {
-    let last = target.len() - 1;
-    for (index, byte) in target.iter_mut().enumerate() {
-        // Seven bits in each byte, the lowest first; the top bit says that more follow.
-        *byte = (number & 0x7F) as u8 | if index < last { 0x80 } else { 0 };
-        number >>= 7;
+        let from_start = self.pack().after(Layout::Plain, elements.start);
+        let from_end = from_start.after(Layout::Plain, elements.len());
+        let offset_of = |rest: Compact<'_>| self.bytes.len() - rest.elements().len();
+        offset_of(from_start)..offset_of(from_end)
     }
 }

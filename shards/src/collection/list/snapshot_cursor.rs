@@ -54,7 +54,8 @@ impl SnapshotCursor {
 
     fn emit(&mut self, node: &Node, out: &mut Packer) {
         self.saved_bytes -= node.buffer_bytes();
-        node.iter().for_each(|element| out.push(element));
+        node.iter()
+            .for_each(|element| element.read(|text| out.push(text)));
     }
 }
 
@@ -95,7 +96,8 @@ impl List {
                 snapshot.changed.remove(&node.mark);
             }
             if is_same {
-                node.iter().for_each(|element| out.push(element));
+                node.iter()
+                    .for_each(|element| element.read(|text| out.push(text)));
             }
             snapshot.at += 1;
         }

@@ -3,6 +3,7 @@
 use super::node::NODE_BYTES;
 use super::packed::PackedList;
 use super::*;
+use crate::collection::compact;
 use crate::collection::pack::Pack;
 use crate::storage::record::Kind;
 use proptest::prelude::*;
@@ -17,16 +18,22 @@ enum Step {
     Trim(usize, usize),
 }
 
-/// Lengths around each boundary: varint width, the own-node threshold and the node size.
+/// Lengths around each boundary: frame width, the own-node threshold and the node size.
 fn element() -> impl Strategy<Value = Vec<u8>> {
     let length = prop_oneof![
         10 => 0..4usize,
+        2 => 17..22usize,
         3 => 125..131usize,
         3 => 505..520usize,
         2 => 1000..4200usize,
-        1 => 16_380..16_390usize
+        1 => 16_125..16_131usize
     ];
-    (length, prop::sample::select(vec![1u8, 2])).prop_map(|(length, byte)| vec![byte; length])
+    // Short runs of a digit are integers.
+    (length, prop::sample::select(vec![1u8, b'2'])).prop_map(|(length, byte)| vec![byte; length])
+}
+
+fn stored(text: &impl AsRef<[u8]>) -> Element<'_> {
+    Element::of(text.as_ref())
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -140,7 +147,7 @@ proptest! {
                 prop_assert!(
                     list.iter_from(index, End::Tail)
                         .take(20)
-                        .eq(model.iter().skip(index).take(20)),
+                        .eq(model.iter().skip(index).take(20).map(stored)),
                     "forwards from {}",
                     index
                 );
@@ -150,13 +157,13 @@ proptest! {
                     .rev()
                     .take(if index < model.len() { 20 } else { 0 });
                 prop_assert!(
-                    list.iter_from(index, End::Head).take(20).eq(backwards),
+                    list.iter_from(index, End::Head).take(20).eq(backwards.map(stored)),
                     "backwards from {}",
                     index
                 );
             }
         }
-        prop_assert!(list.iter_from(0, End::Tail).eq(model.iter()));
+        prop_assert!(list.iter_from(0, End::Tail).eq(model.iter().map(stored)));
         while list.free_some(&mut heap, 7) > 0 {}
         prop_assert_eq!((list.len(), heap.bytes_directories()), (0, 0));
     }
@@ -191,6 +198,16 @@ fn elements_of_any_length_waste_little() {
             );
         }
     }
+}
+
+#[test]
+fn integers_take_less_than_their_digits() {
+    const COUNT: usize = 100_000;
+    let taken = bytes_of(COUNT, 0, |list, heap, _| {
+        let id = 100_000_000 + 7_919 * list.len();
+        list.push(heap, End::Tail, id.to_string().as_bytes());
+    });
+    assert!(taken < 7 * COUNT, "{taken}");
 }
 
 #[test]
@@ -290,7 +307,8 @@ proptest! {
                     model: &mut VecDeque<Vec<u8>>,
                     head: bool,
                     elements: Vec<Vec<u8>>| {
-            packed.push(end(head), elements.iter().map(|element| &element[..]));
+            let bytes = elements.iter().map(stored).map(compact::bytes_of).sum();
+            packed.push(end(head), elements.iter().map(stored), elements.len(), bytes);
             elements.into_iter().for_each(|element| {
                 if head {
                     model.push_front(element)
@@ -332,7 +350,7 @@ proptest! {
                 PackedStep::Replace(index, is_new, length) => {
                     let index = index.min(model.len() - 1);
                     let element = next(length * 100);
-                    packed.replace(index, usize::from(!is_new), &element);
+                    packed.replace(index, usize::from(!is_new), stored(&element));
                     if is_new {
                         model.insert(index, element)
                     } else {
@@ -351,7 +369,7 @@ proptest! {
                             .take(limit)
                             .collect()
                     };
-                    prop_assert_eq!(packed.remove_equal(b"", limit, end(head)), equal.len());
+                    prop_assert_eq!(packed.remove_equal(&Needle::of(b""), limit, end(head)), equal.len());
                     equal.sort_unstable();
                     equal
                         .into_iter()
@@ -365,9 +383,9 @@ proptest! {
                     model.drain(..keep.start);
                 }
             }
-            prop_assert!(Pack::check(Kind::List, packed.bytes()));
+            prop_assert!(Pack::check(Kind::List, &packed.pack().to_text(Layout::Plain)));
             prop_assert_eq!(packed.len(), model.len());
-            prop_assert!(packed.pack().iter().eq(model.iter()));
+            prop_assert!(packed.pack().iter().eq(model.iter().map(stored)));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The undo log of a large list.
 
 use super::{End, List};
+use crate::collection::element::Needle;
 use crate::collection::pack::Packer;
 use crate::storage::heap::Heap;
 
@@ -55,7 +56,7 @@ impl List {
         };
         self.iter_from(innermost, end)
             .take(count)
-            .for_each(|element| elements.push(element));
+            .for_each(|element| element.read(|text| elements.push(text)));
         Undo::Push(end, elements)
     }
 
@@ -68,10 +69,11 @@ impl List {
                 self.len.saturating_sub(steps + 1)
             }
         };
+        let sought = Needle::of(element);
         let equal = self
             .iter_from(index(0), from.other())
             .enumerate()
-            .filter(|(_, other)| *other == element);
+            .filter(|(_, other)| sought.matches(*other));
         let mut indexes: Vec<usize> = equal.take(limit).map(|(steps, _)| index(steps)).collect();
         indexes.sort_unstable();
         Undo::Insert(indexes, element.into())

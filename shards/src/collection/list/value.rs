@@ -1,10 +1,11 @@
 //! Lists as a value type.
 
 use super::{End, List, Node};
+use crate::collection::compact::Compact;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::snapshot_cursor::Budget;
-use crate::collection::{PackLimits, rewrite};
-use crate::rdb::{Encoder, Family, Form, ziplist};
+use crate::collection::{PackLimits, View, rewrite};
+use crate::rdb::{self, Encoder, Family, Form, ziplist};
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{Kind, Tag};
 use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, UnpackContext, ValueType};
@@ -28,13 +29,13 @@ impl ValueType for ListType {
     }
 
     fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> List {
-        List::of(Pack::trusted(packed).iter(), cx.heap)
+        List::of(Compact::trusted(packed).iter(), cx.heap)
     }
 
     fn pack(list: &List, _: &Heap) -> Vec<u8> {
         Packer::build(|packer| {
             list.iter_from(0, End::Tail)
-                .for_each(|element| packer.push(element))
+                .for_each(|element| element.read(|text| packer.push(text)))
         })
     }
 
@@ -69,6 +70,17 @@ impl ValueType for ListType {
             .iter()
             .for_each(|element| list.push(heap, End::Tail, element));
         true
+    }
+
+    fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
+        match value.view() {
+            View::Packed(pack) => rdb::encode_list(pack.len(), pack.iter(), out),
+            View::Large(Large::List(list), _) => {
+                out.reserve(list.bytes());
+                rdb::encode_list(list.len, list.iter_from(0, End::Tail), out)
+            }
+            _ => unreachable!("the record is tagged as a list"),
+        }
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {

@@ -1,5 +1,6 @@
 //! Sets as a value type.
 
+use crate::collection::compact::Compact;
 use crate::collection::members::{Elements, Members};
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::{PackLimits, rewrite};
@@ -25,7 +26,7 @@ impl ValueType for SetType {
         let pack = Pack::trusted(packed);
         let (count_max, bytes_max) = limits.set;
         (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max))
-            || limits.fits_int_set(&pack)
+            || limits.fits_int_set(&pack.into())
     }
 
     fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Members {
@@ -45,7 +46,12 @@ impl ValueType for SetType {
     fn encoding(value: Stored<'_>) -> &'static str {
         match value.large() {
             Some(_) => "hashtable",
-            None if value.limits.fits_int_set(&value.record.elements()) => "intset",
+            None if value
+                .limits
+                .fits_int_set(&Compact::trusted(value.record.value())) =>
+            {
+                "intset"
+            }
             None => "listpack",
         }
     }

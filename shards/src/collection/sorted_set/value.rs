@@ -36,7 +36,8 @@ impl ValueType for SortedSetType {
     }
 
     fn unpack(packed: &[u8], cx: UnpackContext<'_>) -> Ranked {
-        Ranked::of(Pack::trusted(packed).scored(), cx.key_seed, cx.heap)
+        let pack = Pack::trusted(packed);
+        Ranked::of(pack.len(), pack.scored(), cx.key_seed, cx.heap)
     }
 
     fn pack(ranked: &Ranked, heap: &Heap) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use super::super::Call;
 use super::grid::{Cell, Position, Shape};
+use crate::collection::element::Element;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
 use crate::command::errors;
@@ -236,7 +237,7 @@ impl Query {
             while !ranks.is_empty() && hits.len() < limit {
                 let batch = ranks.start..ranks.end.min(ranks.start + BATCH_MEMBERS);
                 ranks.start = batch.end;
-                set.visit(batch, Direction::Up, &mut |member, score| {
+                set.visit_stored(batch, Direction::Up, |member, score| {
                     let position = Cell::of_score(score).position();
                     if hits.len() < limit
                         && let Some(distance) = shape.distance(center, position)
@@ -273,7 +274,7 @@ impl Query {
 
 /// A member inside the search area.
 struct Hit<'s> {
-    member: &'s [u8],
+    member: Element<'s>,
     score: f64,
     position: Position,
     distance: f64,
@@ -368,7 +369,7 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
             };
             let mut results: Vec<(f64, Vec<u8>)> = hits
                 .iter()
-                .map(|hit| (score_of(hit), hit.member.to_vec()))
+                .map(|hit| (score_of(hit), hit.member.text().to_vec()))
                 .collect();
             results.sort_by(|left, right| left.partial_cmp(right).unwrap_or(Ordering::Equal));
             // A cell that was searched twice yields duplicates.
@@ -397,7 +398,7 @@ fn reply_hits(call: &mut Call<'_, '_>, query: &Query, hits: &[Hit<'_>]) {
         if extras > 0 {
             call.reply.array(extras + 1);
         }
-        call.reply.bulk(hit.member);
+        call.reply.bulk(&hit.member.text());
         if query.with_distance {
             call.distance(hit.distance / query.unit);
         }

@@ -1,9 +1,9 @@
 //! Union, intersection and difference of sorted sets. Members of plain sets have a score of 1.
 
 use super::super::Call;
+use crate::collection::elements::Elements;
 use crate::collection::ranked::sort_by_score;
 use crate::collection::sorted_set::SortedSet;
-use crate::collection::{Large, View};
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
 
@@ -43,7 +43,7 @@ fn number_or_zero(score: f64) -> f64 {
 enum Source<'a> {
     Nothing,
     Scored(SortedSet<'a>),
-    Plain(View<'a>),
+    Plain(Elements<'a>),
 }
 
 impl Source<'_> {
@@ -51,7 +51,7 @@ impl Source<'_> {
         match self {
             Source::Nothing => 0,
             Source::Scored(set) => set.len(),
-            Source::Plain(view) => view.len(),
+            Source::Plain(set) => set.len(),
         }
     }
 
@@ -59,11 +59,7 @@ impl Source<'_> {
         let has = match self {
             Source::Nothing => false,
             Source::Scored(set) => return set.score(member),
-            Source::Plain(View::Packed(pack)) => pack.iter().any(|other| other == member),
-            Source::Plain(View::Large(Large::Set(members), heap)) => {
-                members.get(heap, member).is_some()
-            }
-            Source::Plain(_) => unreachable!("the record's type is set"),
+            Source::Plain(set) => set.contains(member),
         };
         has.then_some(1.0)
     }
@@ -72,7 +68,7 @@ impl Source<'_> {
         match self {
             Source::Nothing => {}
             Source::Scored(set) => set.visit_all(&mut |member, score| visit(member, score)),
-            Source::Plain(view) => view.visit(&mut |member| visit(member, 1.0)),
+            Source::Plain(set) => set.visit(&mut |member, _| visit(member, 1.0)),
         }
     }
 }
@@ -226,7 +222,7 @@ fn source<'s>(
     });
     match (kind, view) {
         (Some(Kind::SortedSet), Some(view)) => Source::Scored(SortedSet::of(view)),
-        (_, Some(view)) => Source::Plain(view),
+        (_, Some(view)) => Source::Plain(Elements::of(view, Kind::Set)),
         (_, None) => Source::Nothing,
     }
 }

@@ -66,7 +66,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             .get(index)
             .copied()
             .unwrap_or_else(|| rng.below(len)));
-        call.member(member, score, with_scores);
+        call.member(&member, score, with_scores);
     }
     *shard.rng_mut() = rng;
 }
@@ -80,7 +80,7 @@ fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let rank = shard.rng_mut().below(len);
     match shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) {
-        Ok(Some(view)) => call.reply.bulk(SortedSet::of(view).at(rank).0),
+        Ok(Some(view)) => call.reply.bulk(&SortedSet::of(view).at(rank).0),
         _ => call.reply.null(),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Editor, TimedEditor};
 use crate::collection::WrongKind;
+use crate::collection::element::Text;
 use crate::collection::elements::Elements;
 use crate::key::{Db, Key};
 use crate::shard::Shard;
@@ -49,9 +50,7 @@ impl Shard {
         field: &[u8],
         now: u64,
     ) -> Option<Option<Deadline>> {
-        self.peek_hash(db, key, now)?
-            .field(field)
-            .map(|field| field.deadline)
+        self.peek_hash(db, key, now)?.field_deadline(field)
     }
 
     /// Opens a hash for editing. The key need not exist.
@@ -145,10 +144,10 @@ impl Shard {
 impl HashEditor<'_, '_> {
     /// The value of a field.
     #[inline]
-    pub(crate) fn get(&self, field: &[u8]) -> Option<&[u8]> {
+    pub(crate) fn get(&self, field: &[u8]) -> Option<Text<'_>> {
         match self {
             HashEditor::Plain(editor) => editor.get(field),
-            HashEditor::Timed(editor) => editor.get(field).map(|field| field.value),
+            HashEditor::Timed(editor) => editor.get(field).map(|field| Text::Borrowed(field.value)),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Edits a list in either encoding.
 
-use crate::collection::list::packed::{PackedList, packed_bytes};
+use crate::collection::compact::bytes_of;
+use crate::collection::element::{Element, Needle};
+use crate::collection::list::packed::PackedList;
 use crate::collection::list::{End, List};
 use crate::collection::{Large, View, WrongKind};
 use crate::key::{Db, Key};
@@ -98,13 +100,13 @@ impl EditedList<'_, '_> {
         let (count, bytes) = match &self.form {
             // Only a packed list can outgrow its encoding.
             Form::Packed(_) => elements.clone().fold((0, 0), |(count, bytes), element| {
-                (count + 1, bytes + packed_bytes(element.len()))
+                (count + 1, bytes + bytes_of(Element::of(element)))
             }),
             _ => (0, 0),
         };
         self.convert_if_needed(count, bytes);
         match &mut self.form {
-            Form::Packed(packed) => packed.push(end, elements),
+            Form::Packed(packed) => packed.push(end, elements.map(Element::of), count, bytes),
             form => {
                 let (list, heap) = large(self.shard, form);
                 elements.for_each(|element| list.push(heap, end, element));
@@ -131,18 +133,20 @@ impl EditedList<'_, '_> {
     /// The index of the first occurrence of `element`.
     pub(crate) fn position(&self, element: &[u8]) -> Option<usize> {
         let mut found = None;
-        self.view().visit_from(End::Head, &mut |position, other| {
-            found = (other == element).then_some(position);
-            found.is_none()
-        });
+        self.view()
+            .visit_equal(element, End::Head, usize::MAX, &mut |index| {
+                found = Some(index);
+                false
+            });
         found
     }
 
     /// Replaces the element at `index`, which must exist.
     pub(crate) fn set(&mut self, index: usize, element: &[u8]) {
-        self.convert_if_needed(0, packed_bytes(element.len()));
+        let stored = Element::of(element);
+        self.convert_if_needed(0, bytes_of(stored));
         match &mut self.form {
-            Form::Packed(packed) => packed.replace(index, 1, element),
+            Form::Packed(packed) => packed.replace(index, 1, stored),
             form => {
                 let (list, heap) = large(self.shard, form);
                 list.set(heap, index, element);
@@ -152,9 +156,10 @@ impl EditedList<'_, '_> {
 
     /// Inserts an element before `index`, or appends it if `index` is the length.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
-        self.convert_if_needed(1, packed_bytes(element.len()));
+        let stored = Element::of(element);
+        self.convert_if_needed(1, bytes_of(stored));
         match &mut self.form {
-            Form::Packed(packed) => packed.replace(index, 0, element),
+            Form::Packed(packed) => packed.replace(index, 0, stored),
             form => {
                 let (list, heap) = large(self.shard, form);
                 list.insert(heap, index, element);
@@ -166,7 +171,7 @@ impl EditedList<'_, '_> {
     /// removed.
     pub(crate) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
         match &mut self.form {
-            Form::Packed(packed) => packed.remove_equal(element, limit, from),
+            Form::Packed(packed) => packed.remove_equal(&Needle::of(element), limit, from),
             form => {
                 let (list, heap) = large(self.shard, form);
                 list.remove_equal(heap, element, limit, from)

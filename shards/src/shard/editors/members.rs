@@ -3,10 +3,12 @@
 //! Packed bytes are edited in the record, or in a copy if more than one element changes. They
 //! become [`Members`] when they outgrow the [`PackLimits`](crate::PackLimits).
 
+use crate::collection::compact::{self, Compact, Layout, write_varint};
+use crate::collection::element::{Element, Needle, Text};
 use crate::collection::elements::{Elements, Form, Sampling};
 use crate::collection::members::Members;
-use crate::collection::pack::{Pack, Packer};
-use crate::collection::packed_elements::{Packed, bytes_of, find, put_length, write_parts};
+use crate::collection::pack::Pack;
+use crate::collection::packed_elements::{Packed, bytes_of, write_parts};
 use crate::collection::{Large, LargeId, WrongKind};
 use crate::key::{Db, Key};
 use crate::shard::Shard;
@@ -138,11 +140,11 @@ impl<'s, 'k> Editor<'s, 'k> {
     #[inline]
     pub(crate) fn elements(&self) -> Elements<'_> {
         let form = match &self.state {
-            State::Absent => Form::Packed(Pack::of(0, b"")),
+            State::Absent => Form::Packed(Compact::of(0, b"")),
             State::InRecord(_, handle) => {
-                Form::Packed(Pack::trusted(self.shard.record(*handle).value()))
+                Form::Packed(Compact::trusted(self.shard.record(*handle).value()))
             }
-            State::Packed(packed) => Form::Packed(packed.pack()),
+            State::Packed(packed) => Form::Packed(packed.compact()),
             State::Large(open) => {
                 let (large, heap) = self.shard.large(open.id);
                 Form::Large(large.members(), heap)
@@ -157,7 +159,7 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// The value of a member, empty in a set.
     #[inline]
-    pub(crate) fn get(&self, member: &[u8]) -> Option<&[u8]> {
+    pub(crate) fn get(&self, member: &[u8]) -> Option<Text<'_>> {
         self.elements().get(member)
     }
 
@@ -167,12 +169,15 @@ impl<'s, 'k> Editor<'s, 'k> {
             None => self
                 .members()
                 .is_some_and(|(members, heap)| members.add(heap, member)),
-            Some(pack) if find(&pack, false, member).is_some() => false,
             Some(pack) => {
+                let needle = Needle::of(member);
+                if pack.find(Layout::Plain, &needle).is_some() {
+                    return false;
+                }
                 if self.shard.pack_limits.admits_member(&pack, member) {
                     let end = pack.elements().len();
                     let count = pack.len() + 1;
-                    self.splice(end..end, &[member], count);
+                    self.splice(end..end, &[needle.element()], count);
                 } else {
                     self.convert_to_large();
                     self.put_large(member, b"");
@@ -189,7 +194,8 @@ impl<'s, 'k> Editor<'s, 'k> {
         let is_new = match self.pack() {
             None => self.put_large(field, value),
             Some(pack) => {
-                let found = find(&pack, true, field);
+                let needle = Needle::of(field);
+                let found = pack.find(Layout::Pairs, &needle);
                 let len = pack.len();
                 let end = pack.elements().len();
                 let is_new = found.is_none();
@@ -201,9 +207,9 @@ impl<'s, 'k> Editor<'s, 'k> {
                     self.convert_to_large();
                     self.put_large(field, value);
                 } else if let Some(span) = found {
-                    self.splice(span.value, &[value], len);
+                    self.splice(span.value, &[Element::of(value)], len);
                 } else {
-                    self.splice(end..end, &[field, value], len + 1);
+                    self.splice(end..end, &[needle.element(), Element::of(value)], len + 1);
                 }
                 is_new
             }
@@ -219,7 +225,7 @@ impl<'s, 'k> Editor<'s, 'k> {
                 .members()
                 .is_some_and(|(members, heap)| members.remove(heap, member)),
             Some(pack) => {
-                let found = find(&pack, self.is_paired(), member);
+                let found = pack.find(self.elements().layout(), &Needle::of(member));
                 let len = pack.len();
                 found.is_some_and(|span| {
                     self.splice(span.start..span.value.end, &[], len - 1);
@@ -244,24 +250,25 @@ impl<'s, 'k> Editor<'s, 'k> {
                 let Some((picked, _)) = self.elements().pick(&mut rng) else {
                     break;
                 };
-                taken(picked);
                 member.clear();
-                member.extend_from_slice(picked);
+                member.extend_from_slice(&picked.text());
+                taken(&member);
                 self.shard.rng = rng;
                 self.remove(&member);
             }
         } else {
             let mut rng = self.shard.rng.clone();
             let mut sampling = Sampling::new(count, self.elements().len());
-            let mut rest = Packer::default();
-            self.elements().visit(&mut |member, _| {
+            let mut rest = Vec::new();
+            varint::put((self.elements().len() - count) as u64, &mut rest);
+            self.elements().visit_members(|member| {
                 if sampling.takes_next(&mut rng) {
-                    taken(member)
+                    member.read(&mut *taken)
                 } else {
-                    rest.push(member)
+                    compact::put(member, &mut rest)
                 }
             });
-            self.state = State::Packed(Packed::copy(&rest.finish()));
+            self.state = State::Packed(Packed::copy(&rest));
             self.shard.rng = rng;
             self.has_changed |= count > 0;
         }
@@ -307,16 +314,16 @@ impl<'s, 'k> Editor<'s, 'k> {
 
     /// The packed elements; `None` if they are not packed.
     #[inline]
-    fn pack(&self) -> Option<Pack<'_>> {
+    fn pack(&self) -> Option<Compact<'_>> {
         match self.elements().form {
             Form::Packed(pack) => Some(pack),
             Form::Large(..) | Form::Timed(_) => None,
         }
     }
 
-    /// Replaces the byte range `at` of the packed elements with length-prefixed `parts`. `count` is
-    /// the new element count.
-    fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
+    /// Replaces the byte range `at` of the packed elements with `parts`. `count` is the new element
+    /// count.
+    fn splice(&mut self, at: Range<usize>, parts: &[Element<'_>], count: usize) {
         match &self.state {
             // Most commands change one element, which is done in place. Further changes go to a
             // copy.
@@ -345,7 +352,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         &mut self,
         found: (Place, Handle),
         at: Range<usize>,
-        parts: &[&[u8]],
+        parts: &[Element<'_>],
         count: usize,
     ) -> bool {
         let value = self.shard.record(found.1).value();
@@ -370,7 +377,7 @@ impl<'s, 'k> Editor<'s, 'k> {
             value.copy_within(end..len, rest);
         }
         write_parts(parts, &mut value[start..rest]);
-        put_length(count, &mut value[..head_bytes]);
+        write_varint(count, &mut value[..head_bytes]);
         self.state = State::InRecord(found.0, handle);
         true
     }
@@ -403,8 +410,8 @@ impl<'s, 'k> Editor<'s, 'k> {
     fn convert_to_large(&mut self) {
         let Some(pack) = self.pack() else { return };
         // Copied, because the elements are read while the heap is written.
-        let packed = Packed::with(pack.len(), pack.elements());
-        let pack = packed.pack();
+        let text = pack.to_text(self.elements().layout());
+        let pack = Pack::trusted(&text);
         let is_paired = self.is_paired();
         let key_seed = &self.shard.config.key_seed;
         let heap = &mut self.shard.heap;

@@ -1,5 +1,7 @@
 //! Edits a sorted set in either encoding.
 
+use crate::collection::compact::{self, Compact, Layout, write_varint};
+use crate::collection::element::{Element, Needle};
 use crate::collection::pack::{Pack, Packer, SCORE_BYTES};
 use crate::collection::ranked::{Ranked, ScoredLookup};
 use crate::collection::sorted_set::{Point, SortedSet};
@@ -61,7 +63,7 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
     /// The current contents.
     pub(crate) fn view(&self) -> SortedSet<'_> {
         match &self.form {
-            Form::Packed(bytes) => SortedSet::Packed(Pack::trusted(bytes)),
+            Form::Packed(bytes) => SortedSet::Packed(Compact::trusted(bytes)),
             Form::Large(open) => SortedSet::of(self.shard.view_of_large(open.id)),
             Form::Grown(ranked) => SortedSet::Large(ranked, &self.shard.heap),
         }
@@ -85,24 +87,27 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         let before = found.map_or_else(|| self.view().score(member), |found| found.score);
         let after = decide(before)?;
         if let Some(score) = after.filter(|score| before != Some(*score)) {
-            self.set(member, found, score);
+            self.set(member, found, before.is_some(), score);
         }
         Ok((before, after))
     }
 
     /// Inserts a member or updates its score. `found` is its lookup result if the set is large.
-    fn set(&mut self, member: &[u8], found: Option<ScoredLookup>, score: f64) {
+    fn set(&mut self, member: &[u8], found: Option<ScoredLookup>, exists: bool, score: f64) {
         debug_assert!(!score.is_nan());
         self.changed = true;
         if let Form::Packed(bytes) = &mut self.form {
-            cut_member(bytes, member);
+            if exists {
+                cut_member(bytes, member);
+            }
             let (count_max, bytes_max) = self.shard.pack_limits.sorted_set;
-            let pack = Pack::trusted(bytes);
+            let pack = Compact::trusted(bytes);
             if pack.len() < count_max && member.len() <= bytes_max {
                 return put_member(bytes, member, packed_score(score));
             }
             let ranked = Ranked::of(
-                pack.scored(),
+                pack.len() + 1,
+                Pack::trusted(&pack.to_text(Layout::Scored)).scored(),
                 &self.shard.config.key_seed,
                 &mut self.shard.heap,
             );
@@ -206,20 +211,17 @@ impl Shard {
         } else if scored.len() <= count_max
             && scored.iter().all(|(member, _)| member.len() <= bytes_max)
         {
-            let mut packer = Packer::default();
-            scored
-                .iter()
-                .for_each(|(member, score)| packer.push_scored(member, packed_score(*score)));
-            self.put(
-                db,
-                key,
-                Kind::SortedSet,
-                &packer.finish(),
-                Expiry::Never,
-                now,
-            );
+            let text_bytes: usize = scored.iter().map(|(member, _)| member.len()).sum();
+            let mut bytes = Vec::with_capacity(text_bytes + (scored.len() + 1) * 2 * SCORE_BYTES);
+            varint::put(scored.len() as u64, &mut bytes);
+            for (member, score) in scored {
+                compact::put(Element::of(member), &mut bytes);
+                bytes.extend_from_slice(&packed_score(*score).to_le_bytes());
+            }
+            self.put(db, key, Kind::SortedSet, &bytes, Expiry::Never, now);
         } else {
             let ranked = Ranked::of(
+                scored.len(),
                 scored.iter().copied(),
                 &self.config.key_seed,
                 &mut self.heap,
@@ -247,62 +249,60 @@ fn packed_score(score: f64) -> f64 {
     score + 0.0
 }
 
-/// The encoded size of a member and its score.
-fn packed_bytes(member: &[u8]) -> usize {
-    varint::len(member.len() as u64) + member.len() + SCORE_BYTES
-}
-
-/// Rewrites a pack's count prefix.
-fn recount(bytes: &mut Vec<u8>, count: usize) {
-    let before = Pack::trusted(bytes).len();
-    let mut head = Vec::new();
-    varint::put(count as u64, &mut head);
-    bytes.splice(..varint::len(before as u64), head);
+/// Replaces a range of a pack's elements with `gap_bytes`, and sets its count. Returns the gap.
+fn splice(bytes: &mut Vec<u8>, cut: Range<usize>, gap_bytes: usize, count: usize) -> &mut [u8] {
+    let old_head_bytes = bytes.len() - Compact::trusted(bytes).elements().len();
+    let head_bytes = varint::len(count as u64);
+    if head_bytes != old_head_bytes {
+        bytes.splice(..old_head_bytes, std::iter::repeat_n(0, head_bytes));
+    }
+    write_varint(count, &mut bytes[..head_bytes]);
+    let gap = head_bytes + cut.start..head_bytes + cut.start + gap_bytes;
+    let suffix = head_bytes + cut.end..bytes.len();
+    let new_len = gap.end + suffix.len();
+    bytes.resize(new_len.max(bytes.len()), 0);
+    bytes.copy_within(suffix, gap.end);
+    bytes.truncate(new_len);
+    &mut bytes[gap]
 }
 
 /// Removes a member from a pack. Returns whether it existed.
 fn cut_member(bytes: &mut Vec<u8>, member: &[u8]) -> bool {
-    let found = SortedSet::Packed(Pack::trusted(bytes)).find(member);
-    if let Some((place, _)) = found {
-        cut_places(bytes, place..place + 1);
-    }
-    found.is_some()
+    let pack = Compact::trusted(bytes);
+    let Some(found) = pack.find(Layout::Scored, &Needle::of(member)) else {
+        return false;
+    };
+    let count = pack.len() - 1;
+    splice(bytes, found.start..found.value.end, 0, count);
+    true
 }
 
 fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
-    let pack = Pack::trusted(bytes);
-    let count = pack.len();
-    let start = offset_of(&pack, places.start);
-    let length: usize = pack
-        .scored()
-        .skip(places.start)
-        .take(places.len())
-        .map(|(member, _)| packed_bytes(member))
-        .sum();
-    bytes.drain(start..start + length);
-    recount(bytes, count - places.len());
+    if places.is_empty() {
+        return;
+    }
+    let pack = Compact::trusted(bytes);
+    let from_start = pack.after(Layout::Scored, places.start);
+    let from_end = from_start.after(Layout::Scored, places.len());
+    let [start, end] = [from_start, from_end].map(|rest| offset_of(&pack, &rest));
+    let count = pack.len() - places.len();
+    splice(bytes, start..end, 0, count);
 }
 
 /// Inserts a new member into a pack.
 fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
-    let pack = Pack::trusted(bytes);
+    let pack = Compact::trusted(bytes);
     let place = SortedSet::Packed(pack).place(&Point::At(score, member));
-    let count = pack.len();
-    let start = offset_of(&pack, place);
-    let mut element = Vec::with_capacity(packed_bytes(member));
-    varint::put(member.len() as u64, &mut element);
-    element.extend_from_slice(member);
-    element.extend_from_slice(&score.to_le_bytes());
-    bytes.splice(start..start, element);
-    recount(bytes, count + 1);
+    let start = offset_of(&pack, &pack.after(Layout::Scored, place));
+    let element = Element::of(member);
+    let element_bytes = compact::bytes_of(element);
+    let count = pack.len() + 1;
+    let gap = splice(bytes, start..start, element_bytes + SCORE_BYTES, count);
+    compact::write(element, &mut gap[..element_bytes]);
+    gap[element_bytes..].copy_from_slice(&score.to_le_bytes());
 }
 
-/// The byte offset of the member at a rank.
-fn offset_of(pack: &Pack<'_>, place: usize) -> usize {
-    varint::len(pack.len() as u64)
-        + pack
-            .scored()
-            .take(place)
-            .map(|(member, _)| packed_bytes(member))
-            .sum::<usize>()
+/// The offset at which `rest` starts among a pack's elements.
+fn offset_of(pack: &Compact<'_>, rest: &Compact<'_>) -> usize {
+    pack.elements().len() - rest.elements().len()
 }

@@ -4,9 +4,11 @@
 //! an expired field is removed when accessed. Both report removals through
 //! [`Shard::drain_expired_fields`], and closing the editor updates the expiry bounds in the record.
 
+use crate::collection::compact::{Compact, Layout};
+use crate::collection::element::{Element, Needle};
 use crate::collection::field_ttl::{self, Field, Timed, TimedMembers};
 use crate::collection::pack::{Pack, Packer};
-use crate::collection::packed_elements::{Packed, find};
+use crate::collection::packed_elements::Packed;
 use crate::collection::{Large, LargeId};
 use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
@@ -14,7 +16,7 @@ use crate::shard::write::may_stay_armed;
 use crate::shard::{Expiry, Shard};
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{
-    self, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier,
+    self, DEADLINE_BYTES, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier,
 };
 use crate::storage::table::Place;
 
@@ -67,10 +69,13 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                     ))
                 } else {
                     let mut packer = Packer::default();
-                    let pack = Pack::trusted(shard.record(handle).value());
-                    pack.pairs().for_each(|(name, value)| {
-                        packer.push_pair(name, &field_ttl::stored(value, None))
-                    });
+                    let mut stored = Vec::new();
+                    for (name, value) in Compact::trusted(shard.record(handle).value()).pairs() {
+                        stored.clear();
+                        stored.resize(DEADLINE_BYTES, 0);
+                        stored.extend_from_slice(&value.text());
+                        packer.push_pair(&name.text(), &stored);
+                    }
                     State::Packed(Packed::copy(&packer.finish()))
                 }
             }
@@ -113,8 +118,8 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
         self.has_changed = true;
         if let State::Packed(packed) = &mut self.state {
-            let pack = packed.pack();
-            let found = find(&pack, true, name);
+            let pack = packed.compact();
+            let found = pack.find(Layout::Pairs, &Needle::of(name));
             let len = pack.len();
             let end = pack.elements().len();
             if self
@@ -123,9 +128,10 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 .admits_pair(&pack, found.is_none(), name, value)
             {
                 let stored = field_ttl::stored(value, deadline);
+                let [name, stored] = [name, &stored].map(Element::Text);
                 match &found {
-                    Some(span) => packed.splice(span.value.clone(), &[&stored], len),
-                    None => packed.splice(end..end, &[name, &stored], len + 1),
+                    Some(span) => packed.splice(span.value.clone(), &[stored], len),
+                    None => packed.splice(end..end, &[name, stored], len + 1),
                 }
                 return found.is_none();
             }
@@ -151,7 +157,7 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
     /// Removes a field. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = if let State::Packed(packed) = &mut self.state {
-            let found = find(&packed.pack(), true, name);
+            let found = packed.compact().find(Layout::Pairs, &Needle::of(name));
             let len = packed.pack().len();
             if let Some(span) = &found {
                 packed.splice(span.start..span.value.end, &[], len - 1);

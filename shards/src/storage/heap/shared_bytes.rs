@@ -124,6 +124,35 @@ impl BufferOffer {
         )
     }
 
+    /// Writes a key in front of a value that no record has any more. There is no offer if anything
+    /// else refers to the allocation, or if the key and its header do not suit the space before it.
+    pub(crate) fn with_key(
+        value: &mut SharedBytes,
+        key: &[u8],
+        header_bytes: usize,
+    ) -> Option<BufferOffer> {
+        let key_start = value.range.start.checked_sub(key.len())?;
+        let unused_bytes = key_start.checked_sub(header_bytes)?;
+        let allocation = Arc::get_mut(&mut value.allocation)?;
+        if unused_bytes > FRONT_BYTES_MAX {
+            return None;
+        }
+        // SAFETY: these bytes are within the allocation, to which `value` has the only reference,
+        // and outside its range.
+        unsafe {
+            let target = allocation.start.add(key_start);
+            target.copy_from_nonoverlapping(key.as_ptr(), key.len());
+        }
+        let key_and_value = SharedBytes {
+            allocation: value.allocation.clone(),
+            range: key_start..value.range.end,
+        };
+        Some(BufferOffer {
+            key_and_value,
+            key_bytes: key.len(),
+        })
+    }
+
     /// Whether the buffer holds this key, and is where `value` lies.
     pub(crate) fn holds(&self, key: &[u8], value: &[u8]) -> bool {
         let (own_key, own_value) = self.key_and_value.split_at(self.key_bytes);
@@ -136,10 +165,10 @@ impl Heap {
     pub(crate) fn adopt(&mut self, offer: BufferOffer, header: &[u8]) -> Handle {
         assert!(header.len() <= HEADER_BYTES_MAX);
         let SharedBytes { allocation, range } = offer.key_and_value;
+        assert!(header.len() <= range.start);
         let body = allocation.start.wrapping_add(range.start - header.len());
         let capacity = allocation.capacity - range.start + header.len();
-        // SAFETY: `prepare` left this space before every shared range, and made only this offer for
-        // it.
+        // SAFETY: this space lies before every shared range, and this is the only offer for it.
         unsafe { body.copy_from_nonoverlapping(header.as_ptr(), header.len()) };
         let handle = Handle(self.take_slot(CLASS_DESCRIPTOR).0 | LARGE);
         self.set_descriptor(
