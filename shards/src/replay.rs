@@ -6,6 +6,8 @@
 //! expired in one may still be alive for the next entry of another.
 
 mod lost;
+#[doc(hidden)]
+pub mod reference;
 mod server_operation;
 mod skew;
 
@@ -100,14 +102,7 @@ impl Shard {
         if let Some(operation) = ServerOperation::decode(entry)? {
             return operation.apply(self, partitions);
         }
-        if entry.db.0 >= self.db_count() {
-            return Err(refused(format!(
-                "entry for database {}, but only {} are configured: set `databases` to its \
-                 previous value",
-                entry.db.0,
-                self.db_count()
-            )));
-        }
+        self.check_db(entry)?;
         if entry.partition == PARTITION_ALL {
             return self.replay_everywhere(entry, partitions);
         }
@@ -169,6 +164,18 @@ impl Shard {
                 Ok(())
             }
         }
+    }
+
+    fn check_db(&self, entry: &Entry<'_>) -> Result<(), LogError> {
+        if entry.db.0 < self.db_count() {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "entry for database {}, but only {} are configured: set `databases` to its previous \
+             value",
+            entry.db.0,
+            self.db_count()
+        )))
     }
 
     fn logged_command<'a>(

@@ -73,6 +73,16 @@ pub(super) fn loses_command(
     true
 }
 
+/// Whether a value that replay needs is lost, or turns out to be unreadable.
+pub(super) fn is_lost(shard: &mut Shard, db: Db, name: &[u8], now: u64) -> bool {
+    if !shard.residency().is_recovering() {
+        return false;
+    }
+    lose_if_unreadable(shard, db, name, now);
+    let lost = shard.residency().lost_keys();
+    lost.is_some_and(|lost| lost.contains(db, name))
+}
+
 /// Call when replay replaces or deletes a key.
 pub(super) fn forget(shard: &mut Shard, db: Db, name: &[u8]) {
     if let Some(lost) = shard.residency_mut().lost_keys_mut() {
@@ -89,7 +99,7 @@ fn lose_if_unreadable(shard: &mut Shard, db: Db, name: &[u8], now: u64) {
     }
 }
 
-fn lose(shard: &mut Shard, db: Db, name: &[u8], ttl_until: Option<u64>, now: u64) {
+pub(super) fn lose(shard: &mut Shard, db: Db, name: &[u8], ttl_until: Option<u64>, now: u64) {
     shard.delete(db, &shard.key(name), now);
     let lost = shard
         .residency_mut()
