@@ -41,6 +41,7 @@ use persistence::server::Server;
 use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use persistence::spill::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
+use persistence::wal::journal::JournalQueue;
 use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;
 use shards::system::Records;
@@ -75,6 +76,7 @@ pub struct SharedState {
     pub(crate) pending_pauses: Condition,
     /// WAL archive status.
     pub archive: Archive,
+    journal_queue: Arc<JournalQueue>,
     /// The newest settings.
     pub settings: LatestSettings,
     /// The configured settings. Only a process that can be hot-restarted sets them.
@@ -231,6 +233,7 @@ impl SharedState {
             barrier: BarrierProgress::default(),
             write_admission: WriteAdmission::default(),
             archive: Archive::default(),
+            journal_queue: Arc::default(),
             settings: LatestSettings::default(),
             settings_baseline: OnceLock::new(),
             audit: Audit::default(),
@@ -518,6 +521,10 @@ impl Server for SharedState {
 
     fn archive(&self) -> &Archive {
         &self.archive
+    }
+
+    fn journal_queue(&self) -> &Arc<JournalQueue> {
+        &self.journal_queue
     }
 
     fn wal_bytes(&self) -> u64 {

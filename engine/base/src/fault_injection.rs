@@ -158,6 +158,12 @@ pub enum CrossCoreBug {
     BarrierNeverWidened,
     /// A script that is rolled back also discards the WAL entries of the earlier ones in its round.
     RollbackDropsEarlierScripts,
+    /// The sync journal is deleted before its users have synced their segments.
+    JournalDeletedEarly,
+    /// Recovery deletes the sync journal without writing its frames to the segments.
+    JournalNotWrittenBack,
+    /// A rename is logged by reference although a snapshot separates its two partitions.
+    ReferenceAcrossSnapshot,
 }
 
 /// Whether this fault is in place on this thread.

@@ -1,10 +1,12 @@
 //! The layout of the data directory.
 //!
 //! `lock` · `node` · `following` · `unlogged` · `namespaces` · `disk-limit` ·
-//! `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are
-//! incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be archived.
+//! `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `log/sync.journal` ·
+//! `snap/{id}/c{core}.snap` · `snap/{id}/manifest` · `c{core}.graph` ·
+//! `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in
+//! `.kept` are obsolete WAL files waiting to be archived.
 
+use crate::wal::journal::JOURNAL_NAME;
 use shards::wal::{
     Generation, LinkedSegment, MANIFEST_NAME, StreamId, opening_name, segment_name,
     snapshot_file_name, snapshot_name,
@@ -105,6 +107,12 @@ impl DataDir {
         self.log().join(segment_name(stream, seq))
     }
 
+    /// The [sync journal](crate::wal::journal).
+    #[doc(hidden)]
+    pub fn journal(&self) -> PathBuf {
+        self.log().join(JOURNAL_NAME)
+    }
+
     /// A generation manifest.
     pub fn opening(&self, generation: Generation) -> PathBuf {
         self.log().join(opening_name(generation))
@@ -167,10 +175,10 @@ fn names_in(folder: &Path) -> impl Iterator<Item = String> + use<> {
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
-/// Whether `name` is a WAL segment or a generation manifest.
+/// Whether `name` is a WAL segment, a generation manifest or the sync journal.
 pub(crate) fn is_log_file(name: &str) -> bool {
     let name = name.strip_suffix(KEPT).unwrap_or(name);
-    segment_of(name).is_some() || opening_generation(name).is_some()
+    segment_of(name).is_some() || opening_generation(name).is_some() || name == JOURNAL_NAME
 }
 
 /// The core that owns the graph file with this name.

@@ -6,6 +6,7 @@ use crate::recovery::RecoveryState;
 use crate::scan_lock::ScanLock;
 use crate::snapshot::Snapshots;
 use crate::wal::buffer::WalBuffer;
+use crate::wal::journal::JournalQueue;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
 use netio::Now;
@@ -42,6 +43,9 @@ pub trait Server: Send + Sync + 'static {
 
     /// The status of the WAL archive.
     fn archive(&self) -> &Archive;
+
+    /// The state of the sync journal.
+    fn journal_queue(&self) -> &Arc<JournalQueue>;
 
     /// WAL bytes written by all cores since startup.
     fn wal_bytes(&self) -> u64;

@@ -358,6 +358,8 @@ conversions! {
         CoreMessage::ScriptResponse(response) => {
             MeshMessage::ScriptResponse(Box::new(released_response(*response)))
         }
+        // The only released message that merely makes a core look at shared state.
+        CoreMessage::PollJournal => MeshMessage::Relieve,
         CoreMessage::Taken => unreachable!("a batch that is sent has no such placeholder"),
     }
 }

@@ -404,6 +404,7 @@ impl<K: Kernel> Core<K> {
             CoreMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
             CoreMessage::Unwatch(watched) => self.release_watches(&watched),
             CoreMessage::Barrier(step) => self.on_barrier_step(step),
+            CoreMessage::PollJournal => self.poll_journal(),
             CoreMessage::Replay(total) => self.schedule(ShardTask::Replay(total)),
             CoreMessage::Move(message) => self.on_move_message(from, message),
             CoreMessage::Wait(step) => self.on_wait_step(from, step),

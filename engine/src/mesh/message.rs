@@ -81,6 +81,8 @@ pub enum CoreMessage {
     PartFailed(usize, &'static [u8]),
     /// A durability barrier step.
     Barrier(BarrierStep),
+    /// The sync journal has changed in a way that concerns the receiver. No response.
+    PollJournal,
     /// Concerns a blocked client. Steps for the connection's core use the response channel, as they
     /// can end a wait.
     Wait(WaitStep),

@@ -1,5 +1,7 @@
 //! Drives recovery, the WAL and snapshots from the event loop.
 
+use crate::mesh::channels::Channel;
+use crate::mesh::message::CoreMessage;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, Stop};
 use crate::runtime::features::member;
@@ -179,12 +181,24 @@ impl<K: Kernel> Core<K> {
     /// Starts the WAL write and the durability barrier that are due.
     pub(crate) fn flush_wal(&mut self) {
         self.poll_barriers();
-        self.wal.flush(&mut persistence_context!(self));
+        let signalled = self.wal.flush(&mut persistence_context!(self));
+        if !signalled.is_empty() {
+            for core in signalled.iter() {
+                self.send_message(core, Channel::RESPONSES, CoreMessage::PollJournal);
+            }
+        }
         if self.member.is_member() {
             self.member
                 .request_confirmation(&self.shared.replica_set, self.id);
         }
         if is_injected(Bug::AckedBeforeSync) {
+            self.release_committed();
+        }
+    }
+
+    /// Acts on a change of the sync journal.
+    pub(crate) fn poll_journal(&mut self) {
+        if self.wal.poll_journal(&mut persistence_context!(self)) {
             self.release_committed();
         }
     }

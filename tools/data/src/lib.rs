@@ -17,6 +17,7 @@ pub mod export;
 mod fork;
 pub mod import;
 pub mod integrity;
+mod journal;
 mod partial;
 mod progress;
 mod value;

@@ -4,6 +4,7 @@
 
 use super::NodeIdentity;
 use super::error::RecoveryError;
+use super::handovers::Handovers;
 use super::inventory::Inventory;
 use super::log_scan::ScanResult;
 use super::report::{ReplayReport, correction_marker, repair_marker};
@@ -68,6 +69,8 @@ pub(crate) struct Decision {
     /// Namespaces whose entries are skipped from this LSN on, because their base snapshot is
     /// missing.
     pub(crate) gaps: Vec<(StreamId, Db, Lsn)>,
+    /// The values that the cores pass to each other while they replay these entries.
+    pub(crate) handovers: Arc<Handovers>,
 }
 
 impl Decision {
@@ -315,6 +318,8 @@ impl RecoveryState {
         let mut coordination = self.coordination();
         coordination.ready.insert(core);
         if coordination.ready.len() == usize::from(placement.core_count()) {
+            // It may hold a large journal.
+            coordination.inventory = None;
             self.served.store(true, Ordering::Release);
         }
     }

@@ -136,6 +136,7 @@ async fn replay_in_slices(
         directory: directory.clone(),
         node: inventory.node,
         keys: keys.clone(),
+        journal: inventory.journal.clone().unwrap_or_default(),
     };
     let progress = RecoveryState::none();
     let planner = Planner {

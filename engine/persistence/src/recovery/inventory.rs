@@ -6,6 +6,7 @@ use super::plan::{History, Missing, RequiredStream};
 use crate::data_dir::{DataDir, UNFINISHED, is_log_file};
 use crate::snapshot::Unlogged;
 use crate::task::TaskContext;
+use crate::wal::journal::{JOURNAL_NAME, JournalContents};
 use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
 use shards::key::PARTITION_COUNT;
@@ -16,6 +17,7 @@ use shards::wal::{
 };
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Enough for the line in the `unlogged` file.
 const UNLOGGED_READ_BYTES: usize = 64 << 10;
@@ -38,6 +40,8 @@ pub(crate) struct Inventory {
     pub(crate) unfinished: Vec<u64>,
     /// The WAL segments and generation manifests.
     pub(crate) history: History,
+    /// The sync journal, if a crash left one.
+    pub(crate) journal: Option<Arc<JournalContents>>,
 }
 
 impl Inventory {
@@ -87,6 +91,7 @@ impl Inventory {
             unusable: None,
             unfinished: Vec::new(),
             history: History::default(),
+            journal: None,
         };
         for Listed { name, .. } in log {
             if let Some((stream, seq)) = segment_of(&name) {
@@ -99,6 +104,8 @@ impl Inventory {
             } else if let Some(generation) = opening_generation(&name) {
                 let manifest = read_generation_manifest(ctx, directory, node, generation).await?;
                 inventory.history.openings.insert(generation, manifest);
+            } else if name == JOURNAL_NAME {
+                inventory.journal = Some(Arc::new(read_journal(ctx, directory, node).await?));
             }
         }
         inventory
@@ -125,6 +132,19 @@ impl Inventory {
                 "{} now has the current format version; older releases cannot open it",
                 directory.root().display()
             );
+        }
+        Ok(())
+    }
+
+    /// Deletes the sync journal, whose frames must be durable in the segments.
+    pub(crate) async fn delete_journal(
+        &self,
+        ctx: &TaskContext,
+        directory: &DataDir,
+    ) -> Result<(), RecoveryError> {
+        if self.journal.is_some() {
+            ctx.unlink(&directory.journal()).await?;
+            ctx.sync_directory(&directory.log()).await?;
         }
         Ok(())
     }
@@ -432,6 +452,17 @@ async fn read_node(
             error.why,
         )),
     }
+}
+
+async fn read_journal(
+    ctx: &TaskContext,
+    directory: &DataDir,
+    node: NodeId,
+) -> Result<JournalContents, RecoveryError> {
+    let path = directory.journal();
+    let bytes = read_whole(ctx, &path).await?;
+    JournalContents::read(&bytes, Some(node))
+        .map_err(|error| RecoveryError::damaged(directory.root(), path, error.place, error.why))
 }
 
 async fn read_generation_manifest(

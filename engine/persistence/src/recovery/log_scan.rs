@@ -7,6 +7,7 @@ use super::plan::RequiredStream;
 use crate::codec::{DecodeError, Decoder};
 use crate::data_dir::DataDir;
 use crate::task::{Open, TaskContext};
+use crate::wal::journal::JournalContents;
 use crate::wal::scanner::{
     Visitor, WalScanner, first_lsn_hint, new_part, read_header, wrong_key_text,
 };
@@ -18,6 +19,7 @@ use shards::wal::{
     SegmentHeader, StreamId, Tail,
 };
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The result of scanning one WAL.
 #[derive(Clone, Debug)]
@@ -66,6 +68,8 @@ pub(crate) struct Reader {
     pub(crate) directory: DataDir,
     pub(crate) node: NodeId,
     pub(crate) keys: Keyring,
+    /// Frames that the segments may lack.
+    pub(crate) journal: Arc<JournalContents>,
 }
 
 /// One segment as it is being read.
@@ -79,6 +83,9 @@ pub(crate) struct Reading {
     pub(crate) is_version_1: bool,
     /// The segment's decoder, until it is taken.
     pub(crate) decoder: Option<Decoder>,
+    journal: Arc<JournalContents>,
+    /// The offset of the next chunk.
+    next_at: u64,
 }
 
 impl Reader {
@@ -109,6 +116,8 @@ impl Reader {
             seed,
             is_version_1,
             decoder: Some(decoder),
+            journal: self.journal.clone(),
+            next_at: 0,
         })
     }
 
@@ -284,12 +293,18 @@ impl Reader {
 }
 
 impl Reading {
-    /// The next chunk, and the offset of its first frame byte.
+    /// The next chunk, completed from the journal, and the offset of its first frame byte.
     pub(crate) async fn next(&mut self) -> Result<Option<(Aligned, usize)>, netio::FileFailure> {
-        if let Some(rest) = self.rest.take() {
-            return Ok(Some(rest));
+        let mut next = self.rest.take();
+        if next.is_none() {
+            next = self.chunks.next().await?.map(|bytes| (bytes, 0));
         }
-        Ok(self.chunks.next().await?.map(|bytes| (bytes, 0)))
+        if let Some((bytes, _)) = &mut next {
+            let SegmentHeader { stream, seq, .. } = self.header;
+            self.journal.patch(stream, seq, self.next_at, bytes);
+            self.next_at += bytes.len() as u64;
+        }
+        Ok(next)
     }
 }
 

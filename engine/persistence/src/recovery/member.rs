@@ -16,6 +16,7 @@ use shards::wal::{
 };
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Records freed before yielding to the event loop.
 const FREE_BUDGET: usize = 8192;
@@ -142,6 +143,7 @@ pub async fn load_snapshot(
         directory: directory.clone(),
         node: manifest.node,
         keys,
+        journal: Arc::default(),
     };
     ReplayScope::new(partitions, None)
         .place_from(&reader, folder, &manifest, progress)

@@ -6,16 +6,20 @@
 //! 2. The cores scan the WALs in parallel ([`log_scan`]), and core 0 decides where each ends.
 //! 3. Each core loads and replays its partitions, which may differ from those it owned before
 //!    ([`snapshot_load`], [`replay`]).
-//! 4. Core 0 records the decision in a new generation manifest. Only then are new entries written.
+//! 4. The cores complete the segments from the sync journal, if there is one ([`journal`]).
+//! 5. Core 0 records the decision in a new generation manifest. Only then are new entries written.
 //!
-//! Files of earlier generations are never modified.
+//! Apart from step 4, files of earlier generations are never modified.
 
+mod apply;
 mod chunks;
 mod cold_load;
 mod coordination;
 mod dry_run;
 mod error;
+mod handovers;
 mod inventory;
+mod journal;
 mod log_scan;
 mod member;
 mod plan;
@@ -42,7 +46,7 @@ use crate::server::{Context, Server, ShardState};
 use crate::snapshot::Snapshotter;
 use crate::task::{Outcome, Rest, Task, TaskContext};
 use crate::wal::FileOwner;
-use base::fault_injection::{Bug, is_injected};
+use base::fault_injection::{Bug, CrossCoreBug, cross_core_bug, is_injected};
 use base::slot_map::{CoreId, SlotMap};
 use config::args::human_bytes;
 use config::keyring::Keyring;
@@ -215,6 +219,7 @@ impl Start {
             directory: self.directory.clone(),
             node: inventory.node,
             keys: self.keys.clone(),
+            journal: inventory.journal.clone().unwrap_or_default(),
         };
         let planner = Planner {
             me: self.me,
@@ -231,7 +236,7 @@ impl Start {
                 .await?;
             self.restore_system_records_early(&reader, base, &decision)
                 .await?;
-            let scope = ReplayScope::new(self.placement.partitions_of(self.me), base);
+            let scope = ReplayScope::of_core(self.me, self.placement, base);
             let Some(manifest) = base else {
                 break (base, decision, scope);
             };
@@ -262,6 +267,7 @@ impl Start {
         let changes_placed = self.ctx.with_shard(|state| state.shard.changes()).await;
         let clock_ms = scope.apply(&reader, &decision, loading).await?;
         self.restore_system_records().await?;
+        self.write_journal_back(&reader, &inventory).await?;
         loading.report_replayed(attempt, clock_ms);
         let applied_ms = self
             .ctx
@@ -289,6 +295,7 @@ impl Start {
             }
             inventory.upgrade_format(&self.ctx, &self.directory).await?;
             self.remember_disk_limit().await?;
+            inventory.delete_journal(&self.ctx, &self.directory).await?;
             self.open_generation(&inventory, &decision, clock_ms)
                 .await?;
             self.delete_namespace_file().await?;
@@ -318,6 +325,29 @@ impl Start {
     /// Whether this is core 0, which coordinates recovery.
     fn is_first(&self) -> bool {
         self.me == CoreId(0)
+    }
+
+    /// Completes this core's share of the segments that the sync journal has frames of.
+    async fn write_journal_back(
+        &self,
+        reader: &Reader,
+        inventory: &Inventory,
+    ) -> Result<(), RecoveryError> {
+        if cross_core_bug(CrossCoreBug::JournalNotWrittenBack) {
+            return Ok(());
+        }
+        let share = reader
+            .journal
+            .segments()
+            .skip(usize::from(self.me.0))
+            .step_by(usize::from(self.placement.core_count()));
+        for (id, seq, offsets) in share {
+            let existing = inventory.history.streams.get(&id);
+            if existing.is_some_and(|segments| segments.contains(&seq)) {
+                reader.write_back(id, seq, offsets).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores `disk-limit` for later starts that omit it. A start that fails before this changes
@@ -525,6 +555,7 @@ impl Decision {
             ends,
             dropped,
             gaps,
+            handovers: Arc::default(),
         }
     }
 

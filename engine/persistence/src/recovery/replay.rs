@@ -1,25 +1,26 @@
-//! The second pass over the WALs: replays entries through the command handlers, with their original
-//! timestamps.
+//! The second pass over the WALs: reads those that cover a core's partitions, and has their entries
+//! [applied](super::apply).
+//!
+//! The WALs of one generation are independent, except where an entry waits for a
+//! [handover](super::handovers). The core then continues with another of them.
 
+use super::apply::{Applier, Replay, Replayer, failed_entry};
 use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
 use super::log_scan::{Reader, ScanResult};
-use super::report::FAILED_ENTRY_ADVICE;
 use super::slices::load_slice;
 use crate::codec::DecodeError;
-use crate::server::ShardState;
-use crate::wal::scanner::{Visitor, WalScanner};
-use base::fault_injection::{Bug, is_injected};
-use shards::Shard;
+use crate::wal::scanner::WalScanner;
+use base::slot_map::{CoreId, SlotMap};
 use shards::key::PARTITION_COUNT;
-use shards::replay::{Divergence, StreamReplay};
-use shards::wal::{
-    Entry, FRAME_HEADER_BYTES, FrameHeader, Generation, LogError, Lsn, Manifest, PARTITION_ALL,
-    StreamId,
-};
+use shards::wal::{Generation, Lsn, Manifest};
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
-use telemetry::logging::UserData;
+use std::task::Poll;
 
 /// The part of the data that one core recovers.
 pub(crate) struct ReplayScope {
@@ -27,29 +28,43 @@ pub(crate) struct ReplayScope {
     pub(crate) partitions: Range<u16>,
     /// For each partition, the first WAL position that the snapshot does not include.
     as_of: Arc<[(Generation, Lsn)]>,
+    /// This core and the number of cores, if the others replay the other partitions meanwhile.
+    team: Option<(CoreId, u16)>,
 }
 
-/// The replay state of one WAL. It moves between the reading task and the event loop.
-struct Replayer {
-    id: StreamId,
-    end: Lsn,
-    /// The next expected LSN.
-    next: Lsn,
-    partitions: Range<u16>,
-    as_of: Arc<[(Generation, Lsn)]>,
-    decision: Arc<Decision>,
-    clock_ms: u64,
-    /// Entries and frame bytes processed since the last progress report.
-    applied: u64,
-    bytes: u64,
-    error: Option<DecodeError>,
-    /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
-    replay: Option<StreamReplay>,
-    diverged: Vec<(Lsn, Divergence)>,
+/// The segment and LSN of the entry at which a WAL's replay has paused.
+type Pause = Rc<Cell<Option<(u64, Lsn)>>>;
+
+/// The replay of one WAL. Its result is the newest timestamp seen.
+struct Running<'a> {
+    stream: &'a ScanResult,
+    future: Pin<Box<dyn Future<Output = Result<u64, RecoveryError>> + 'a>>,
+    pause: Pause,
+}
+
+impl Running<'_> {
+    /// Replays until the WAL ends, or until an entry waits for a handover (`None`).
+    async fn resume(&mut self) -> Result<Option<u64>, RecoveryError> {
+        self.pause.set(None);
+        poll_fn(|cx| match self.future.as_mut().poll(cx) {
+            Poll::Ready(result) => Poll::Ready(result.map(Some)),
+            Poll::Pending if self.pause.get().is_some() => Poll::Ready(Ok(None)),
+            Poll::Pending => Poll::Pending,
+        })
+        .await
+    }
+
+    fn missing_counterpart(&self, reader: &Reader) -> RecoveryError {
+        let (seq, lsn) = self.pause.get().expect("the replay has paused");
+        let why = "the other entry of a rename or copy is missing";
+        let error = DecodeError::Damaged(failed_entry(lsn, why.into()));
+        reader.unopened(self.stream.id, seq, &error)
+    }
 }
 
 impl ReplayScope {
-    /// The scope for `partitions`, on top of the snapshot `base`.
+    /// The scope for `partitions` alone, on top of the snapshot `base`. A key that is renamed from
+    /// another partition ends up missing.
     pub(crate) fn new(partitions: Range<u16>, base: Option<&Manifest>) -> ReplayScope {
         let mut as_of = vec![(Generation(0), Lsn(0)); usize::from(PARTITION_COUNT)];
         for section in base.iter().flat_map(|base| &base.sections) {
@@ -58,35 +73,104 @@ impl ReplayScope {
         ReplayScope {
             partitions,
             as_of: as_of.into(),
+            team: None,
         }
     }
 
-    /// Replays, in order, every WAL that covers this core's partitions. Returns the newest
-    /// timestamp seen.
+    /// The scope of one core, when all replay at the same time.
+    pub(crate) fn of_core(me: CoreId, placement: SlotMap, base: Option<&Manifest>) -> ReplayScope {
+        ReplayScope {
+            team: Some((me, placement.core_count())),
+            ..ReplayScope::new(placement.partitions_of(me), base)
+        }
+    }
+
+    /// Replays every WAL that covers this core's partitions. Returns the newest timestamp seen.
     pub(crate) async fn apply(
         &self,
         reader: &Reader,
         decision: &Arc<Decision>,
         loading: &RecoveryState,
     ) -> Result<u64, RecoveryError> {
+        let (handovers, all_partitions) = match self.team {
+            Some(_) => (decision.handovers.clone(), 0..PARTITION_COUNT),
+            None => (Arc::default(), self.partitions.clone()),
+        };
+        let replay = Rc::new(Replay {
+            decision: decision.clone(),
+            as_of: self.as_of.clone(),
+            handovers,
+            all_partitions,
+            lacks_values: Cell::new(false),
+        });
         let mut clock_ms = 0;
-        for stream in decision
+        let generations = decision
             .streams
-            .iter()
-            .filter(|stream| stream.overlaps(&self.partitions))
-        {
-            clock_ms = clock_ms.max(self.apply_stream(reader, decision, stream, loading).await?);
+            .chunk_by(|one, other| one.id.generation == other.id.generation);
+        for streams in generations {
+            let newest_ms = self.apply_generation(reader, &replay, streams, loading);
+            clock_ms = clock_ms.max(newest_ms.await?);
         }
+        replay.handovers.finish();
         Ok(clock_ms)
+    }
+
+    async fn apply_generation(
+        &self,
+        reader: &Reader,
+        replay: &Rc<Replay>,
+        streams: &[ScanResult],
+        loading: &RecoveryState,
+    ) -> Result<u64, RecoveryError> {
+        let begin = |stream| {
+            let pause = Pause::default();
+            let future = self.apply_stream(reader, replay, stream, loading, pause.clone());
+            Running {
+                stream,
+                future: Box::pin(future),
+                pause,
+            }
+        };
+        let mine = streams
+            .iter()
+            .filter(|stream| stream.overlaps(&self.partitions));
+        let mut unfinished: Vec<Running<'_>> = mine.map(begin).collect();
+        let (me, core_count) = self.team.unwrap_or((CoreId(0), 1));
+        let handovers = &replay.handovers;
+        let mut clock_ms = 0;
+        loop {
+            let version = handovers.version();
+            for mut running in std::mem::take(&mut unfinished) {
+                match running.resume().await? {
+                    Some(newest_ms) => clock_ms = clock_ms.max(newest_ms),
+                    None => unfinished.push(running),
+                }
+            }
+            let Some(waiting) = unfinished.first() else {
+                return Ok(clock_ms);
+            };
+            while handovers.version() == version {
+                if let Some(refusal) = loading.refusal() {
+                    return Err(refusal);
+                }
+                if handovers.is_deadlocked(me, version, core_count) {
+                    return Err(waiting.missing_counterpart(reader));
+                }
+                reader.ctx.sleep().await;
+            }
+        }
     }
 
     async fn apply_stream(
         &self,
         reader: &Reader,
-        decision: &Arc<Decision>,
+        replay: &Rc<Replay>,
         stream: &ScanResult,
         loading: &RecoveryState,
+        pause: Pause,
     ) -> Result<u64, RecoveryError> {
+        let partitions = self.partitions.start.max(stream.partitions.start)
+            ..self.partitions.end.min(stream.partitions.end);
         let mut applying: Option<(Replayer, WalScanner)> = None;
         for segment in &stream.segments {
             let mut reading = reader.open(stream.id, *segment).await?;
@@ -95,7 +179,7 @@ impl ReplayScope {
             let decoder = reading.decoder.take();
             let (mut current, mut scanner) = match applying.take() {
                 None => (
-                    self.begin(decision, stream, reading.is_version_1),
+                    Replayer::new(replay, stream.id, partitions.clone(), reading.is_version_1),
                     WalScanner::starting_at(stream.from, &header, seed, decoder),
                 ),
                 Some((applying, mut scanner)) => {
@@ -117,6 +201,7 @@ impl ReplayScope {
                         (fed, (scanner, bytes, from + len))
                     };
                     (current, (scanner, bytes, from)) = current.run(reader, step).await;
+                    current = clear_backlog(current, reader, *segment, &pause).await;
                     current.publish(loading);
                 }
                 reading.chunks.recycle(bytes);
@@ -136,16 +221,17 @@ impl ReplayScope {
         let Some((applying, scanner)) = applying else {
             return Ok(0);
         };
-        let (mut applying, ()) = applying
-            .run(reader, move |applier| {
-                (scanner.finish(Lsn(0), None, applier).tail.map(drop), ())
-            })
-            .await;
-        applying.publish(loading);
         let last = stream
             .segments
             .last()
             .expect("a required WAL has a segment");
+        let (applying, ()) = applying
+            .run(reader, move |applier| {
+                (scanner.finish(Lsn(0), None, applier).tail.map(drop), ())
+            })
+            .await;
+        let mut applying = clear_backlog(applying, reader, *last, &pause).await;
+        applying.publish(loading);
         if let Some(error) = applying.error.take() {
             return Err(reader.unopened(stream.id, *last, &error));
         }
@@ -166,130 +252,24 @@ impl ReplayScope {
         }
         Ok(applying.clock_ms)
     }
-
-    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, is_version_1: bool) -> Replayer {
-        // The injected bug writes WALs as format 1 did.
-        let is_lenient =
-            is_version_1 || decision.is_repaired(stream.id) || is_injected(Bug::ClocksNotMerged);
-        Replayer {
-            id: stream.id,
-            end: decision.ends[&stream.id],
-            next: Lsn(1),
-            partitions: self.partitions.start.max(stream.partitions.start)
-                ..self.partitions.end.min(stream.partitions.end),
-            as_of: self.as_of.clone(),
-            decision: decision.clone(),
-            clock_ms: 0,
-            applied: 0,
-            bytes: 0,
-            error: None,
-            replay: is_lenient.then(|| StreamReplay::new(decision.corrects(stream.id))),
-            diverged: Vec::new(),
-        }
-    }
 }
 
-impl Replayer {
-    /// Publishes the progress and the divergences since the last call.
-    fn publish(&mut self, loading: &RecoveryState) {
-        loading.note_progress(
-            std::mem::take(&mut self.bytes),
-            std::mem::take(&mut self.applied),
-        );
-        self.diverged
-            .drain(..)
-            .for_each(|(lsn, divergence)| loading.note_divergence(self.id, lsn, divergence));
+/// Pauses until the entries that wait for a handover are applied.
+async fn clear_backlog(
+    mut replayer: Replayer,
+    reader: &Reader,
+    segment: u64,
+    pause: &Pause,
+) -> Replayer {
+    while let Some(lsn) = replayer.waiting_at() {
+        pause.set(Some((segment, lsn)));
+        poll_fn(|_| match pause.get() {
+            Some(_) => Poll::Pending,
+            None => Poll::Ready(()),
+        })
+        .await;
+        let step = |applier: &mut Applier<'_>| (applier.apply_backlog(), ());
+        (replayer, ()) = replayer.run(reader, step).await;
     }
-
-    fn wants_input(&self) -> bool {
-        self.error.is_none() && self.next < self.end
-    }
-
-    /// Runs one step of the scan on the event loop, which owns the shard. The step returns its
-    /// result and the values that it took.
-    async fn run<T: 'static>(
-        mut self,
-        reader: &Reader,
-        step: impl FnOnce(&mut Applier<'_>) -> (Result<(), LogError>, T) + 'static,
-    ) -> (Replayer, T) {
-        let run = move |state: &mut ShardState<'_>| {
-            let (result, returned) = step(&mut Applier {
-                replayer: &mut self,
-                shard: state.shard,
-            });
-            if let Err(error) = result {
-                self.error.get_or_insert(DecodeError::Damaged(error));
-            }
-            (self, returned)
-        };
-        reader.ctx.with_shard(run).await
-    }
-}
-
-/// Applies a WAL's entries to the shard.
-struct Applier<'a> {
-    replayer: &'a mut Replayer,
-    shard: &'a mut Shard,
-}
-
-impl Visitor for Applier<'_> {
-    fn frame(&mut self, frame: &FrameHeader) -> bool {
-        let replayer = &mut *self.replayer;
-        if !replayer.wants_input() {
-            return false;
-        }
-        replayer.next = Lsn(frame.first_lsn.0 + u64::from(frame.entry_count)).min(replayer.end);
-        replayer.bytes += FRAME_HEADER_BYTES as u64 + u64::from(frame.stored_bytes);
-        replayer.clock_ms = replayer.clock_ms.max(frame.clock_ms);
-        true
-    }
-
-    fn entry(&mut self, frame: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
-        let Replayer {
-            id,
-            end,
-            partitions,
-            as_of,
-            decision,
-            clock_ms,
-            applied,
-            replay,
-            diverged,
-            ..
-        } = &mut *self.replayer;
-        if lsn >= *end {
-            return Ok(());
-        }
-        *clock_ms = (*clock_ms).max(entry.clock_ms);
-        let is_mine = entry.partition == PARTITION_ALL || partitions.contains(&entry.partition);
-        if !is_mine || decision.skips(*id, lsn, entry) {
-            if let Some(replay) = replay {
-                replay.skip(entry);
-            }
-            return Ok(());
-        }
-        *applied += 1;
-        let is_wanted = |partition: u16| {
-            partitions.contains(&partition) && as_of[usize::from(partition)] <= (id.generation, lsn)
-        };
-        if is_injected(Bug::EntryReplayedTwice)
-            && lsn.0 + 1 == frame.first_lsn.0 + u64::from(frame.entry_count)
-        {
-            self.shard.replay(entry, &is_wanted)?;
-        }
-        let Some(replay) = replay else {
-            let failed = |why| LogError {
-                place: 0,
-                why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into(),
-            };
-            return self.shard.try_replay(entry, &is_wanted)?.map_err(failed);
-        };
-        let divergence = replay.apply(self.shard, entry, &is_wanted)?;
-        diverged.extend(divergence.map(|divergence| (lsn, divergence)));
-        Ok(())
-    }
-
-    fn error(&mut self, _: &FrameHeader, error: DecodeError) {
-        self.replayer.error = Some(error);
-    }
+    replayer
 }

@@ -200,6 +200,7 @@ impl Snapshotter {
         let snapshots = cx.server.snapshots();
         if self.part.is_none() && snapshots.begun() > self.seen {
             self.seen = snapshots.begun();
+            wal.retire_journal();
             let stage = Stage::Preparing(Lsn(cx.state.wal_buffer.last().0 + 1));
             let shard = &*cx.state.shard;
             let start_index = wal.replicated().map_or(0, |log| log.index);
@@ -214,6 +215,13 @@ impl Snapshotter {
         }
         if let Some(part) = self.part.take() {
             self.part = self.step_part(cx, wal, part);
+            let has_sections_left = self.part.as_ref().is_some_and(|part| {
+                matches!(
+                    part.stage,
+                    Stage::Preparing(_) | Stage::Waiting | Stage::Writing(_)
+                )
+            });
+            cx.state.wal_buffer.set_snapshotting(has_sections_left);
         }
         if self.gap_is_open && !snapshots.needs_base() {
             self.gap_is_open = false;

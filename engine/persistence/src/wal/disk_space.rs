@@ -1,5 +1,8 @@
 //! Tracks whether the WAL has disk space.
 
+use netio::FileFailure;
+use std::io::ErrorKind;
+
 /// The state of the WAL's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DiskSpace {
@@ -25,6 +28,14 @@ impl DiskSpace {
             DiskSpace::Low
         }
     }
+}
+
+/// Whether the failure was a full disk or an exceeded quota.
+pub(super) fn is_full(failure: &FileFailure) -> bool {
+    matches!(
+        failure.cause.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub mod barrier;
 pub mod buffer;
 mod disk_space;
+pub mod journal;
 pub mod replicated;
 pub mod scanner;
 mod worker;

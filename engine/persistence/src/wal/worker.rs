@@ -1,6 +1,7 @@
 //! One core's WAL as the event loop sees it.
 
 use super::disk_space::DiskSpace;
+use super::journal::JournalClient;
 use super::replicated::ReplicatedLog;
 use super::writer::{Identity, LogCounts, Writer};
 use crate::commit::CommitLog;
@@ -8,6 +9,7 @@ use crate::data_dir::DataDir;
 use crate::server::{Context, Server, ShardState};
 use crate::wal::LogStats;
 use crate::wal::buffer::WalBuffer;
+use base::mesh::core_set::CoreSet;
 use config::settings::Settings;
 use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
 use replication::BarrierScope;
@@ -70,7 +72,9 @@ impl Wal {
             core_count: cx.placement.core_count(),
             partitions: cx.placement.partitions_of(cx.id),
         };
-        let mut writer = Writer::new(identity, settings.log_segment_bytes);
+        let journal = JournalClient::new(cx.server.journal_queue(), &identity);
+        let mut writer = Writer::new(identity, journal);
+        writer.set_segment_bytes(settings.log_segment_bytes);
         writer.set_frame_encoding(settings.log_compression, &settings.keys);
         self.writer = Some(writer);
     }
@@ -155,13 +159,45 @@ impl Wal {
         }
     }
 
-    /// Starts the write that is due, if any.
-    pub fn flush<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
+    /// Starts the write that is due, if any. Returns the cores that must then call
+    /// [`Wal::poll_journal`].
+    #[must_use]
+    pub fn flush<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) -> CoreSet {
         if let Some(writer) = &mut self.writer {
             let requested = cx.state.wal_buffer.requested();
             writer.pump(cx.kernel, cx.state.wal_buffer, requested, cx.now);
         } else if let Some(log) = &mut self.replicated {
             log.flush(cx.state.wal_buffer, cx.now.monotonic);
+        }
+        self.journal().map_or_else(CoreSet::default, |journal| {
+            journal.take_signals(cx.now.monotonic)
+        })
+    }
+
+    fn journal(&mut self) -> Option<&mut JournalClient> {
+        self.writer.as_mut()?.journal.as_mut()
+    }
+
+    /// Acts on a change of the sync journal. Returns whether more entries are synced than before.
+    pub fn poll_journal<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) -> bool {
+        let Some(journal) = self.journal() else {
+            return false;
+        };
+        match journal.poll(cx.kernel, &mut cx.state, cx.now) {
+            Ok(durable) => durable
+                .inspect(|lsn| cx.state.wal_buffer.note_synced(*lsn))
+                .is_some(),
+            Err(why) => {
+                self.fail(why);
+                false
+            }
+        }
+    }
+
+    /// Has the sync journal deleted, so that it does not keep data that compaction removes.
+    pub(crate) fn retire_journal(&mut self) {
+        if let Some(journal) = self.journal() {
+            journal.retire();
         }
     }
 
@@ -170,7 +206,10 @@ impl Wal {
         if let Some(log) = &self.replicated {
             return log.due(buffer);
         }
-        self.writer.as_ref()?.due(buffer, buffer.requested())
+        let writer = self.writer.as_ref()?;
+        let journal_due = writer.journal.as_ref().and_then(JournalClient::due);
+        let segment_due = writer.due(buffer, buffer.requested());
+        segment_due.into_iter().chain(journal_due).min()
     }
 
     /// Periodic maintenance of the segment files.
@@ -203,6 +242,16 @@ impl Wal {
         number: u64,
         outcome: Result<FileDone, FileFailure>,
     ) -> bool {
+        if JournalClient::made_request(number) {
+            let journal = self
+                .journal()
+                .expect("only its client makes these requests");
+            if let Err(why) = journal.take(number, outcome, cx.now.monotonic) {
+                self.fail(why);
+                return false;
+            }
+            return self.poll_journal(cx);
+        }
         let synced = cx.state.wal_buffer.synced();
         let writer = self
             .writer
@@ -241,10 +290,14 @@ impl Wal {
     }
 
     fn counts(&self) -> Option<LogCounts> {
-        self.writer
-            .as_ref()
-            .map(|writer| writer.counts)
-            .or(self.replicated.as_ref().map(|log| log.counts))
+        let Some(writer) = &self.writer else {
+            return self.replicated.as_ref().map(|log| log.counts);
+        };
+        let journal_syncs = writer.journal.as_ref().map_or(0, |journal| journal.syncs);
+        Some(LogCounts {
+            syncs: writer.counts.syncs + journal_syncs,
+            ..writer.counts
+        })
     }
 
     /// Memory held by the writer and `buffer`.

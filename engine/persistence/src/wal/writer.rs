@@ -5,9 +5,13 @@
 //! directory entry are made durable in that order before any frame is written to it. Written bytes
 //! are never overwritten. A write and its optional sync form one request, during which the next
 //! frame fills in the [`WalBuffer`].
+//!
+//! Frames that become durable through the [journal](super::journal) stay in memory for a few
+//! milliseconds, and then go to the segment in one write.
 
 use super::FileOwner;
-use super::disk_space::DiskSpace;
+use super::disk_space::{DiskSpace, is_full};
+use super::journal::JournalClient;
 use crate::codec::Encoder;
 use crate::data_dir::{DataDir, unfinished};
 use crate::wal::buffer::{Payload, WalBuffer};
@@ -22,7 +26,6 @@ use shards::wal::{
     SegmentKind, StreamId, frame_bytes, frame_header, retired_bytes,
 };
 use std::collections::VecDeque;
-use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -78,22 +81,28 @@ pub(crate) struct Writer {
     spare: Spare,
     next_seq: u64,
     in_flight: Option<InFlight>,
-    /// A frame that failed for lack of space. It is retried before any other.
-    stuck: Option<(Aligned, Frame)>,
+    /// A write that failed for lack of space. It is retried before any other.
+    stuck: Option<(Aligned, Write)>,
     /// The previous segment. It is not truncated until the next one has a durable frame, which
     /// tells recovery that it may be short.
     full: Option<Segment>,
     /// Finished segments to truncate and close. The first is in progress.
     retiring: VecDeque<(FileId, u64)>,
-    buffer: Option<Aligned>,
-    /// Entries up to here were written.
-    written: Lsn,
+    /// Frames that are encoded, but not written. They end at the current segment's offset.
+    unwritten: Aligned,
+    /// When the first entry of the first of them was appended.
+    unwritten_since: MonotonicNs,
+    /// Entries up to here are in frames.
+    framed: Lsn,
     /// The newest LSN at the last poll.
     seen: Lsn,
     /// The durable LSN recorded in the newest frame.
     announced: Lsn,
-    /// The newest marker frame is not synced.
-    mark_unsynced: bool,
+    /// Some frame is not durable in the current segment.
+    is_unsynced: bool,
+    /// When the durability policy needs the next sync, as of the last poll.
+    sync_due: Option<MonotonicNs>,
+    pub(super) journal: Option<JournalClient>,
     framed_at: MonotonicNs,
     ending: Ending,
     room: DiskSpace,
@@ -105,6 +114,7 @@ pub(crate) struct Writer {
 struct Segment {
     file: FileId,
     path: PathBuf,
+    seq: u64,
     /// The offset of the next frame.
     at: u64,
     bytes: u64,
@@ -128,20 +138,18 @@ enum Spare {
 }
 
 enum InFlight {
-    Frame(Frame),
-    /// A sync without a write, up to this LSN.
-    Sync(Lsn),
+    Write(Write),
+    /// A sync without a write.
+    Sync,
 }
 
+/// A write of one or more frames.
 #[derive(Clone, Copy)]
-struct Frame {
-    /// The last LSN written once this frame completes.
-    last: Lsn,
-    bytes: u64,
-    /// Whether the write includes a sync.
+struct Write {
+    at: u64,
+    /// Whether it includes a sync.
     sync: bool,
-    announces: Lsn,
-    is_mark: bool,
+    /// Whether its last frame ends the WAL.
     is_end: bool,
 }
 
@@ -166,10 +174,10 @@ const IGNORED: u64 = 4;
 pub(crate) type WriteError = String;
 
 impl Writer {
-    pub(crate) fn new(identity: Identity, segment_bytes: u64) -> Writer {
+    pub(super) fn new(identity: Identity, journal: Option<JournalClient>) -> Writer {
         Writer {
             identity,
-            segment_bytes,
+            segment_bytes: config::settings::LOG_SEGMENT_BYTES_MIN,
             compression: Compression::None,
             keys: Keyring::default(),
             current: None,
@@ -179,11 +187,14 @@ impl Writer {
             stuck: None,
             full: None,
             retiring: VecDeque::new(),
-            buffer: None,
-            written: Lsn(0),
+            unwritten: Aligned::with_capacity(0),
+            unwritten_since: MonotonicNs(0),
+            framed: Lsn(0),
             seen: Lsn(0),
             announced: Lsn(0),
-            mark_unsynced: false,
+            is_unsynced: false,
+            sync_due: None,
+            journal,
             framed_at: MonotonicNs(0),
             ending: Ending::No,
             room: DiskSpace::Enough,
@@ -199,12 +210,18 @@ impl Writer {
 
     /// Whether the WAL has ended cleanly and no I/O is in flight.
     pub(crate) fn is_closed(&self) -> bool {
-        self.ending == Ending::Closed && self.retiring.is_empty()
+        self.ending == Ending::Closed
+            && self.retiring.is_empty()
+            && self.journal.as_ref().is_none_or(JournalClient::is_closed)
     }
 
     /// Ends the WAL once everything is written. A WAL that was never opened closes immediately.
     pub(crate) fn end(&mut self) {
         if self.ending == Ending::No {
+            // Another core's journal stays, because that core may still be writing.
+            if let Some(journal) = self.journal.as_mut().filter(|journal| journal.is_owner()) {
+                journal.retire();
+            }
             self.ending = if self.is_open() {
                 Ending::Wanted
             } else {
@@ -225,7 +242,8 @@ impl Writer {
 
     /// The memory held by the writer. Buffers in flight are counted by the kernel.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.buffer.as_ref().map_or(0, Aligned::capacity)
+        self.unwritten.capacity()
+            + self.journal.as_ref().map_or(0, JournalClient::memory_bytes)
             + self
                 .current
                 .as_ref()
@@ -245,6 +263,9 @@ impl Writer {
     /// Sets the size of new segments.
     pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
         self.segment_bytes = bytes;
+        if let Some(journal) = &mut self.journal {
+            journal.set_segment_bytes(bytes);
+        }
     }
 
     /// Removes and returns the numbers of the segments that end before `start`.
@@ -260,8 +281,8 @@ impl Writer {
         over
     }
 
-    /// Starts any I/O that is due, with at most one frame write. `wanted` is the highest LSN that a
-    /// reply waits for.
+    /// Starts any I/O that is due, with at most one write. `wanted` is the highest LSN that a reply
+    /// waits for.
     pub(crate) fn pump<K: Kernel>(
         &mut self,
         kernel: &mut K,
@@ -280,26 +301,69 @@ impl Writer {
             return;
         }
         let grows = wal.last() > std::mem::replace(&mut self.seen, wal.last());
-        let due = wanted > wal.synced()
-            || wal.sync_due().is_some_and(|at| at <= now.monotonic)
-            || self.ending == Ending::Wanted;
-        if wal.next_bytes().is_some() {
+        self.update_sync_due(wal, now.monotonic);
+        let is_forced = self.needs_own_sync(now.monotonic);
+        let is_wanted =
+            wanted > wal.synced() || self.sync_due.is_some_and(|at| at <= now.monotonic);
+        let is_due = is_forced || (is_wanted && self.journal_deadline().is_none());
+        if let Some(bytes) = wal.next_bytes() {
             let age_ns = wal
                 .waiting_since()
                 .map_or(0, |since| now.monotonic.since(since));
             // Entries that are due under a periodic level have already waited long enough.
             let gathers = grows
-                && self.ending == Ending::No
+                && !is_forced
                 && wal
                     .unsynced_since()
                     .is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
-            if (due && !gathers) || age_ns >= WRITE_AGE_NS || wal.waiting_bytes() >= WRITE_BYTES {
-                self.write_entries(kernel, wal, due, now);
+            let is_old_or_large = age_ns >= WRITE_AGE_NS || wal.waiting_bytes() >= WRITE_BYTES;
+            if (is_due && !gathers) || is_old_or_large {
+                if !self.ensure_space(kernel, bytes) {
+                    return;
+                }
+                self.frame_entries(wal, now);
+                if is_due {
+                    self.make_durable(kernel, wal, now);
+                } else {
+                    self.write(kernel, false, false);
+                }
             }
-        } else if due && self.written > wal.synced() {
-            self.sync(kernel);
+        } else if is_due && self.framed > wal.synced() {
+            self.make_durable(kernel, wal, now);
         } else if self.ending == Ending::Wanted {
             self.write_empty_frame(kernel, wal, FrameFlags::END, now);
+        } else if is_forced {
+            self.sync(kernel);
+        }
+        if self.in_flight.is_none() && self.write_due().is_some_and(|at| at <= now.monotonic) {
+            self.write(kernel, false, false);
+        }
+    }
+
+    fn update_sync_due(&mut self, wal: &WalBuffer, now: MonotonicNs) {
+        self.sync_due = match (wal.sync_due(), &mut self.journal) {
+            (Some(due), Some(journal)) => Some(journal.align_sync(due, now)),
+            (due, _) => due,
+        };
+    }
+
+    /// Whether the segment must be synced now, whatever the durability policy says.
+    fn needs_own_sync(&self, now: MonotonicNs) -> bool {
+        let journal = self.journal.as_ref();
+        self.ending == Ending::Wanted || journal.is_some_and(|journal| journal.needs_own_sync(now))
+    }
+
+    /// When the submission to the journal times out. `None` if there is none.
+    fn journal_deadline(&self) -> Option<MonotonicNs> {
+        self.journal.as_ref()?.deadline()
+    }
+
+    /// When the frames that went to the journal must be written to the segment too.
+    fn write_due(&self) -> Option<MonotonicNs> {
+        match self.unwritten.len() {
+            0 => None,
+            WRITE_BYTES.. => Some(MonotonicNs(0)),
+            _ => Some(MonotonicNs(self.unwritten_since.0 + WRITE_AGE_NS)),
         }
     }
 
@@ -312,20 +376,26 @@ impl Writer {
         {
             return None;
         }
-        if wanted > wal.synced() {
-            return Some(MonotonicNs(0));
-        }
-        let write = wal
+        let journal = self.journal.as_ref();
+        let sync = match self.journal_deadline() {
+            _ if journal.is_some_and(JournalClient::is_retiring) => Some(MonotonicNs(0)),
+            Some(deadline) => Some(deadline),
+            None if wanted > wal.synced() => Some(MonotonicNs(0)),
+            None => wal
+                .sync_due()
+                .map(|due| due.min(self.sync_due.unwrap_or(due))),
+        };
+        let frame = wal
             .waiting_since()
             .map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
-        wal.sync_due().into_iter().chain(write).min()
+        [sync, frame, self.write_due()].into_iter().flatten().min()
     }
 
     fn waits_for_spare(&self, wal: &WalBuffer) -> bool {
         let (Some(current), Some(bytes)) = (&self.current, wal.next_bytes()) else {
             return false;
         };
-        let is_synced = self.written <= wal.synced() && !self.mark_unsynced && self.full.is_none();
+        let is_synced = !self.is_unsynced && self.full.is_none();
         !current.fits(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
     }
 
@@ -338,8 +408,8 @@ impl Writer {
         if self.in_flight.is_some() || self.current.is_none() {
             return;
         }
-        if let Some((buffer, frame)) = self.stuck.take() {
-            self.submit(kernel, buffer, frame);
+        if let Some((buffer, write)) = self.stuck.take() {
+            self.submit(kernel, buffer, write);
         } else if self.ending == Ending::No
             && wal.synced() > self.announced
             && wal.next_bytes().is_none()
@@ -364,7 +434,7 @@ impl Writer {
         };
         self.current = Some(segment);
         self.segments
-            .push_back((self.counts.segments, Lsn(self.written.0 + 1)));
+            .push_back((self.counts.segments, Lsn(self.framed.0 + 1)));
         self.counts.segments += 1;
     }
 
@@ -424,6 +494,13 @@ impl Writer {
             }
             _ => DiskSpace::Enough,
         };
+        if before == DiskSpace::Enough
+            && self.room != DiskSpace::Enough
+            && let Some(journal) = &mut self.journal
+        {
+            // The segments need its space more.
+            journal.retire();
+        }
         if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
             tracing::info!(
                 core = self.identity.stream.core,
@@ -433,33 +510,30 @@ impl Writer {
         wal.set_refuses(self.room == DiskSpace::Full);
     }
 
-    fn write_entries<K: Kernel>(
-        &mut self,
-        kernel: &mut K,
-        wal: &mut WalBuffer,
-        sync: bool,
-        now: Now,
-    ) {
-        let bytes = wal.next_bytes().expect("the caller checked for entries");
-        if !self.ensure_space(kernel, wal, bytes) {
-            return;
-        }
-        let payload = wal.take_payload().expect("checked above");
-        let frame = Frame {
-            last: payload.last(),
-            bytes: 0,
-            sync: sync && !is_injected(Bug::SyncSkipped),
-            announces: wal.synced(),
-            is_mark: false,
-            is_end: false,
-        };
+    /// Encodes the next frame of entries, which must fit in the current segment.
+    fn frame_entries(&mut self, wal: &mut WalBuffer, now: Now) {
+        let payload = wal.take_payload().expect("the caller checked for entries");
         self.counts.payload_bytes += payload.bytes.len() as u64;
+        self.encode_frame(&payload, FrameFlags::ENTRIES, wal.synced(), now);
+        self.framed = payload.last();
         if is_injected(Bug::AckedBeforeSync) {
-            wal.note_synced(frame.last);
+            wal.note_synced(self.framed);
         }
-        self.framed_at = now.monotonic;
-        self.write_frame(kernel, &payload, FrameFlags::ENTRIES, frame);
         wal.recycle(payload.bytes);
+    }
+
+    /// Starts to make all frames durable, through the journal or in the segment.
+    fn make_durable<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, now: Now) {
+        // The previous segment waits for a sync of this one.
+        let may_share = self.full.is_none()
+            && self.room == DiskSpace::Enough
+            && !self.needs_own_sync(now.monotonic);
+        let journal = self.journal.as_mut().filter(|_| may_share);
+        let is_shared = journal
+            .is_some_and(|journal| journal.submit(self.framed, wal.clock_ms(), now.monotonic));
+        if !is_shared {
+            self.sync(kernel);
+        }
     }
 
     /// Writes a frame without entries.
@@ -470,37 +544,29 @@ impl Writer {
         flags: FrameFlags,
         now: Now,
     ) {
-        if !self.ensure_space(kernel, wal, 0) {
+        if !self.ensure_space(kernel, 0) {
             return;
         }
-        let is_end = flags == FrameFlags::END;
-        let frame = Frame {
-            last: self.written,
-            bytes: 0,
-            sync: is_end,
-            announces: wal.synced(),
-            is_mark: !is_end,
-            is_end,
-        };
         let payload = Payload {
-            first: Lsn(self.written.0 + 1),
+            first: Lsn(self.framed.0 + 1),
             clock_ms: wal.clock_ms().max(now.wall.0),
             ..Payload::default()
         };
-        self.framed_at = now.monotonic;
-        self.write_frame(kernel, &payload, flags, frame);
+        self.encode_frame(&payload, flags, wal.synced(), now);
+        let is_end = flags == FrameFlags::END;
+        self.write(kernel, is_end, is_end);
     }
 
     /// Whether the current segment has space for a frame with `bytes` of entries. If not, advances
     /// the switch to the next segment.
-    fn ensure_space<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, bytes: usize) -> bool {
+    fn ensure_space<K: Kernel>(&mut self, kernel: &mut K, bytes: usize) -> bool {
         let current = self.current.as_ref().expect("checked by the caller");
         if current.fits(bytes) {
             return true;
         }
         // The next segment will report this one's frames as durable, so sync first. The sync also
         // retires the previous segment.
-        if self.written > wal.synced() || self.mark_unsynced || self.full.is_some() {
+        if self.is_unsynced || self.full.is_some() {
             self.sync(kernel);
             return false;
         }
@@ -512,18 +578,13 @@ impl Writer {
         true
     }
 
-    fn write_frame<K: Kernel>(
-        &mut self,
-        kernel: &mut K,
-        payload: &Payload,
-        flags: FrameFlags,
-        mut frame: Frame,
-    ) {
+    /// Appends a frame to the unwritten ones. It records that entries up to `synced` are durable.
+    fn encode_frame(&mut self, payload: &Payload, flags: FrameFlags, synced: Lsn, now: Now) {
         let current = self.current.as_mut().expect("checked by the caller");
         let mut spec = FrameSpec {
             at: current.at,
             first_lsn: payload.first,
-            synced_lsn: frame.announces,
+            synced_lsn: synced,
             clock_ms: payload.clock_ms,
             entry_count: payload.count,
             raw_bytes: payload.bytes.len() as u32,
@@ -534,39 +595,64 @@ impl Writer {
             .seal
             .seal(self.compression, &mut spec, &payload.bytes);
         let bytes = frame_bytes(stored.len(), current.align_bytes);
-        let mut buffer = self
-            .buffer
-            .take()
-            .unwrap_or_else(|| Aligned::with_capacity(bytes));
-        buffer.clear();
-        buffer.extend_from_slice(&frame_header(&spec, stored, current.seed));
-        buffer.extend_from_slice(stored);
-        buffer.pad_to(current.align_bytes as usize);
-        debug_assert_eq!(buffer.len(), bytes);
-        frame.bytes = bytes as u64;
-        self.submit(kernel, buffer, frame);
+        let start = self.unwritten.len();
+        if start == 0 {
+            self.unwritten_since = payload.since;
+        }
+        // One allocation for the header, the payload and the padding.
+        self.unwritten.resize(start + bytes);
+        self.unwritten.resize(start);
+        self.unwritten
+            .extend_from_slice(&frame_header(&spec, stored, current.seed));
+        self.unwritten.extend_from_slice(stored);
+        if let Some(journal) = &mut self.journal {
+            journal.copy_frame(current.seq, current.at, &self.unwritten[start..]);
+        }
+        self.unwritten.pad_to(current.align_bytes as usize);
+        current.at += bytes as u64;
+        self.counts.bytes += bytes as u64;
+        self.counts.frames += 1;
+        self.announced = synced;
+        self.framed_at = now.monotonic;
+        self.is_unsynced = true;
     }
 
-    fn submit<K: Kernel>(&mut self, kernel: &mut K, buffer: Aligned, frame: Frame) {
+    /// Writes the unwritten frames.
+    fn write<K: Kernel>(&mut self, kernel: &mut K, sync: bool, is_end: bool) {
         let current = self.current.as_ref().expect("checked by the caller");
-        self.counts.syncs_under_way = frame.sync.into();
+        let buffer = std::mem::replace(&mut self.unwritten, Aligned::with_capacity(0));
+        let write = Write {
+            at: current.at - buffer.len() as u64,
+            sync: sync && (is_end || !is_injected(Bug::SyncSkipped)),
+            is_end,
+        };
+        self.submit(kernel, buffer, write);
+    }
+
+    fn submit<K: Kernel>(&mut self, kernel: &mut K, buffer: Aligned, write: Write) {
+        let current = self.current.as_ref().expect("checked by the caller");
+        self.counts.syncs_under_way = write.sync.into();
         kernel.file(
             token(FRAME),
             FileRequest::Write {
                 file: current.file,
-                at: current.at,
+                at: write.at,
                 buffer,
-                sync: frame.sync,
+                sync: write.sync,
             },
         );
-        self.in_flight = Some(InFlight::Frame(frame));
+        self.in_flight = Some(InFlight::Write(write));
     }
 
+    /// Makes all frames durable in the current segment.
     fn sync<K: Kernel>(&mut self, kernel: &mut K) {
+        if !self.unwritten.is_empty() {
+            return self.write(kernel, true, false);
+        }
         let current = self.current.as_ref().expect("checked by the caller");
         self.counts.syncs_under_way = 1;
         kernel.file(token(SYNC), FileRequest::Sync { file: current.file });
-        self.in_flight = Some(InFlight::Sync(self.written));
+        self.in_flight = Some(InFlight::Sync);
     }
 
     fn retire<K: Kernel>(&mut self, kernel: &mut K, segment: Segment) {
@@ -622,23 +708,25 @@ impl Writer {
                 .as_ref()
                 .is_err_and(|failure| failure.step == "sync");
         match (outcome, in_flight) {
-            (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
+            (Ok(FileDone::Wrote { mut buffer }), InFlight::Write(write)) => {
+                assert!(self.unwritten.is_empty(), "no frame is encoded meanwhile");
                 if buffer.capacity() <= BUFFER_BYTES_RETAINED {
-                    self.buffer = Some(buffer);
+                    buffer.clear();
+                    self.unwritten = buffer;
                 }
-                self.note_written(frame, kernel, wal);
+                self.note_written(write, kernel, wal);
             }
-            (Ok(_), InFlight::Sync(last)) => self.note_synced(last, kernel, wal),
-            (Ok(done), InFlight::Frame(_)) => unreachable!("unexpected write completion: {done:?}"),
-            (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, wal),
-            (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, wal),
-            (Err(mut failure), InFlight::Frame(frame))
+            (Ok(_), InFlight::Sync) => self.note_synced(kernel, wal),
+            (Ok(done), InFlight::Write(_)) => unreachable!("unexpected write completion: {done:?}"),
+            (Err(_), InFlight::Write(write)) if ignored => self.note_written(write, kernel, wal),
+            (Err(_), InFlight::Sync) if ignored => self.note_synced(kernel, wal),
+            (Err(mut failure), InFlight::Write(write))
                 if is_full(&failure) && failure.step != "sync" =>
             {
                 match failure.buffer.take() {
                     Some(buffer) => {
                         self.log_disk_full(&failure);
-                        self.stuck = Some((buffer, frame));
+                        self.stuck = Some((buffer, write));
                     }
                     None => return Err(failure.to_string()),
                 }
@@ -649,20 +737,11 @@ impl Writer {
         Ok(())
     }
 
-    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, wal: &mut WalBuffer) {
-        self.current
-            .as_mut()
-            .expect("a write needs a current segment")
-            .at += frame.bytes;
-        self.written = frame.last;
-        self.announced = frame.announces;
-        self.counts.bytes += frame.bytes;
-        self.counts.frames += 1;
-        self.mark_unsynced |= frame.is_mark;
-        if frame.sync || is_injected(Bug::SyncSkipped) {
-            self.note_synced(frame.last, kernel, wal);
+    fn note_written<K: Kernel>(&mut self, write: Write, kernel: &mut K, wal: &mut WalBuffer) {
+        if write.sync || is_injected(Bug::SyncSkipped) {
+            self.note_synced(kernel, wal);
         }
-        if frame.is_end {
+        if write.is_end {
             self.ending = Ending::Written;
             let last = self
                 .current
@@ -684,10 +763,14 @@ impl Writer {
         }
     }
 
-    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, wal: &mut WalBuffer) {
+    /// Call when a sync has completed. It covers every frame, because none is encoded meanwhile.
+    fn note_synced<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer) {
         self.counts.syncs += 1;
-        self.mark_unsynced = false;
-        wal.note_synced(last);
+        self.is_unsynced = false;
+        wal.note_synced(self.framed);
+        if let Some(journal) = &mut self.journal {
+            journal.note_own_sync(kernel);
+        }
         // The sync was of the current segment, which is never synced before it has a frame.
         if let Some(full) = self.full.take() {
             self.retire(kernel, full);
@@ -804,6 +887,7 @@ impl Writer {
         Spare::Heading(Segment {
             file,
             path,
+            seq: self.next_seq,
             at: SEGMENT_HEADER_BYTES as u64,
             bytes: traits.bytes.max(self.segment_bytes),
             align_bytes: traits.align_bytes,
@@ -856,14 +940,6 @@ impl Segment {
 
 fn token(number: u64) -> u64 {
     FileOwner::Log.token(number)
-}
-
-/// Whether the failure was a full disk or an exceeded quota.
-fn is_full(failure: &FileFailure) -> bool {
-    matches!(
-        failure.cause.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }
 
 const _: () = assert!(FRAME_HEADER_BYTES < config::settings::LOG_SEGMENT_BYTES_MIN as usize / 2);

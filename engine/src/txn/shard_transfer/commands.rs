@@ -15,6 +15,7 @@ use netio::Kernel;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::partitions::RELEASED;
+use shards::replay::reference::Reference;
 use shards::{Excerpt, PartitionId, Slot, number};
 use std::collections::BTreeSet;
 use std::slice;
@@ -255,13 +256,22 @@ impl<K: Kernel> Runner<'_, K> {
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
             && let Some(mut target) = records.pop()
         {
+            let placeholder = target.record.take().expect("the target was written");
+            let value_bytes = shard_of(shards, source_core)
+                .shard()
+                .value_bytes(request.db, &from, now);
+            let is_reference = target.db == request.db
+                && [source_core, target_core].into_iter().all(|core| {
+                    shard_of(shards, core).with(self.executor, |executor| {
+                        executor.journal.accepts_reference(request.db, value_bytes)
+                    })
+                });
             let mut source = shard_of(shards, source_core)
                 .shard
                 .take()
                 .expect("no command is running");
             let source_bytes = source.large_bytes_of(request.db, from.bytes, now);
             shard_of(shards, target_core).with(self.executor, |executor| {
-                let placeholder = target.record.take().expect("the target was written");
                 let copied = executor.replace_key(target.db, to.bytes, now, |shard| {
                     shard.carry_from(
                         &mut source,
@@ -272,8 +282,8 @@ impl<K: Kernel> Runner<'_, K> {
                     )
                 });
                 executor.metrics.cross_shard_bytes += copied as u64;
-                target.record = executor
-                    .logs(target.db)
+                // Without a record, this logs the deletion of the old value.
+                target.record = (executor.logs(target.db) && !is_reference)
                     .then(|| executor.shard.export(target.db, &to, now))
                     .flatten();
                 executor.propagate_records(&[target], now);
@@ -284,6 +294,20 @@ impl<K: Kernel> Runner<'_, K> {
                 source.large_bytes_of(request.db, from.bytes, now),
             );
             shard_of(shards, source_core).shard = Some(source);
+            if is_reference {
+                let reference = Reference {
+                    source: from.bytes,
+                    target: to.bytes,
+                    is_move,
+                };
+                for (core, key) in [(source_core, from), (target_core, to)] {
+                    shard_of(shards, core).with(self.executor, |executor| {
+                        executor
+                            .journal
+                            .log_reference(request.db, reference, &key, now)
+                    });
+                }
+            }
         }
         decision
     }

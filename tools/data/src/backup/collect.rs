@@ -10,7 +10,7 @@ mod member;
 
 use super::catalog::linked_segment;
 use super::wal_reader::{WalScan, names, read_full, streams};
-use crate::{ToolError, now_ms};
+use crate::{ToolError, journal, now_ms};
 use persistence::data_dir::{DataDir, KEPT, create_private_dir, kept};
 use persistence::snapshot::Unlogged;
 use persistence::timeline::Timeline;
@@ -138,7 +138,13 @@ impl Capture {
                 }
                 continue;
             }
-            let settled_ms = latest_clock(&directory, node, wal_off_ms.unwrap_or_else(now_ms))?;
+            // A running server writes these frames to its segments during the wait. After a crash,
+            // only the journal may have them.
+            let journal = journal::read(&directory, Some(node)).map_err(|error| {
+                ToolError::new(format!("{} {error}", directory.journal().display()))
+            })?;
+            let clock_ms = wal_off_ms.unwrap_or_else(now_ms).max(journal.clock_ms());
+            let settled_ms = latest_clock(&directory, node, clock_ms)?;
             capture.clock_ms = settled_ms;
             thread::sleep(SETTLE);
             if capture.link(&directory, scope)? {
@@ -148,6 +154,8 @@ impl Capture {
                     thread::sleep(SETTLE);
                     capture.link_log(&directory, scope)?;
                 }
+                journal::write_back(&journal, &capture.links.join("log"))
+                    .map_err(ToolError::step("cannot apply the sync journal"))?;
                 capture.measure()?;
                 return Ok(capture);
             }

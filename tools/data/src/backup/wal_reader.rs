@@ -235,12 +235,12 @@ pub(crate) fn read_full(from: &mut impl Read, buffer: &mut [u8]) -> std::io::Res
 pub(crate) fn each_chunk<E>(
     mut file: File,
     mut skip: usize,
-    take: &mut impl FnMut(&[u8]) -> Result<(), E>,
+    take: &mut impl FnMut(&mut [u8]) -> Result<(), E>,
 ) -> std::io::Result<Result<(), E>> {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let filled = read_full(&mut file, &mut buffer)?;
-        let taken = take(&buffer[skip.min(filled)..filled]);
+        let taken = take(&mut buffer[skip.min(filled)..filled]);
         if taken.is_err() || filled < buffer.len() {
             return Ok(taken);
         }

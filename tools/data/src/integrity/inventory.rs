@@ -6,6 +6,7 @@ use super::segments::Segments;
 use config::keyring::Keyring;
 use persistence::data_dir::DataDir;
 use persistence::recovery::{History, Missing, RequiredStream};
+use persistence::wal::journal::JournalContents;
 use shards::wal::{
     Generation, GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES,
     SegmentHeader, SegmentKind, opening_generation, segment_of, snapshot_id,
@@ -56,6 +57,8 @@ pub(super) struct Inventory {
     pub(super) node: Option<NodeId>,
     /// The segments and readable generation manifests.
     pub(super) history: History,
+    /// Frames that the segments may lack.
+    pub(super) journal: JournalContents,
     /// Valid snapshots, newest first.
     pub(super) snapshots: Vec<Manifest>,
     /// Errors in the other snapshots.
@@ -82,6 +85,7 @@ impl Inventory {
             keys,
             node: None,
             history: History::default(),
+            journal: JournalContents::default(),
             snapshots: Vec::new(),
             snapshot_faults: Vec::new(),
             segments: Segments::default(),
@@ -103,6 +107,13 @@ impl Inventory {
                     "{} is not a data directory: {reason}",
                     root.display()
                 )));
+            }
+        }
+        match crate::journal::read(&inventory.directory, inventory.node) {
+            Ok(journal) => inventory.journal = journal,
+            Err(error) => {
+                let fault = Fault::new(inventory.directory.journal(), error.place, error.why);
+                inventory.faults.push(fault);
             }
         }
         for name in &log {

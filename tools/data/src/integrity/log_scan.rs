@@ -243,7 +243,13 @@ fn read_segment(
         first: None,
     });
     found.locked = found.locked.or(locked);
-    each_body_chunk(&path, &mut |bytes| scanner.feed(bytes, found))
+    let mut at = SEGMENT_HEADER_BYTES as u64;
+    let mut feed = |bytes: &mut [u8]| {
+        inventory.journal.patch(found.id, seq, at, bytes);
+        at += bytes.len() as u64;
+        scanner.feed(bytes, found)
+    };
+    each_body_chunk(&path, &mut feed)
         .map_err(failed)?
         .map_err(|error| foreign(seq, &error))
 }
@@ -271,7 +277,7 @@ pub(super) fn read_header(
 /// Passes the bytes after a file's header to `take`; see [`each_chunk`].
 fn each_body_chunk<E>(
     path: &Path,
-    take: &mut impl FnMut(&[u8]) -> Result<(), E>,
+    take: &mut impl FnMut(&mut [u8]) -> Result<(), E>,
 ) -> std::io::Result<Result<(), E>> {
     each_chunk(File::open(path)?, SEGMENT_HEADER_BYTES, take)
 }
@@ -284,7 +290,7 @@ fn segments_from(inventory: &Inventory, needed: &RequiredStream) -> Vec<u64> {
             return false;
         };
         let mut first = None;
-        let looked = each_body_chunk(&path, &mut |bytes: &[u8]| -> Result<(), ()> {
+        let looked = each_body_chunk(&path, &mut |bytes: &mut [u8]| -> Result<(), ()> {
             first = frame_at(bytes, SEGMENT_HEADER_BYTES as u64, seed)
                 .map(|(header, _)| header.first_lsn);
             Err(())

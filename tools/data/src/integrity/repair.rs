@@ -83,6 +83,7 @@ pub(super) fn repair(
     forked.map_err(|error| IntegrityError(format!("cannot update {error}")))?;
     let mut report = String::new();
     let done = (|| {
+        apply_journal(&inventory)?;
         if strategy == Strategy::Skip {
             view.scans
                 .iter()
@@ -124,6 +125,20 @@ pub(super) fn repair(
          checked the data.\n",
     );
     Ok(report)
+}
+
+/// Moves the sync journal's frames into the segments, so that the repair sees and keeps them.
+fn apply_journal(inventory: &Inventory) -> Result<(), Fault> {
+    let path = inventory.directory.journal();
+    if !path.exists() {
+        return Ok(());
+    }
+    let log = inventory.directory.log();
+    let failed = |error: io::Error| Fault::new(log.clone(), 0, error.to_string());
+    crate::journal::write_back(&inventory.journal, &log).map_err(failed)?;
+    sync_folder(&log)?;
+    fs::remove_file(&path).map_err(failed)?;
+    sync_folder(&log)
 }
 
 /// Sets damaged spill segments aside, so that a start rejects their snapshots. Fails unless an

@@ -83,6 +83,9 @@ impl WalBuffer {
         transcript.policy = self.policy.clone();
         transcript.mixed = self.mixed;
         transcript.is_replicated = self.is_replicated;
+        transcript.is_raft = self.is_raft;
+        transcript.is_snapshotting = self.is_snapshotting;
+        transcript.gaps = self.gaps.clone();
         transcript.command_bytes_max = self.command_bytes_max;
         transcript.open = self.open;
         // The other core must not use a timestamp earlier than the last one logged, or replay could

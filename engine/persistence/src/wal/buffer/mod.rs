@@ -8,6 +8,7 @@
 mod expiry;
 mod group;
 mod parts;
+mod reference;
 mod stores;
 
 pub use parts::PartTag;
@@ -78,7 +79,7 @@ impl Payload {
 }
 
 /// The namespaces whose entries build on data that is in no WAL or snapshot yet.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Gaps {
     all: bool,
     of: Vec<Db>,
@@ -100,6 +101,9 @@ pub struct WalBuffer {
     refuses: bool,
     /// This node belongs to a replica set, where only its role makes it refuse writes.
     is_replicated: bool,
+    /// The entries go to a Raft log.
+    is_raft: bool,
+    is_snapshotting: bool,
     command_bytes_max: usize,
     /// Closed frames, oldest first, and the one that is being filled.
     closed: VecDeque<Payload>,
@@ -147,6 +151,8 @@ impl Default for WalBuffer {
             reads_await_commit: false,
             refuses: false,
             is_replicated: false,
+            is_raft: false,
+            is_snapshotting: false,
             command_bytes_max: COMMAND_BYTES_MAX,
             closed: VecDeque::new(),
             filling: Payload::default(),
@@ -295,6 +301,7 @@ impl WalBuffer {
     pub(crate) fn set_follower(&mut self, is_follower: bool) {
         self.refuses = is_follower;
         self.is_replicated = true;
+        self.is_raft = true;
     }
 
     /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no
@@ -456,6 +463,7 @@ impl WalBuffer {
             }
             _ if together => self.append_whole(shard, change, first),
             Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, change),
+            _ if self.record_reference(shard, change) => {}
             _ => self.record_effects(shard, change),
         }
         self.close_if_large();
