@@ -26,6 +26,8 @@ mod functions;
 mod fused;
 /// `INFO` counters.
 mod info;
+/// The memory of integers in collections.
+mod integer_elements;
 /// Keyspace notifications.
 mod keyspace_events;
 /// Large strings without copies.
@@ -50,6 +52,8 @@ mod pubsub;
 mod recovery;
 /// The generated pages in `docs/reference`.
 mod references;
+/// Large values that are renamed or copied without being logged.
+mod renames;
 /// Replay reproduces execution, whatever the clocks do.
 mod replay_clock;
 /// Client-visible behavior of a replica.
@@ -64,6 +68,8 @@ mod scripts;
 mod serve;
 /// Lock rounds that several scripts or pops share.
 mod shared_rounds;
+/// Syncs that several cores share.
+mod shared_syncs;
 /// Limits that tenants share.
 mod shares;
 /// The snapshot that precedes a shutdown.

@@ -58,7 +58,7 @@ impl Handovers {
         self.state().version
     }
 
-    /// Reports that a core could not proceed at `version`. Returns whether none of `core_count` can.
+    /// Reports that a core is stuck at `version`. Returns whether all of `core_count` are.
     pub(super) fn is_deadlocked(&self, core: CoreId, version: u64, core_count: u16) -> bool {
         let mut state = self.state();
         if state.version == version {

@@ -1,3 +1,5 @@
+//! Tests the encoding of integers in packs, and the search for a member.
+
 use super::*;
 use crate::collection::pack::Packer;
 use crate::simd::testing::with_each_instruction_set;

@@ -369,7 +369,8 @@ proptest! {
                             .take(limit)
                             .collect()
                     };
-                    prop_assert_eq!(packed.remove_equal(&Needle::of(b""), limit, end(head)), equal.len());
+                    let removed = packed.remove_equal(&Needle::of(b""), limit, end(head));
+                    prop_assert_eq!(removed, equal.len());
                     equal.sort_unstable();
                     equal
                         .into_iter()

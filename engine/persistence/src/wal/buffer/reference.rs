@@ -53,7 +53,7 @@ impl WalBuffer {
         self.note_key(key);
     }
 
-    /// Logs a command on this shard's keys as a reference, if it can be one. Returns whether it did.
+    /// Logs a command on this shard's keys as a reference, if possible. Returns whether it did.
     pub(super) fn record_reference(&mut self, shard: &Shard, change: &ChangeRecord<'_>) -> bool {
         let is_move = match change.command.properties().transfer {
             Transfer::Rename => true,

@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard};
 pub(super) const OWN_SYNCS_MAX: u16 = 2;
 
 /// For this long after a batch that several cores needed, none syncs alone.
-const CONTENDED_NS: u64 = 5_000_000;
+const CONTENDED_NS: u64 = 20_000_000;
 
 /// The longest that a batch waits for more cores: in all, and after the latest one.
 const GATHER_NS_MAX: u64 = 2_000_000;
@@ -76,7 +76,7 @@ struct Writing {
 /// What the last durable batch predicts about the next.
 #[derive(Clone, Copy, Default)]
 struct Forecast {
-    /// Its members, and those that arrived while it was written.
+    /// Its members and those that arrived while it was written, or somewhat fewer than before.
     cores: u16,
     duration_ns: u64,
     ended_at: MonotonicNs,
@@ -239,8 +239,10 @@ impl Queue {
     pub(super) fn complete_batch(&mut self, now: MonotonicNs, signals: &mut CoreSet) {
         let written = self.writing.take().expect("a batch was taken");
         self.durable = self.taken;
+        let seen = written.members.union(self.filling.members).count();
         self.forecast = Forecast {
-            cores: written.members.union(self.filling.members).count(),
+            // A batch of stragglers says little about the next.
+            cores: seen.max(self.forecast.cores * 3 / 4),
             duration_ns: now.since(written.started_at),
             ended_at: now,
         };
@@ -324,7 +326,7 @@ mod tests {
             core: CoreId(core),
             records: &[0; 1000],
             clock_ms: 0,
-            file_bytes: 16 << 10,
+            file_bytes: 32 << 10,
         };
         queue.submit(&frames, MonotonicNs(now_ns), &mut CoreSet::default())
     }
@@ -352,11 +354,13 @@ mod tests {
         queue.complete_batch(MonotonicNs(MS), &mut signals);
         assert!(queue.is_durable(1) && signals.count() == 3);
 
-        assert!(is_queued(submit(&mut queue, 0, 2 * MS)));
-        assert_eq!(queue.batch_due(), Some(MonotonicNs(2 * MS + MS / 2)));
-        queue.take_batch(MonotonicNs(3 * MS));
-        queue.complete_batch(MonotonicNs(4 * MS), &mut signals);
-        assert_eq!(submit(&mut queue, 0, 4 * MS), Admission::OwnSync);
+        for start in [2 * MS, 4 * MS] {
+            assert!(is_queued(submit(&mut queue, 0, start)));
+            assert_eq!(queue.batch_due(), Some(MonotonicNs(start + MS / 2)));
+            queue.take_batch(MonotonicNs(start + MS));
+            queue.complete_batch(MonotonicNs(start + 2 * MS), &mut signals);
+        }
+        assert_eq!(submit(&mut queue, 0, 6 * MS), Admission::OwnSync);
     }
 
     #[test]
@@ -370,10 +374,10 @@ mod tests {
     fn a_full_journal_is_deleted_after_its_last_user() {
         let mut queue = contended();
         let first_refused = (5..).find(|core| !is_queued(submit(&mut queue, *core, 0)));
-        assert_eq!(first_refused, Some(10));
+        assert_eq!(first_refused, Some(26));
         assert!(queue.is_retiring());
         queue.remove_owner();
-        for core in 2..10 {
+        for core in 2..26 {
             assert!(!queue.begin_deletion(false));
             queue.remove_user(CoreId(core));
         }
