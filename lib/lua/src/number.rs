@@ -170,8 +170,11 @@ impl NumberText {
 }
 
 /// Returns a finite number's digits, their count and the decimal exponent of the first. Produces
-/// `digits_max` digits, or the fewest that round-trip.
+/// `digits_max` digits, except for some trailing zeros, or the fewest that round-trip.
 fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
+    if let Some(short) = split_short(value.abs(), digits_max.unwrap_or(SHORT_DIGITS_MAX)) {
+        return short;
+    }
     let mut scientific = NumberText {
         bytes: [0; TEXT_BYTES_MAX],
         length: 0,
@@ -196,6 +199,32 @@ fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
     )
 }
 
+/// No two decimals with this many digits are the same double.
+const SHORT_DIGITS_MAX: usize = 15;
+
+/// [`split`] for a positive number with few decimal places, such as a price.
+fn split_short(value: f64, digits_max: usize) -> Option<([u8; 20], usize, i32)> {
+    const PLACES: i32 = 4;
+    const SCALE: f64 = 1e4;
+    let scaled = (value * SCALE + 0.5) as u64;
+    // Division rounds as parsing does, so this decimal parses to `value`.
+    let is_exact = scaled as f64 / SCALE == value;
+    let digit_count = scaled.checked_ilog10()? as usize + 1;
+    if !is_exact || digit_count > digits_max || digits_max > SHORT_DIGITS_MAX {
+        return None;
+    }
+    let mut digits = [0; 20];
+    let mut rest = scaled;
+    for digit in digits[..digit_count].iter_mut().rev() {
+        *digit = b'0' + (rest % 10) as u8;
+        rest /= 10;
+    }
+    let last = digits[..digit_count]
+        .iter()
+        .rposition(|digit| *digit != b'0')?;
+    Some((digits, last + 1, digit_count as i32 - 1 - PLACES))
+}
+
 impl Write for NumberText {
     fn write_str(&mut self, text: &str) -> std::fmt::Result {
         if self.length + text.len() > TEXT_BYTES_MAX {
@@ -209,6 +238,23 @@ impl Write for NumberText {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_decimals_are_formatted_as_written() {
+        for step in 1..20_000u64 {
+            let text = format!("{}.{:03}7", step * step * 13 % 1_000_000_000, step % 1000);
+            let value: f64 = text.parse().unwrap();
+            assert!(split_short(value, 14).is_some(), "{text}");
+            assert_eq!(
+                NumberText::of_precision(value, 14).as_bytes(),
+                text.as_bytes()
+            );
+            assert!(split_short(value.next_up(), 14).is_none(), "{text}");
+        }
+        assert_eq!(NumberText::of_precision(1200.0, 14).as_bytes(), b"1200");
+        assert_eq!(NumberText::of_precision(0.0005, 14).as_bytes(), b"0.0005");
+        assert_eq!(NumberText::of_precision(12.345, 3).as_bytes(), b"12.3");
+    }
 
     #[test]
     fn formatting_matches_redis() {

@@ -25,8 +25,8 @@ static LOADING_GLOBALS: u8 = 0;
 
 /// Lua globals that scripts get unmodified.
 const BUILTINS: &[&str] = &[
-    "assert", "error", "gcinfo", "getfenv", "ipairs", "rawequal", "select", "tonumber", "tostring",
-    "type", "_VERSION",
+    "assert", "error", "gcinfo", "getfenv", "ipairs", "rawequal", "select", "tostring", "type",
+    "_VERSION",
 ];
 
 /// Limit on the pattern items that Lua matches recursively, so that matching fits on a coroutine's
@@ -210,6 +210,24 @@ fn unwrap_proxy(lua: Lua, index: i32) {
     }
 }
 
+/// Converts a plain integer itself. Lua's `tonumber` calls `strtod` twice, which takes longer than
+/// most commands.
+fn to_number(lua: Lua) -> i32 {
+    /// Any number with this many digits is exact as a double.
+    const DIGITS_MAX: usize = 15;
+    if lua.top() == 1
+        && lua.kind(1) == Kind::String
+        && let Some(digits) = lua.bytes(1)
+        && (1..=DIGITS_MAX).contains(&digits.len())
+        && digits.iter().all(u8::is_ascii_digit)
+    {
+        let add_digit = |value: u64, digit: &u8| value * 10 + u64::from(digit - b'0');
+        lua.push_number(digits.iter().fold(0, add_digit) as f64);
+        return 1;
+    }
+    lua.tail_call(upvalue(1))
+}
+
 fn check_writable(lua: Lua, index: i32) {
     if is_proxy(lua, index) {
         lua.push_bytes(READONLY_ERROR);
@@ -243,6 +261,7 @@ fn install_functions(lua: Lua, base_globals: i32) {
         wrap(lua, name, guard_write);
     }
     wrap(lua, "setfenv", set_environment);
+    wrap(lua, "tonumber", to_number);
     for name in [
         "collectgarbage",
         "getmetatable",
@@ -250,6 +269,7 @@ fn install_functions(lua: Lua, base_globals: i32) {
         "rawset",
         "setfenv",
         "setmetatable",
+        "tonumber",
     ] {
         lua.raw_get_field(-1, name);
         lua.raw_set_field(base_globals, name);
