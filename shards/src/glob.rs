@@ -38,8 +38,20 @@ pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
 }
 
 fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
-    let mut rest = pattern;
     let mut at = 0;
+    if !ANY_CASE {
+        // Most patterns start with a literal prefix, which decides most texts.
+        for (&expected, &found) in pattern.iter().zip(text) {
+            if matches!(expected, b'*' | b'?' | b'[' | b'\\') {
+                break;
+            }
+            if expected != found {
+                return false;
+            }
+            at += 1;
+        }
+    }
+    let mut rest = &pattern[at..];
     // The pattern after the last `*`, and the text position at which it was last tried.
     let mut retry: Option<(&[u8], usize)> = None;
     while at < text.len() {

@@ -57,11 +57,12 @@ struct CommandSet(Box<[u64]>);
 
 impl CommandSet {
     fn new(all: bool) -> CommandSet {
-        let mut set = CommandSet(vec![0; COMMAND_COUNT.div_ceil(64)].into());
-        if all {
-            (0..COMMAND_COUNT as u16).for_each(|number| set.put(number, true));
-        }
-        set
+        let members = if all { COMMAND_COUNT } else { 0 };
+        let word = |first: usize| match members.saturating_sub(first) {
+            64.. => u64::MAX,
+            bits => (1 << bits) - 1,
+        };
+        CommandSet((0..COMMAND_COUNT).step_by(64).map(word).collect())
     }
 
     fn has(&self, number: u16) -> bool {

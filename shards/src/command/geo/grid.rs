@@ -161,6 +161,19 @@ pub(super) enum Shape {
     Box { width: f64, height: f64 },
 }
 
+/// About the size of the smallest cell, which is far more than an absolute rounding error.
+const CELL_DEGREES: f64 = 1e-5;
+
+impl Position {
+    /// Whether it differs from `center` by no more than [`Shape::reach`].
+    #[inline]
+    pub(super) fn is_within(self, reach: Position, center: Position) -> bool {
+        let east = (self.longitude - center.longitude).abs();
+        (self.latitude - center.latitude).abs() <= reach.latitude
+            && east.min(2.0 * LONGITUDE_MAX - east) <= reach.longitude
+    }
+}
+
 impl Shape {
     /// The distance from `center` to `position`, or `None` if `position` is outside the shape.
     pub(super) fn distance(self, center: Position, position: Position) -> Option<f64> {
@@ -177,6 +190,27 @@ impl Shape {
                     && distance(position, beside) <= width / 2.0;
                 inside.then(|| distance(center, position))
             }
+        }
+    }
+
+    /// The differences in longitude and latitude beyond which a position is outside the shape. A
+    /// comparison with them costs much less than a distance.
+    pub(super) fn reach(self, center: Position) -> Position {
+        /// Covers rounding errors.
+        const MARGIN: f64 = 1.001;
+        let (width, height) = match self {
+            Shape::Circle { radius } => (radius, radius),
+            Shape::Box { width, height } => (width / 2.0, height / 2.0),
+        };
+        let latitude = degrees(height / EARTH_RADIUS_M) * MARGIN;
+        // By the haversine formula, with both points as near to a pole as they can be.
+        let narrowest = radians((center.latitude.abs() + latitude).min(90.0)).cos();
+        let half_angle = (width / EARTH_RADIUS_M / 2.0).min(std::f64::consts::FRAC_PI_2);
+        let sine = (half_angle.sin() / narrowest).min(1.0);
+        let longitude = degrees(2.0 * sine.asin()) * MARGIN;
+        Position {
+            longitude: longitude + CELL_DEGREES,
+            latitude: latitude + CELL_DEGREES,
         }
     }
 
@@ -295,6 +329,28 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn nothing_in_a_shape_is_beyond_its_reach(
+            longitudes in [-180.0..180.0f64, -180.0..180.0f64],
+            latitudes in [-85.0..85.0f64, -85.0..85.0f64],
+            scale in 0..24,
+        ) {
+            let center = Position { longitude: longitudes[0], latitude: latitudes[0] };
+            let towards = |[from, to]: [f64; 2]| from + (to - from) / 2f64.powi(scale);
+            let [longitude, latitude] = [longitudes, latitudes].map(towards);
+            let position = Position { longitude, latitude };
+            let beside = Position { longitude: center.longitude, ..position };
+            let circle = Shape::Circle { radius: distance(center, position) };
+            let tightest_box = Shape::Box {
+                width: 2.0 * distance(position, beside),
+                height: 2.0 * latitude_distance(position.latitude, center.latitude),
+            };
+            for shape in [circle, tightest_box] {
+                prop_assert!(shape.distance(center, position).is_some());
+                prop_assert!(position.is_within(shape.reach(center), center));
+            }
+        }
+
         #[test]
         fn position_lies_in_its_cell(
             longitude in -180.0..180.0f64,

@@ -224,6 +224,7 @@ impl Query {
         };
         let limit = if self.any { self.count } else { usize::MAX };
         let mut hits: Vec<Hit<'s>> = Vec::new();
+        let reach = shape.reach(center);
         let mut last = None;
         for (index, cell) in shape.cells(center).into_iter().enumerate() {
             // On a coarse grid, consecutive neighbours can be the same cell. As in Redis, the first
@@ -240,6 +241,7 @@ impl Query {
                 set.visit_stored(batch, Direction::Up, |member, score| {
                     let position = Cell::of_score(score).position();
                     if hits.len() < limit
+                        && position.is_within(reach, center)
                         && let Some(distance) = shape.distance(center, position)
                     {
                         hits.push(Hit {
