@@ -39,7 +39,7 @@ pub(crate) const COMPONENTS_MAX: usize = FIELDS_MAX * DIMENSIONS_MAX;
 pub(crate) const UNSLICED_UNITS_MAX: usize = 4 << 20;
 
 /// The work of one slice. A unit is about one cache miss, or [`UNIT_BYTES`] of data.
-pub(crate) const SLICE_UNITS: usize = if cfg!(test) { 64 } else { 4096 };
+pub(crate) const SLICE_UNITS: usize = if cfg!(test) { 64 } else { 1024 };
 pub(crate) const UNIT_BYTES: usize = 64;
 /// Splitting text into words or formatting JSON takes about this much longer than copying it.
 pub(crate) const PROCESSING_FACTOR: usize = 16;

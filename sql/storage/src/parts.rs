@@ -3,8 +3,10 @@
 use crate::resp::{Args, pack};
 use crate::write_buffer::Operation;
 
-/// One part occupies the engine's core for about a millisecond.
-const OPERATIONS_MAX: usize = 512;
+/// A transaction with this many writes still commits in one step.
+pub(crate) const OPERATIONS_MAX: usize = 512;
+/// A part of a larger one occupies the engine's core for under a millisecond.
+const STAGED_OPERATIONS_MAX: usize = 128;
 /// The engine inserts this many adjacent new rows in the time of one other write.
 const LOADED_PER_OPERATION: usize = 4;
 pub(crate) const PART_BYTES: usize = 64 * 1024;
@@ -12,11 +14,21 @@ pub(crate) const PART_BYTES: usize = 64 * 1024;
 /// A key with its value, or `None` to delete it.
 pub(crate) type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// The most writes in each part of a transaction with at most these numbers of them.
+pub(crate) fn operations_per_part(loaded: usize, writes: usize) -> usize {
+    if loaded.div_ceil(LOADED_PER_OPERATION) + writes <= OPERATIONS_MAX {
+        OPERATIONS_MAX
+    } else {
+        STAGED_OPERATIONS_MAX
+    }
+}
+
 /// `packs` sends adjacent puts as one argument, which needs feature level 4.
 pub(crate) fn encode<'a>(
     mut loaded: impl Iterator<Item = Write<'a>> + Send + 'a,
     mut writes: impl Iterator<Item = Write<'a>> + Send + 'a,
     operations: &'a [Operation],
+    operations_max: usize,
     packs: bool,
 ) -> Box<dyn Iterator<Item = Args> + Send + 'a> {
     let mut operations = operations.iter();
@@ -24,7 +36,7 @@ pub(crate) fn encode<'a>(
     Box::new(std::iter::from_fn(move || {
         let mut part = Args::default();
         let mut count = 0;
-        while count < OPERATIONS_MAX * LOADED_PER_OPERATION
+        while count < operations_max * LOADED_PER_OPERATION
             && part.bytes() + puts.len() < PART_BYTES
         {
             let (write, cost) = loaded.next().map_or_else(

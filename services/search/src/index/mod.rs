@@ -243,6 +243,9 @@ impl Index {
                 _ if old == new
                     || field.has("NOINDEX")
                     || matches!(field.kind, Kind::Shape { .. }) => {}
+                FieldIndex::Terms(terms) if !matches!(field.kind, Kind::Tag(_)) => {
+                    terms.replace_text(id, both)
+                }
                 FieldIndex::Terms(terms) => {
                     each_term(field.kind, both[0], |term| terms.remove(id, term));
                     each_term(field.kind, both[1], |term| terms.insert(id, term));

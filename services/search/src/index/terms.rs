@@ -4,14 +4,18 @@
 //! looks up all terms with its stem.
 
 use super::{DocId, allocation_bytes};
+use crate::text;
 use crate::text::language::{Language, sound};
 use roaring::RoaringBitmap;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
 
 /// A term's share of the dictionary's nodes, at the average fill.
 const ENTRY_BYTES: usize = 56;
 const STEM_ENTRY_BYTES: usize = 28;
+
+/// A longer text repeats so many terms that it pays to find the distinct ones.
+const REPETITIVE_BYTES_MIN: usize = 1024;
 
 pub(crate) struct Terms {
     language: Language,
@@ -103,6 +107,18 @@ impl Terms {
             .into_iter()
             .chain(self.is_phonetic.then(|| sound(term)).flatten())
             .map(move |stem| [&*stem, b" ", term].concat().into())
+    }
+
+    /// Replaces the terms of a document's old analyzed text with those of its new one.
+    pub(super) fn replace_text(&mut self, id: DocId, [old, new]: [&[u8]; 2]) {
+        if old.len().max(new.len()) < REPETITIVE_BYTES_MIN {
+            text::terms(old).for_each(|term| self.remove(id, term));
+            text::terms(new).for_each(|term| self.insert(id, term));
+            return;
+        }
+        let [old, new] = [old, new].map(|text| HashSet::<_>::from_iter(text::terms(text)));
+        old.difference(&new).for_each(|term| self.remove(id, term));
+        new.difference(&old).for_each(|term| self.insert(id, term));
     }
 
     pub(super) fn insert(&mut self, id: DocId, term: &[u8]) {

@@ -143,7 +143,13 @@ impl WriteBuffer {
                 .take_while(|(key, _)| **key < CATALOG_END);
             let records = records.map(|(key, value)| (&key[..], value.as_deref()));
             let new_version = &[Operation::ChangeCatalog];
-            let mut parts = parts::encode(std::iter::empty(), records, new_version, true);
+            let mut parts = parts::encode(
+                std::iter::empty(),
+                records,
+                new_version,
+                parts::OPERATIONS_MAX,
+                true,
+            );
             let first = parts.next()?;
             if parts.next().is_some() {
                 return None;
@@ -168,6 +174,8 @@ impl WriteBuffer {
                 .iter()
                 .filter(|(range, _)| is_retained(&range.start)),
         );
+        let loaded_count = loads.iter().map(|(_, rows)| rows.len()).sum();
+        let operations_max = parts::operations_per_part(loaded_count, published.len());
         let loaded = loads.into_iter().flat_map(move |(range, rows)| {
             let is_unchanged = published
                 .range::<Bytes, _>(&range.start..&range.end)
@@ -184,6 +192,7 @@ impl WriteBuffer {
             loaded,
             writes.filter(move |(key, _)| is_retained(key)),
             &self.schema_changes,
+            operations_max,
             packs,
         )
     }
