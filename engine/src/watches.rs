@@ -3,10 +3,10 @@
 //! A key's owner keeps its watcher count and version. The connection stores the version it saw and
 //! sends it with the transaction, which compares the two when it runs.
 
+use base::hashing::HashMap;
 use base::request::{DbKey, TxnId};
 use shards::Shard;
 use shards::modified_keys::{Fate, Touch};
-use std::collections::HashMap;
 
 /// The watched keys of one core.
 #[derive(Debug, Default)]

@@ -24,6 +24,7 @@ mod hidden_copy;
 mod indexing;
 mod invariants;
 mod load;
+pub(crate) mod long_reply;
 mod observers;
 pub(crate) mod partitions;
 mod prefetch;
@@ -160,6 +161,7 @@ pub struct Shard {
     pack_limits: PackLimits,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
+    pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
 
@@ -224,6 +226,7 @@ impl Shard {
         Shard {
             pack_limits: PackLimits::default(),
             no_touch: false,
+            long_reply: long_reply::Mode::default(),
             is_passive: false,
             heap: Heap::new(),
             dbs: (0..config.db_count).map(|_| Keyspace::default()).collect(),

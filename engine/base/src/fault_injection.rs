@@ -164,6 +164,8 @@ pub enum CrossCoreBug {
     JournalNotWrittenBack,
     /// A rename is logged by reference although a snapshot separates its two partitions.
     ReferenceAcrossSnapshot,
+    /// A pipelined script runs in its round although an earlier one has left it to be rerun.
+    RoundMemberOvertakes,
 }
 
 /// Whether this fault is in place on this thread.

@@ -8,6 +8,8 @@ pub mod clock;
 pub mod compat;
 pub mod coordinator;
 pub mod fault_injection;
+#[doc(hidden)]
+pub mod hashing;
 pub mod host_memory;
 pub mod mesh;
 pub mod request;

@@ -360,6 +360,10 @@ conversions! {
         }
         // The only released message that merely makes a core look at shared state.
         CoreMessage::PollJournal => MeshMessage::Relieve,
+        CoreMessage::ReplyPieces(handle, pieces) => {
+            let response = released_response(CoreResponse::Reply(pieces.concat()));
+            MeshMessage::Finding(handle, Box::new(response))
+        }
         CoreMessage::Taken => unreachable!("a batch that is sent has no such placeholder"),
     }
 }

@@ -19,11 +19,15 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
 use shards::Slot;
-use shards::command::properties::{Action, properties_of};
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use telemetry::metrics::Metrics;
 use wire::{Code, Malformed, Proto, Reply};
+
+/// From this size, a pipeline's earlier replies change buffers with their connection for the time
+/// of a command, instead of being copied to it.
+const LENT_OUTPUT_BYTES_MIN: usize = 1024;
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply
@@ -53,7 +57,7 @@ impl<K: Kernel> Core<K> {
             },
             &request,
         ) {
-            Admission::Run => Vec::new(),
+            Admission::Run => self.txn.take_buffer(),
             Admission::Wait(reason) => return Some(reason),
             Admission::Reject(error) => error,
         };
@@ -85,12 +89,18 @@ impl<K: Kernel> Core<K> {
         {
             caching.begin(COMMANDS_BY_NUMBER[usize::from(command)], in_multi);
         }
-        if matches!(
+        let is_queued = in_multi && !properties_of(command).has(Attribute::NeverQueued);
+        // These routes may complete synchronously, so earlier replies must already be in the
+        // connection's output.
+        let may_use_output = matches!(
             route,
             Route::Engine | Route::Everywhere | Route::CrossShard | Route::Wait(_)
-        ) {
-            // These routes may complete synchronously, so earlier replies must already be in the
-            // connection's output.
+        );
+        let lends_output =
+            may_use_output && output.len() >= LENT_OUTPUT_BYTES_MIN && conn.output.is_empty();
+        if lends_output {
+            std::mem::swap(&mut conn.output, output);
+        } else if may_use_output {
             conn.output.append(output);
         }
         conn.modes.set(Modes::ANSWERING, true);
@@ -109,7 +119,8 @@ impl<K: Kernel> Core<K> {
             .connection(id)
             .is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
         let mut until = Lsn(0);
-        if !reply.is_empty() {
+        let is_rejected = !reply.is_empty();
+        if is_rejected {
             let rejected = match resolve(request.args()) {
                 Resolved::Command(command) | Resolved::WrongArity { command } => Some(command),
                 _ => None,
@@ -137,15 +148,16 @@ impl<K: Kernel> Core<K> {
                 }
                 _ => {}
             }
-        } else if self.clients.queue_in_multi(
-            id,
-            &mut self.executor,
-            &self.shared.catalog,
-            &request,
-            self.now.wall.0,
-            &mut Reply::new(&mut reply, request.proto),
-        ) {
-            // It runs with `EXEC`.
+        } else if is_queued {
+            let mut reply = Reply::new(&mut reply, request.proto);
+            self.clients.queue_in_multi(
+                id,
+                &mut self.executor,
+                &self.shared.catalog,
+                request,
+                self.now.wall.0,
+                &mut reply,
+            );
         } else {
             if self.monitors.is_active()
                 && let Some(conn) = self.clients.get(id)
@@ -215,6 +227,9 @@ impl<K: Kernel> Core<K> {
             conn.modes.set(Modes::REPLY_SKIP_NEXT, false);
             conn.modes.set(Modes::REPLY_SKIP, true);
         }
+        if lends_output && conn.pending.is_empty() && conn.shared_output.is_none() {
+            std::mem::swap(&mut conn.output, output);
+        }
         if conn.pending.is_empty() && until == Lsn(0) {
             output.extend_from_slice(&reply);
         } else if !reply.is_empty() {
@@ -249,6 +264,9 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_for(self.id, id);
         }
         self.track_deferred_reads();
+        if !is_rejected {
+            self.txn.recycle_buffer(reply);
+        }
     }
 
     /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must
@@ -404,6 +422,9 @@ impl<K: Kernel> Core<K> {
             CoreMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
             CoreMessage::Unwatch(watched) => self.release_watches(&watched),
             CoreMessage::Barrier(step) => self.on_barrier_step(step),
+            CoreMessage::ReplyPieces(handle, pieces) => {
+                self.complete_reply_in_pieces(handle, pieces)
+            }
             CoreMessage::PollJournal => self.poll_journal(),
             CoreMessage::Replay(total) => self.schedule(ShardTask::Replay(total)),
             CoreMessage::Move(message) => self.on_move_message(from, message),

@@ -13,10 +13,10 @@ use crate::txn::multi::session::watched_of;
 use crate::txn::shard_transfer::BUSY;
 use base::clock::NEVER;
 use base::coordinator::{Replies, Responder};
+use base::hashing::HashMap;
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
-use std::collections::HashMap;
 use std::sync::Arc;
 use wire::{Proto, Reply};
 

@@ -29,7 +29,7 @@ use shards::wal::Lsn;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 use telemetry::hotkeys::KeyStats;
-use telemetry::latency::{LatencyEventKind, LatencyMonitor};
+use telemetry::latency::{CommandTime, LONG_COMMAND_NS, LatencyEventKind, LatencyMonitor};
 use telemetry::metrics::Metrics;
 use telemetry::request_trace::{Times, TraceSample, Tracer};
 use telemetry::slowlog::{Slowlog, SlowlogRef};
@@ -72,7 +72,7 @@ pub struct Executor {
     pub notices_next: bool,
     /// Whether request stages are timed. If not, their clock reads are skipped.
     pub times_requests: bool,
-    /// The lower of the slow log and latency monitor thresholds.
+    /// The lowest of the slow log and latency monitor thresholds, and the time of a long command.
     pub slow_ns: u64,
     /// Pending keyspace notifications.
     pub notices: KeyspaceEvents,
@@ -204,6 +204,12 @@ impl Executor {
             self.perform(job, command, handler, out);
         }
         debug_assert!(out.len() > reply_from, "{} answered nothing", command.name);
+        if self.shard.has_long_reply() {
+            // It runs again once its elements have been written.
+            out.truncate(reply_from);
+            self.depends = Lsn(0);
+            return self.end_timing_batch(job.command, started_ns, clock);
+        }
         if self.may_wait && is_null_reply(&out[reply_from..]) {
             return clock();
         }
@@ -404,7 +410,8 @@ impl Executor {
         std::mem::take(&mut self.depends)
     }
 
-    /// Whether this duration reaches the slow log or latency monitor threshold.
+    /// Whether this duration is of interest to the slow log, the latency monitor or the log of long
+    /// iterations.
     #[inline]
     pub fn is_slow(&self, ns: u64) -> bool {
         ns >= self.slow_ns
@@ -427,6 +434,11 @@ impl Executor {
         ns: u64,
         now: u64,
     ) -> Option<SlowlogRef> {
+        self.latency.note_command(CommandTime {
+            command,
+            ns,
+            at_ms: now,
+        });
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
         self.latency.note(
             if flags.has(Flags::FAST) {
@@ -448,16 +460,17 @@ impl Executor {
             settings.slowlog_entries_max,
         );
         self.latency.configure(settings.latency_threshold_ms);
-        self.slow_ns = self
+        let slow_ns = self
             .slowlog
             .slower_than_ns()
             .min(self.latency.threshold_ns());
-        self.streak.may_be = self.slow_ns >= TIMING_BATCH_SLOW_NS_MIN;
+        self.slow_ns = slow_ns.min(LONG_COMMAND_NS);
+        self.streak.may_be = slow_ns >= TIMING_BATCH_SLOW_NS_MIN;
         self.heat
             .configure(settings.heat_sample, settings.trace_sample);
         self.tracer.every = settings.trace_sample;
         self.times_requests =
-            settings.latency_tracking || self.heat.every() > 0 || self.slow_ns != u64::MAX;
+            settings.latency_tracking || self.heat.every() > 0 || slow_ns != u64::MAX;
     }
 }
 

@@ -598,6 +598,7 @@ impl<K: Kernel> Core<K> {
         let mut reply_bytes = 0;
         let mut run = |out: &mut Vec<u8>| {
             let start = out.len();
+            executor.shard.allow_long_reply();
             ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
             forwarding.burst_total.limit(
                 command,
@@ -612,6 +613,15 @@ impl<K: Kernel> Core<K> {
         match &mut held {
             Some(reply) => run(reply),
             None => mesh.outbox(from, Channel::RESPONSES).put_reply(handle, run),
+        }
+        if let Some(reply) = executor.shard.take_long_reply() {
+            if held.is_none() {
+                let (_, replies) = mesh.outbox(from, Channel::RESPONSES).replies_mut();
+                replies.pop().expect("an empty reply was added");
+                mesh.skip_if_empty(from);
+            }
+            self.begin_long_read(from, header, args, reply);
+            return None;
         }
         let until = executor.take_depends();
         let sample = executor.noticed.take();
@@ -643,7 +653,7 @@ impl<K: Kernel> Core<K> {
 
     /// Sends the trace sample of a forwarded request to its connection's core.
     #[cold]
-    fn send_sample(
+    pub(super) fn send_sample(
         &mut self,
         from: CoreId,
         handle: ReplyHandle,
@@ -663,7 +673,13 @@ impl<K: Kernel> Core<K> {
 
     /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
     #[inline]
-    fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
+    pub(super) fn send_reply(
+        &mut self,
+        conn_core: CoreId,
+        handle: ReplyHandle,
+        reply: &[u8],
+        until: Lsn,
+    ) {
         match (conn_core == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(handle, reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),

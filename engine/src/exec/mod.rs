@@ -12,6 +12,7 @@ pub(crate) mod engine_commands;
 pub mod executor;
 pub(crate) mod forwarded;
 pub(crate) mod key_hooks;
+pub(crate) mod long_replies;
 mod memory_limit;
 pub(crate) mod monitor;
 mod namespace_limits;

@@ -79,6 +79,8 @@ pub enum CoreMessage {
     PartReply(usize, Range<usize>),
     /// The response if the part was not executed: the slot and the error.
     PartFailed(usize, &'static [u8]),
+    /// A long reply, in the pieces in which it was built.
+    ReplyPieces(ReplyHandle, Vec<Vec<u8>>),
     /// A durability barrier step.
     Barrier(BarrierStep),
     /// The sync journal has changed in a way that concerns the receiver. No response.

@@ -384,8 +384,10 @@ pub const OUTPUT_BURST_BYTES: usize = 256 * 1024;
 /// known.
 const WINDOW_START: u16 = 32;
 const WINDOW_MAX: u16 = 1024;
-/// The most output capacity that is reserved for replies that have yet to arrive.
-const OUTPUT_RESERVED_BYTES_MAX: usize = 4096;
+/// The most output capacity that is reserved for replies that have yet to arrive: for this many,
+/// but within this range.
+const RESERVED_REPLIES: usize = 8;
+const OUTPUT_RESERVED_BYTES: std::ops::RangeInclusive<usize> = 4096..=64 * 1024;
 /// A reply larger than this shrinks the window.
 const LARGE_REPLY_BYTES: usize = 16 * 1024;
 
@@ -711,11 +713,10 @@ impl Connection {
         self.has_queued_locally &= self.in_flight > 0;
         if self.output.capacity() == 0 {
             // One allocation for a pipeline of similar replies.
-            self.output.reserve(
-                reply
-                    .len()
-                    .max((reply.len() * self.pending.len()).min(OUTPUT_RESERVED_BYTES_MAX)),
-            );
+            let reserved_bytes_max = (reply.len() * RESERVED_REPLIES)
+                .clamp(*OUTPUT_RESERVED_BYTES.start(), *OUTPUT_RESERVED_BYTES.end());
+            let expected_bytes = (reply.len() * self.pending.len()).min(reserved_bytes_max);
+            self.output.reserve(reply.len().max(expected_bytes));
         }
         self.output.extend_from_slice(reply);
         // `Pending::Owed` has nothing to drop.

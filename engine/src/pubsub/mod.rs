@@ -31,13 +31,14 @@ pub(crate) use subscriptions::{ChannelKind, Name};
 pub use crate::compat::in_pubsub::*;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
+use base::hashing::HashMap;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::settings::extended::KeyspaceScope;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use wire::{Proto, Reply};
@@ -178,7 +179,7 @@ impl Pubsub {
             held: group::HeldKeys::new(),
             queues_local_pushes: false,
             subscribers: VecDeque::new(),
-            receiver_counts: HashMap::new(),
+            receiver_counts: HashMap::default(),
             message_bytes: Arc::default(),
             deliveries: 0,
             buffer: Vec::new(),

@@ -4,10 +4,11 @@
 //! [`Interest`].
 
 use super::interest::{BUCKET_COUNT, Interest};
+use base::hashing::HashMap;
 use base::slot_map::CoreId;
 use netio::ConnId;
 use shards::{Key, glob};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The name of a channel, or a pattern.

@@ -9,6 +9,7 @@ use crate::exec::direct_reply::DirectReply;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::forwarded::ForwardingBuffers;
+use crate::exec::long_replies::LongReads;
 use crate::exec::monitor::Monitors;
 use crate::exec::pipeline::Batch;
 use crate::exec::script::LocalScripts;
@@ -34,6 +35,7 @@ use crate::pubsub::Pubsub;
 use crate::pubsub::tracking::TrackingTable;
 use crate::replica_set::Member;
 pub use crate::runtime::fatal::FatalError;
+use crate::runtime::long_iterations::LongIterations;
 use crate::scripting::functions::FunctionRegistry;
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
@@ -135,6 +137,8 @@ pub struct Core<K: Kernel> {
     pub(crate) reply_buffer: Vec<u8>,
     pub(crate) tls_buffer: Vec<u8>,
     pub(crate) forwarding: ForwardingBuffers,
+    pub(crate) long_reads: LongReads,
+    pub(super) long_iterations: LongIterations,
     pub(crate) direct_reply: DirectReply,
 }
 
@@ -274,6 +278,8 @@ impl<K: Kernel> Core<K> {
             reply_buffer: Vec::new(),
             tls_buffer: Vec::new(),
             forwarding: ForwardingBuffers::default(),
+            long_reads: LongReads::default(),
+            long_iterations: LongIterations::default(),
             direct_reply: DirectReply::default(),
         };
         core.moves.share_layouts(layouts);

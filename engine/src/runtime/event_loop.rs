@@ -13,6 +13,7 @@ use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
 use crate::runtime::features::memory::Reclaim;
+use crate::runtime::long_iterations::LONG_ITERATION_NS;
 use base::request::Arrival;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now, Wait};
@@ -171,6 +172,9 @@ impl<K: Kernel> Core<K> {
             metrics.turns += 1;
             metrics.busy_ns += ns;
             metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
+            if ns >= LONG_ITERATION_NS {
+                self.report_long_iteration(ns);
+            }
         }
         Ok(())
     }
@@ -280,6 +284,9 @@ impl<K: Kernel> Core<K> {
         self.poll_stores();
         self.poll_indexes();
         self.list_clients();
+        if !self.long_reads.is_empty() {
+            self.advance_long_read();
+        }
         self.poll_logins();
         if !self.migrations.is_empty() {
             self.advance_migrations();
@@ -407,6 +414,7 @@ impl<K: Kernel> Core<K> {
             || self.txn.has_suspended()
             || self.txn.has_ready_rounds()
             || !self.listings.is_empty()
+            || !self.long_reads.is_empty()
             || self.connection_migration.is_detaching()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()

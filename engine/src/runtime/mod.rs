@@ -7,6 +7,7 @@ pub mod core;
 mod event_loop;
 pub(crate) mod fatal;
 mod features;
+mod long_iterations;
 mod persistence;
 mod queries;
 mod replication_shard;

@@ -17,6 +17,7 @@ use crate::txn::locks::{Replacement, Work};
 use crate::txn::runner::Runner;
 use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
 use crate::txn::task::named_keys;
+use base::hashing::HashSet;
 use base::request::{DbKey, Request};
 use base::slot_map::{CoreId, SlotMap};
 use config::durability::Level;
@@ -28,7 +29,7 @@ use shards::command::properties::Transfer;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
 use shards::wal::Lsn;
 use shards::{Db, Excerpt, Shard, Slot};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Keys and their excerpts; `None` for a missing key.

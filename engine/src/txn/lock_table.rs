@@ -14,22 +14,26 @@
 //!
 //! The `GET b` must wait because the `MSET` may have a part on another shard. Its client may have
 //! seen that part already.
+//!
+//! Operations that only read share their locks with each other. They still wait behind any waiter
+//! for their keys, so a series of them starves nobody.
 
 use crate::txn::locks::{Busy, LockScope};
 use crate::txn::task::{ShardTask, ordering_keys};
 use base::fault_injection::{Bug, is_injected};
+use base::hashing::{HashMap, HashSet};
 use base::request::{DbKey, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use netio::ConnId;
 use shards::Db;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use wire::Args;
 
 /// One core's lock table.
 #[derive(Default)]
 pub struct KeyLocks {
-    /// The databases in which each key is locked.
-    locked: HashMap<Box<[u8]>, Vec<Db>>,
+    /// Each key's locks, with their databases.
+    locked: HashMap<Box<[u8]>, Vec<(Db, LockMode)>>,
     /// The keys of each holder. The holder of the whole-shard lock has none.
     holders: HashMap<TxnId, Vec<DbKey>>,
     /// The holder of the whole-shard lock.
@@ -41,6 +45,19 @@ pub struct KeyLocks {
     reserved: Reservations,
     /// Some waiter may be able to run.
     needs_retry: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LockMode {
+    #[default]
+    Exclusive,
+    Shared,
+}
+
+impl LockMode {
+    fn excludes(self, other: LockMode) -> bool {
+        self == LockMode::Exclusive || other == LockMode::Exclusive
+    }
 }
 
 /// The union of the waiters' footprints.
@@ -63,6 +80,8 @@ pub(crate) struct Footprint<'a> {
     /// In any database, since `MOVE` and `COPY` use two.
     pub(crate) keys: Vec<&'a [u8]>,
     pub(crate) reach: Reach,
+    /// The locks on `keys` that it can run beside.
+    pub(crate) mode: LockMode,
     /// A connection's requests run in order, even on different keys.
     pub(crate) client: Option<(CoreId, ConnId)>,
     /// It may log a part of a cross-shard write, so it must stay on its side of a barrier.
@@ -131,16 +150,33 @@ impl KeyLocks {
     }
 
     fn is_locked(&self, db: Db, key: &[u8]) -> bool {
-        self.locked.get(key).is_some_and(|dbs| dbs.contains(&db))
+        self.locks_of(key).any(|(locked, _)| locked == db)
+    }
+
+    fn locks_of(&self, key: &[u8]) -> impl Iterator<Item = (Db, LockMode)> {
+        self.locked.get(key).into_iter().flatten().copied()
     }
 
     /// Locks all of `scope`, or nothing if another lock conflicts. The caller must have checked for
     /// earlier waiters.
     pub(crate) fn try_lock(&mut self, txn: TxnId, scope: &LockScope) -> Result<(), Busy> {
+        self.try_lock_as(txn, scope, LockMode::Exclusive)
+    }
+
+    /// Like [`KeyLocks::try_lock`]. The lock of a whole shard is exclusive in any mode.
+    pub(crate) fn try_lock_as(
+        &mut self,
+        txn: TxnId,
+        scope: &LockScope,
+        mode: LockMode,
+    ) -> Result<(), Busy> {
         if self.whole.is_some() {
             return Err(Busy::Whole);
         }
-        let is_locked = |(db, key): &&DbKey| self.is_locked(*db, key);
+        let is_locked = |(db, key): &&DbKey| {
+            self.locks_of(key)
+                .any(|(locked, held)| locked == *db && held.excludes(mode))
+        };
         if let Some(key) = scope.keys().iter().find(is_locked) {
             return Err(Busy::Key(key.clone()));
         }
@@ -149,7 +185,10 @@ impl KeyLocks {
             LockScope::Whole => self.whole = Some(txn),
             LockScope::Keys(keys) => {
                 for (db, key) in keys {
-                    self.locked.entry(key.clone()).or_default().push(*db);
+                    self.locked
+                        .entry(key.clone())
+                        .or_default()
+                        .push((*db, mode));
                 }
             }
         }
@@ -182,11 +221,14 @@ impl KeyLocks {
         self.request_retry();
         let keys = self.holders.remove(&txn).unwrap_or_default();
         for (db, key) in &keys {
-            let Some(dbs) = self.locked.get_mut(key) else {
+            let Some(locks) = self.locked.get_mut(key) else {
                 continue;
             };
-            dbs.retain(|locked| locked != db);
-            if dbs.is_empty() {
+            // Several locks in one database are all shared, so any of them will do.
+            if let Some(index) = locks.iter().position(|(locked, _)| locked == db) {
+                locks.swap_remove(index);
+            }
+            if locks.is_empty() {
                 self.locked.remove(key);
             }
         }
@@ -204,7 +246,10 @@ impl KeyLocks {
                     && !is_injected(Bug::BarrierOvertakesWrites);
             }
             _ if self.is_held_whole() => return true,
-            Reach::Keys => footprint.keys.iter().any(|key| self.is_contended(key)),
+            Reach::Keys => footprint.keys.iter().any(|key| {
+                let excludes = |(_, held): (Db, LockMode)| held.excludes(footprint.mode);
+                self.locks_of(key).any(excludes) || reserved.keys.contains(*key)
+            }),
             // A holder that only reads cannot change what this sees.
             Reach::ReadsAll => !self.writers.is_empty() || !reserved.keys.is_empty(),
             Reach::WritesAll => !self.holders.is_empty() || !reserved.keys.is_empty(),
@@ -320,6 +365,25 @@ mod tests {
         assert!(!locks.is_held(Db(0), b"c") && !locks.is_held(Db(1), b"a"));
         locks.unlock(txn(1));
         assert!(locks.is_empty() && !locks.needs_retry());
+    }
+
+    #[test]
+    fn readers_share_a_key_until_a_writer_waits_for_it() {
+        let mut locks = KeyLocks::default();
+        let conflicts =
+            |locks: &KeyLocks, write| locks.conflicts(&waiter(keys("a"), write).footprint());
+        for number in [1, 2] {
+            assert!(!conflicts(&locks, false));
+            let locked = locks.try_lock_as(txn(number), &keys("a"), LockMode::Shared);
+            assert!(locked.is_ok());
+        }
+        locks.unlock(txn(1));
+        assert!(conflicts(&locks, true) && locks.try_lock(txn(3), &keys("a")).is_err());
+        locks.enqueue(waiter(keys("a"), true));
+        assert!(conflicts(&locks, false));
+        locks.unlock(txn(2));
+        locks.take_waiters();
+        assert!(locks.is_empty() && !locks.is_held(Db(0), b"a"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub use base::request::{DbKey, Request, TxnId};
 
 use crate::pubsub::tracking::KeysRead;
 use crate::txn::dependent::Excerpts;
+use crate::txn::lock_table::LockMode;
 use crate::txn::multi::Transaction;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::split::SplitPlan;
@@ -47,6 +48,14 @@ impl LockRequest {
     /// Whether the operation may write. Scripts do not declare it.
     pub(crate) fn may_write(&self) -> bool {
         self.write || matches!(self.look, ReadKind::Loan(_))
+    }
+
+    pub(crate) fn mode(&self) -> LockMode {
+        if self.may_write() {
+            LockMode::Exclusive
+        } else {
+            LockMode::Shared
+        }
     }
 }
 

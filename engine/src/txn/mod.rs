@@ -45,11 +45,11 @@ use crate::scripting::host::is_function;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
+use base::hashing::{HashMap, HashSet};
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use coordinator::{CrossShardOp, RoundQueues, ScriptShards};
 use one_hop::OneHop;
-use std::collections::{HashMap, HashSet};
 use telemetry::metrics::CommandCount;
 
 /// The largest reply buffer that is kept for reuse.

@@ -134,6 +134,7 @@ impl LockRequest {
         Footprint {
             keys: self.extent.keys().iter().map(|(_, key)| &**key).collect(),
             reach,
+            mode: self.mode(),
             client,
             logs_part: self.may_write(),
         }

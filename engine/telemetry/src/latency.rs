@@ -63,11 +63,26 @@ impl Event {
     }
 }
 
+/// A command that takes this long is remembered, whatever the threshold.
+#[doc(hidden)]
+pub const LONG_COMMAND_NS: u64 = 2_000_000;
+
+/// One run of a command.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct CommandTime {
+    pub command: u16,
+    pub ns: u64,
+    /// The clock of the iteration in which it ended.
+    pub at_ms: u64,
+}
+
 /// One core's latency events.
 #[derive(Debug)]
 pub struct LatencyMonitor {
     threshold_ns: u64,
     events: Vec<Event>,
+    last_long_command: Option<CommandTime>,
 }
 
 impl Default for LatencyMonitor {
@@ -75,11 +90,26 @@ impl Default for LatencyMonitor {
         LatencyMonitor {
             threshold_ns: u64::MAX,
             events: Vec::new(),
+            last_long_command: None,
         }
     }
 }
 
 impl LatencyMonitor {
+    /// Remembers a command if it took at least [`LONG_COMMAND_NS`].
+    #[doc(hidden)]
+    pub fn note_command(&mut self, run: CommandTime) {
+        if run.ns >= LONG_COMMAND_NS {
+            self.last_long_command = Some(run);
+        }
+    }
+
+    /// The latest such command.
+    #[doc(hidden)]
+    pub fn last_long_command(&self) -> Option<CommandTime> {
+        self.last_long_command
+    }
+
     /// Sets the threshold; 0 disables recording.
     pub fn configure(&mut self, threshold_ms: u64) {
         self.threshold_ns = if threshold_ms == 0 {

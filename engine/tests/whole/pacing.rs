@@ -384,3 +384,116 @@ fn range_deletes_match_a_model_through_snapshots_and_power_losses() {
         }
     }
 }
+
+/// Commands that create a collection of `LONG` elements, and reads of all or most of it.
+const LONG: usize = 30_000;
+const LONG_READS: [(&str, &[&str]); 4] = [
+    ("HSET", &["HGETALL k", "HKEYS k", "HVALS k"]),
+    ("SADD", &["SMEMBERS k"]),
+    ("RPUSH", &["LRANGE k 0 -1", "LRANGE k 77 -78"]),
+    (
+        "ZADD",
+        &[
+            "ZRANGE k 0 -1 WITHSCORES",
+            "ZREVRANGE k 5 -9",
+            "ZRANGE k +inf (10 BYSCORE REV LIMIT 3 25000 WITHSCORES",
+        ],
+    ),
+];
+
+fn fill_long(world: &mut World, client: &mut Client, command: &str) {
+    let count = if matches!(command, "HSET" | "ZADD") {
+        LONG
+    } else {
+        LONG / 2
+    };
+    fill(world, client, &format!("{command} k"), count, |number| {
+        format!("{number} element:{number}")
+    });
+}
+
+#[test]
+fn a_long_reply_lets_other_clients_run_and_equals_the_unsliced_one() {
+    for (cores, protocol) in [(1, 2), (3, 3), (4, 2)] {
+        for (command, reads) in LONG_READS {
+            let mut world = instant(cores);
+            let mut client = world.client();
+            world.ask(&mut client, &format!("HELLO {protocol}"));
+            fill_long(&mut world, &mut client, command);
+            for read in reads {
+                world.ask(&mut client, "CONFIG RESETSTAT");
+                let (reply, pings) = ask_beside_pings(&mut world, &mut client, read);
+                assert!(pings >= 3, "{read} on {cores} cores: {pings} pings");
+                let stats = world.ask(&mut client, "INFO stats commandstats").text();
+                let name = read.split(' ').next().unwrap().to_lowercase();
+                assert!(stats.contains("keyspace_hits:1\r"), "{stats}");
+                assert!(stats.contains(&format!("_{name}:calls=1,")), "{stats}");
+
+                world.ask(&mut client, "MULTI");
+                world.ask(&mut client, read);
+                let unsliced = world.ask(&mut client, "EXEC");
+                assert!(
+                    reply.to_string() == unsliced.parts()[0].to_string(),
+                    "{read}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn long_replies_have_the_right_elements() {
+    let mut world = instant(1);
+    let mut client = world.client();
+    let element = |number| format!("element:{number}");
+    fill(&mut world, &mut client, "RPUSH list", LONG, element);
+    fill(&mut world, &mut client, "SADD set", LONG, element);
+    fill_long(&mut world, &mut client, "ZADD");
+    let middle: Vec<_> = (5..LONG - 8).map(element).collect();
+    assert!(texts(&mut world, &mut client, "LRANGE list 5 -9") == middle);
+    let mut descending = texts(&mut world, &mut client, "ZREVRANGE k 8 -6");
+    descending.reverse();
+    assert!(descending == middle);
+    let members = texts(&mut world, &mut client, "SMEMBERS set");
+    assert_eq!(members.len(), LONG);
+    assert!(BTreeSet::from_iter(members) == (0..LONG).map(element).collect());
+}
+
+#[test]
+fn a_long_reply_shows_one_state_and_keeps_its_place_in_the_pipeline() {
+    for cores in [1, 3] {
+        let mut world = instant(cores);
+        let mut reader = world.client();
+        let mut writer = world.client();
+        fill(&mut world, &mut reader, "RPUSH k", LONG, |n| n.to_string());
+        for _ in 0..3 {
+            reader.send_bytes(b"RPUSH k end\r\nLRANGE k 0 -2\r\nLREM k 1 end\r\n");
+            let mut replies = Vec::new();
+            while replies.len() < 3 {
+                // A rotation between two slices would repeat or omit an element.
+                world.ask(&mut writer, "LMOVE k k LEFT RIGHT");
+                reader.pump();
+                replies.extend(std::iter::from_fn(|| reader.take_reply()));
+            }
+            let elements: BTreeSet<_> = replies[1].parts().iter().map(|part| part.text()).collect();
+            assert_eq!((replies[1].parts().len(), elements.len()), (LONG, LONG));
+            assert_eq!(replies[2].to_string(), ":1");
+        }
+    }
+}
+
+#[test]
+fn a_key_that_expires_during_its_long_reply_is_missing() {
+    let mut world = instant(1);
+    let mut client = world.client();
+    fill_long(&mut world, &mut client, "HSET");
+    world.ask(&mut client, "PEXPIRE k 1000");
+    client.send("HGETALL k");
+    for _ in 0..5 {
+        client.pump();
+        world.turn_all();
+    }
+    world.net.advance(Duration::from_secs(2));
+    assert_eq!(world.reply(&mut client).to_string(), "[]");
+    assert_eq!(world.ask(&mut client, "SET k v").to_string(), "+OK");
+}

@@ -817,6 +817,8 @@ fn info_is_answered_during_continuous_shard_transfers() {
                     b"b",
                     b"c",
                 ]);
+                // This keeps the scripts from sharing a few rounds.
+                writer.send("PING");
             }
         }
         (0..40).for_each(|_| world.turn_all());
@@ -829,8 +831,8 @@ fn info_is_answered_during_continuous_shard_transfers() {
         let mut completed = 0;
         for writer in &mut writers {
             writer.pump();
-            while writer.take_reply().is_some() {
-                completed += 1;
+            while let Some(reply) = writer.take_reply() {
+                completed += usize::from(reply.to_string() == "+OK");
             }
         }
         assert!(

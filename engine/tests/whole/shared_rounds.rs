@@ -1,7 +1,9 @@
 //! Scripts and blocking pops that need the same locks share a round, and nobody can tell.
 
 use crate::script_shards::{RUN_ARGUMENTS, Server, connect_to, increments, send_script};
+use base::fault_injection::{CrossCoreBug, with_cross_core_bug};
 use netio::Wait;
+use netio::sim::Rng;
 use simulation::{Client, Recipe};
 use std::time::Duration;
 
@@ -253,4 +255,104 @@ fn pops_of_one_round_take_the_queues_in_order_and_then_block() {
     server.world.power_cycle(1);
     server.client = server.world.client();
     assert_eq!(server.ask("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_pipeline_of_scripts_shares_one_round() {
+    let mut server = Server::new(Recipe::new(1, 16));
+    let [a, b] = server.far_keys();
+    let messages = server.count("mesh_messages", |server| {
+        for keys in [[&a, &b], [&b, &a], [&a, &a], [&a, &b]] {
+            let keys = keys.map(String::as_str);
+            let words = [
+                "EVAL",
+                "return redis.call('INCR', KEYS[1])",
+                "2",
+                keys[0],
+                keys[1],
+            ];
+            let mut request = Vec::new();
+            wire::put_request(&mut request, &words.map(str::as_bytes));
+            server.client.queue_bytes(&request);
+        }
+        // Only the network runs, so that the core receives the whole pipeline at once.
+        for _ in 0..20 {
+            server.client.pump();
+            server.world.net.advance(Duration::from_millis(1));
+        }
+        let replies = [(); 4].map(|()| server.world.reply(&mut server.client).to_string());
+        assert_eq!(replies, [":1", ":1", ":2", ":3"]);
+    });
+    assert_eq!(messages, ROUND_MESSAGES);
+}
+
+/// Pipelines scripts that append their number to a list, some with undeclared keys on further
+/// shards. Returns whether they ran in their order.
+fn pipelined_scripts_keep_their_order(seed: u64) -> bool {
+    const SCRIPTS: u64 = 80;
+    let mut rng = Rng::new(seed);
+    let mut server = Server::new(Recipe::new(seed, 6));
+    let keys: [String; 6] = server.far_keys();
+    let [mut other] = neighbors(&mut server);
+    for number in 0..SCRIPTS {
+        let mut lines = vec![format!("RPUSH {} {number}", keys[0])];
+        while rng.one_in(5) {
+            lines.push(format!("INCR {}", keys[2 + rng.below(4) as usize]));
+        }
+        let declared = [&*keys[0], &keys[usize::from(!rng.one_in(4))]];
+        send_script(&mut server.client, RUN_ARGUMENTS, &declared, &lines);
+        if rng.one_in(20) {
+            // This makes the queued scripts start alone.
+            other.send("CONFIG SET slowlog-max-len 100");
+            server.world.turn_all();
+        }
+    }
+    for _ in 0..SCRIPTS {
+        let reply = server.world.reply(&mut server.client).to_string();
+        assert!(reply.starts_with(':'), "seed {seed}: {reply}");
+    }
+    let line = format!("LRANGE {} 0 -1", keys[0]);
+    let list = server.world.ask(&mut server.client, &line);
+    let order = list.parts().iter().map(|part| part.text());
+    order.eq((0..SCRIPTS).map(|number| number.to_string()))
+}
+
+#[test]
+fn reruns_keep_the_order_of_pipelined_scripts() {
+    for seed in 0..30 {
+        assert!(pipelined_scripts_keep_their_order(seed), "seed {seed}");
+    }
+    let with_bug = || (0..30).all(pipelined_scripts_keep_their_order);
+    assert!(!with_cross_core_bug(
+        CrossCoreBug::RoundMemberOvertakes,
+        with_bug
+    ));
+}
+
+#[test]
+fn reads_of_the_same_keys_share_their_locks() {
+    let mut server = Server::new(Recipe::new(1, 4));
+    let [a, b] = server.far_keys();
+    server.ask(&format!("PFADD {a} 1 2"));
+    server.ask(&format!("PFADD {b} 2 3"));
+    let mut clients: [Client; 8] = neighbors(&mut server);
+    for client in &mut clients {
+        client.send(&format!("PFCOUNT {a} {b}"));
+        deliver_in_order(&mut server, client);
+    }
+    // One round trip is enough for all of them.
+    let home = server.home;
+    for core in (0..4).filter(|core| *core != home).chain([home]) {
+        for _ in 0..3 {
+            server.world.cores[core].turn(Wait::Poll).unwrap();
+        }
+    }
+    for client in &mut clients {
+        server.world.net.advance(Duration::from_millis(10));
+        client.pump();
+        assert_eq!(
+            client.take_reply().map(|reply| reply.to_string()),
+            Some(":3".into())
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! Commands on hashes.
 
+use super::long_reply::{self, Selection, Source};
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
@@ -143,39 +144,47 @@ fn reply_value(value: Option<Text<'_>>, reply: &mut Reply<'_>) {
 
 /// `HGETALL key`
 pub fn hgetall(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(hash) = read(shard, call) else {
-        return;
-    };
-    call.reply.map(hash.map_or(0, |hash| hash.len()));
-    if let Some(hash) = hash {
-        hash.visit(&mut |field, value| {
-            call.reply.bulk(field);
-            call.reply.bulk(value);
-        });
-    }
+    list::<true, true>(shard, call);
 }
 
 /// `HKEYS key`
 pub fn hkeys(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    list(shard, call, |field, _| field);
+    list::<true, false>(shard, call);
 }
 
 /// `HVALS key`
 pub fn hvals(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    list(shard, call, |_, value| value);
+    list::<false, true>(shard, call);
 }
 
-fn list(
+fn list<const WITH_FIELDS: bool, const WITH_VALUES: bool>(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
-    part: for<'p> fn(&'p [u8], &'p [u8]) -> &'p [u8],
 ) {
     let Some(hash) = read(shard, call) else {
         return;
     };
-    call.reply.array(hash.map_or(0, |hash| hash.len()));
-    if let Some(hash) = hash {
-        hash.visit(&mut |field, value| call.reply.bulk(part(field, value)));
+    let count = hash.map_or(0, |hash| hash.len());
+    if WITH_FIELDS && WITH_VALUES {
+        call.reply.map(count);
+    } else {
+        call.reply.array(count);
+    }
+    if long_reply::is_long(count) {
+        let source = Source::Hash {
+            with_fields: WITH_FIELDS,
+            with_values: WITH_VALUES,
+        };
+        long_reply::write_elements(shard, call, Selection { source, count });
+    } else if let Some(hash) = hash {
+        hash.visit(&mut |field, value| {
+            if WITH_FIELDS {
+                call.reply.bulk(field);
+            }
+            if WITH_VALUES {
+                call.reply.bulk(value);
+            }
+        });
     }
 }
 

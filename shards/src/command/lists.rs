@@ -1,5 +1,6 @@
 //! Commands on lists.
 
+use super::long_reply::{self, Selection, Source};
 use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::list::End;
@@ -213,8 +214,15 @@ pub fn lrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match shard.view(call.db, &call.key, Kind::List, call.now) {
         Ok(Some(view)) => {
             let range = clamp_range(start, stop, view.len());
-            call.reply.array(range.len());
-            view.visit_range(range.start, range.len(), |element| call.reply.bulk(element));
+            let count = range.len();
+            call.reply.array(count);
+            if long_reply::is_long(count) {
+                let source = Source::List {
+                    first_index: range.start,
+                };
+                return long_reply::write_elements(shard, call, Selection { source, count });
+            }
+            view.visit_range(range.start, count, |element| call.reply.bulk(element));
         }
         Ok(None) => call.reply.array(0),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),

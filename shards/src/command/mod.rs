@@ -32,6 +32,8 @@ mod json;
 pub mod keys;
 pub mod lcs;
 pub mod lists;
+#[doc(hidden)]
+pub mod long_reply;
 pub mod object;
 #[doc(hidden)]
 pub mod properties;
@@ -79,6 +81,14 @@ pub enum Draw {
     Different(usize),
     /// Exactly this many elements, possibly repeated.
     Repeated(usize),
+}
+
+/// Whether an argument is `keyword` in any case.
+#[inline(always)]
+fn is_keyword(argument: &[u8], keyword: &str) -> bool {
+    // Clients mostly send the keyword as it is written here, and others mostly differ in length.
+    argument.len() == keyword.len()
+        && (argument == keyword.as_bytes() || argument.eq_ignore_ascii_case(keyword.as_bytes()))
 }
 
 /// The context of one command running on a shard.
@@ -143,9 +153,7 @@ impl<'a> Call<'a, '_> {
     /// Whether the argument at `index` equals `keyword`, ignoring case.
     #[inline]
     pub fn arg_is(&self, index: usize, keyword: &str) -> bool {
-        self.args
-            .get(index)
-            .eq_ignore_ascii_case(keyword.as_bytes())
+        is_keyword(self.args.get(index), keyword)
     }
 
     /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on

@@ -1,5 +1,6 @@
 //! Commands on sets.
 
+use super::long_reply::{self, Selection, Source};
 use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
@@ -72,8 +73,12 @@ pub fn srem(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `SMEMBERS key`
 pub fn smembers(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(set) = read(shard, call) else { return };
-    call.reply.set(set.map_or(0, |set| set.len()));
-    if let Some(set) = set {
+    let count = set.map_or(0, |set| set.len());
+    call.reply.set(count);
+    if long_reply::is_long(count) {
+        let source = Source::Set;
+        long_reply::write_elements(shard, call, Selection { source, count });
+    } else if let Some(set) = set {
         reply_members(set, &mut call.reply);
     }
 }

@@ -58,7 +58,7 @@ impl<'a> Call<'a, '_> {
     }
 
     /// Writes one member, optionally with its score.
-    fn member(&mut self, member: &[u8], score: f64, with_scores: bool) {
+    pub(super) fn member(&mut self, member: &[u8], score: f64, with_scores: bool) {
         if !with_scores {
             return self.reply.bulk(member);
         }

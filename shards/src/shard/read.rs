@@ -184,6 +184,11 @@ impl Shard {
         Some((place, handle, head))
     }
 
+    /// Call for a read that will be repeated, and counted then.
+    pub(crate) fn uncount_hit(&mut self) {
+        self.counts.hits -= 1;
+    }
+
     #[cold]
     fn miss_expired(&mut self, db: Db, key: &Key<'_>, place: Place, handle: Handle) {
         if !self.expirer.keeps_expired() {

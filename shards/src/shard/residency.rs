@@ -63,8 +63,7 @@ impl Shard {
                 .residency
                 .prefetch(self.heap.record(stub), Reader::Request)
         {
-            // The retry will count the hit.
-            self.counts.hits -= 1;
+            self.uncount_hit();
             return Err(Deferred);
         }
         // One `MGET` may read more cold values than fit in memory.

@@ -36,6 +36,7 @@ mod waitlist;
 use crate::exec::context::WorkerContext;
 use crate::txn::split::drop_repeats;
 use base::clock::NEVER;
+use base::hashing::HashMap;
 use base::request::{ReplyHandle, Request};
 use clients::BlockedClient;
 pub(crate) use clients::Ended;
@@ -48,7 +49,7 @@ use shards::stores::ServiceCommand;
 use shards::wal::Lsn;
 use shards::{Db, Slot};
 pub(crate) use sockets::Sockets;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use waitlist::{Client, Waitlist};
 use wire::{Args, Proto, Reply};
 

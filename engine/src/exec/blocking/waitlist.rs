@@ -7,13 +7,14 @@
 //! This module touches no shard or connection; [`super`] does. Its size is bounded because a
 //! connection blocks on one request at a time.
 
+use base::hashing::HashMap;
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::command::blocking::Patience;
 use shards::shard::Kind;
 use shards::{Db, Slot};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How far a timeout moves while its command still waits for a first attempt.
 const TIMEOUT_EXTENSION_NS: u64 = 1_000_000;

@@ -224,8 +224,8 @@ fn oversized_writes_are_rejected_before_execution() {
     assert!(take_logged(&mut executor.journal).is_empty());
     run(&mut executor, 0, "RENAME {a}1 {a}2", CLOCK);
     executor.begin_group();
-    run(&mut executor, 0, "COPY {a}2 b", CLOCK);
-    run(&mut executor, 0, "COPY {a}2 c", CLOCK);
+    run(&mut executor, 0, "SUNIONSTORE b {a}s", CLOCK);
+    run(&mut executor, 0, "SUNIONSTORE c {a}s", CLOCK);
     run(&mut executor, 0, "COPY {a}2 {a}3", CLOCK);
     executor.end_group(CLOCK);
     assert_eq!(

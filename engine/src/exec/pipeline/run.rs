@@ -5,7 +5,7 @@ use super::{ParsedRequest, Requests, Route, Run, Source};
 use crate::net::connection::{Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use crate::txn::multi::session::script_owner;
+use crate::txn::multi::session::is_script_on;
 use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::Db;
@@ -255,7 +255,7 @@ impl Requests {
         is_sent
     }
 
-    /// After a script was forwarded, also forwards the scripts for the same shard that directly
+    /// After a script was forwarded, also forwards the scripts for the same shards that directly
     /// follow it.
     fn pipeline_scripts<K: Kernel>(
         &self,
@@ -271,9 +271,9 @@ impl Requests {
                 slot,
                 ..
             } = self.requests[*next]
-            && let Some(owner) = core.clients.script_pipeline(run.conn)
+            && let Some(cores) = core.clients.script_pipeline(run.conn)
             && let request = self.request(core, run, *next)
-            && script_owner(&request, core.placement) == Some(owner)
+            && is_script_on(&request, cores, core.placement)
             && core.moves.admits(&request)
             && core
                 .dispatch(run.conn, Route::Engine, request, (hash, slot), output)

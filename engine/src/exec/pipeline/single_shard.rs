@@ -135,9 +135,9 @@ impl<'a> Cursor<'a, '_> {
         Some(to)
     }
 
-    /// Sends a request that awaits the disk, and whose reads have started, through this core's
-    /// queue to itself into the wait queue. The connection's later requests follow it there, which
-    /// keeps their order and starts their reads too.
+    /// Sends a request that awaits the disk or has a long reply through this core's queue to
+    /// itself. The connection's later requests follow it there, which keeps their order and starts
+    /// their disk reads too.
     #[inline(never)]
     fn defer<W: Wake>(&mut self, source: &Source, me: CoreId, mesh: &mut Mesh<W>) {
         self.may_queue = true;
@@ -313,7 +313,7 @@ impl Requests {
             } else {
                 let job = cursor.job(request, request.key_index);
                 let mut from = output.len();
-                let mut is_deferred = false;
+                let is_deferred;
                 if let Source::Large(large) = &run.source {
                     executor.shard.offer_buffer(large.1.take());
                 }
@@ -351,7 +351,9 @@ impl Requests {
                     // With key hooks active, any write can end the loop, so timing is not batched.
                     executor.streak.goes_on =
                         request.continues_timing_batch && !executor.shard.notes_touched();
+                    executor.shard.allow_long_reply();
                     *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
+                    is_deferred = executor.shard.take_long_reply().is_some();
                 }
                 if let Source::Large(_) = &run.source {
                     executor.shard.offer_buffer(None);

@@ -17,10 +17,10 @@ pub use table::{KeysRead, TrackingClient};
 
 use crate::condition::Condition;
 use crate::pubsub::Name;
+use base::hashing::HashSet;
 use base::request::Request;
 use shards::command::properties::{Action, Attribute};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
-use std::collections::HashSet;
 use std::sync::Arc;
 use wire::Reply;
 
@@ -139,7 +139,7 @@ fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<B
     let mut early = Vec::new();
     let mut late = Vec::new();
     // Iterate in reverse, so that later writes are known in a single pass.
-    let mut changed = HashSet::new();
+    let mut changed = HashSet::default();
     let mut is_all_changed = false;
     for request in requests.iter().rev() {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];

@@ -4,10 +4,11 @@
 //! is evicted and invalidated.
 
 use crate::pubsub::Name;
+use base::hashing::{HashMap, HashSet};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::ConnId;
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A client with tracking enabled.
@@ -259,7 +260,7 @@ impl TrackingTable {
 
     /// Removes all tracked keys.
     pub(super) fn clear(&mut self) {
-        self.keys = HashMap::new();
+        self.keys = HashMap::default();
         self.order = VecDeque::new();
         self.readers = 0;
     }

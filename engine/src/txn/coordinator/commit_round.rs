@@ -12,12 +12,12 @@ use crate::runtime::core::Core;
 use crate::txn::locks::{Commit, Work};
 use crate::txn::multi::Replies;
 use crate::txn::multi::outcome::Outcome;
+use base::hashing::HashMap;
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
 use shards::command::COMMANDS_BY_NUMBER;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -112,7 +112,7 @@ impl<K: Kernel> Core<K> {
         if let Some(Outcome::Done(replies)) = &op.outcome {
             keys.extend(replies.script_reads.keys());
         }
-        let mut reads_by_core = HashMap::new();
+        let mut reads_by_core = HashMap::default();
         for key in keys {
             let owner = self.placement.core_of(Slot::of(&key));
             let (_, owned) = reads_by_core.entry(owner).or_insert((client, Vec::new()));

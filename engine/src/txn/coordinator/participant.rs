@@ -56,7 +56,7 @@ impl<K: Kernel> Core<K> {
         // keys.
         self.executor
             .holds
-            .try_lock(id, &lock.extent)
+            .try_lock_as(id, &lock.extent, lock.mode())
             .expect("the scheduler found no conflict");
         if let Some(rejection) = self.rejection(lock, now) {
             self.release_locks(id);

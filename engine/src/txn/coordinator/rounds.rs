@@ -10,7 +10,8 @@
 //!
 //! 1. Nothing joins a round after its lock requests are sent. A later client may have seen, on
 //!    another shard, a write that follows those requests in the request order.
-//! 2. A member is the only request of its connection that can run, so the members' order is free.
+//! 2. The members of one connection run in their order. If one has to be rerun, so do those after
+//!    it; see [`crate::txn::multi::session`].
 //! 3. A round's writes form one group in each WAL, and all its replies wait for them.
 
 use super::{CrossShardOp, Origin, Strategy};
@@ -66,7 +67,7 @@ impl Round {
     }
 }
 
-/// The operations of one core that wait for a round. Each connection has at most one.
+/// The operations of one core that wait for a round. The connections' reply windows bound them.
 #[derive(Default)]
 pub(in crate::txn) struct RoundQueues {
     /// A set of locks has an entry while its round is open, or ready to start.

@@ -10,11 +10,12 @@ use super::{CrossShardOp, Origin, Strategy};
 use crate::runtime::core::Core;
 use crate::txn::Transactions;
 use crate::txn::multi::outcome::{Outcome, ShardSet};
-use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Replies, Suspended, Transaction};
+use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Replies, Start, Suspended, Transaction};
 use crate::txn::shard_transfer::CoreShard;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::Kernel;
+use std::sync::Arc;
 
 /// No further script of a round starts after this time, since the shards' owners are waiting.
 const ROUND_NS_MAX: u64 = 200_000;
@@ -40,6 +41,19 @@ impl CrossShardOp {
 }
 
 impl Transactions {
+    /// Makes a script a member of a later round on the shards of these cores.
+    pub(in crate::txn) fn queue_script(
+        &mut self,
+        cores: Arc<[CoreId]>,
+        handle: ReplyHandle,
+        transaction: Transaction,
+    ) {
+        self.rounds.queue(LockSet::Shards(cores)).push_back(Member {
+            handle,
+            transaction,
+        });
+    }
+
     /// Starts no further script in this operation's round.
     fn close_round(&mut self, op: &mut CrossShardOp) {
         let unstarted = std::mem::take(&mut op.round.members);
@@ -68,11 +82,9 @@ impl<K: Kernel> Core<K> {
             && transaction.watched.is_empty()
             && self.clients.tracking(handle.conn).is_none();
         if may_share {
-            let queue = self.txn.rounds.queue(LockSet::Shards(cores.into()));
-            return queue.push_back(Member {
-                handle,
-                transaction,
-            });
+            let cores = cores.into();
+            self.clients.open_script_round(handle.conn, &cores);
+            return self.txn.queue_script(cores, handle, transaction);
         }
         let strategy = Strategy::Transfer(cores);
         self.request_locks(handle, transaction, Origin::Transaction, strategy);
@@ -105,6 +117,13 @@ impl<K: Kernel> Core<K> {
     }
 
     fn run_current(&mut self, op: CrossShardOp, shards: Vec<CoreShard>) {
+        if self
+            .clients
+            .must_leave_round(op.handle.conn, op.transaction.start)
+        {
+            let rerun = Outcome::RerunWith(ShardSet::Cores(Vec::new()));
+            return self.end_member(op, shards, rerun);
+        }
         let number = op.id.number;
         let is_tracked = self.clients.read_tracker(self.id, op.handle.conn).is_some();
         let suspended = Suspended::on_transferred(
@@ -124,7 +143,7 @@ impl<K: Kernel> Core<K> {
     pub(in crate::txn) fn end_transferred(
         &mut self,
         number: u64,
-        mut shards: Vec<CoreShard>,
+        shards: Vec<CoreShard>,
         replies: Option<Replies>,
     ) {
         let mut op = self.txn.take_operation(number);
@@ -133,6 +152,10 @@ impl<K: Kernel> Core<K> {
         }
         op.events.extend(self.executor.notices.take());
         let outcome = replies.map_or(Outcome::Refused(ABORTED_BY_SHUTDOWN), Outcome::Done);
+        self.end_member(op, shards, outcome);
+    }
+
+    fn end_member(&mut self, mut op: CrossShardOp, mut shards: Vec<CoreShard>, outcome: Outcome) {
         if let Some(next) = self.next_script(&mut op, &mut shards) {
             let finished = op.switch_to(next);
             op.round.finished.push((finished, outcome));
@@ -189,6 +212,14 @@ impl<K: Kernel> Core<K> {
         let cores = script_shards.after_rollback(&op.transaction, needed, self.placement);
         assert!(cores.len() > op.locked.len(), "a rerun adds a shard");
         let origin = op.origin;
+        // A script that has to leave anyway stays a pipelined one, and finds that out next time.
+        if !self
+            .clients
+            .must_leave_round(op.handle.conn, op.transaction.start)
+        {
+            self.clients.interrupt_script_round(op.handle.conn);
+            op.transaction.start = Start::Declared;
+        }
         let rerun = if let Some((previous, outcome)) = op.round.finished.pop() {
             // The operation goes on without this script, to commit the earlier ones.
             let rerun = op.switch_to(previous);

@@ -8,7 +8,7 @@ mod exec;
 mod pipeline;
 mod queries;
 
-pub(crate) use pipeline::{InterruptedPipelines, script_owner};
+pub(crate) use pipeline::{InterruptedPipelines, is_script_on};
 
 use super::{Replies, Transaction};
 use crate::condition::Condition;
@@ -18,7 +18,7 @@ use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::scatter_gather::CoreResponse;
 use crate::namespaces::rules::TOO_MUCH_MEMORY;
 use crate::net::clients::Clients;
-use crate::net::connection::{Connection, Modes};
+use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::watches::Watched;
 use base::request::Request;
@@ -176,24 +176,18 @@ impl Multi {
 }
 
 impl Clients {
-    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the
-    /// command was queued or rejected.
+    /// Queues or rejects a command of a connection that is inside `MULTI`, and replies.
     pub(crate) fn queue_in_multi(
         &mut self,
         id: ConnId,
         executor: &mut Executor,
         catalog: &SharedCatalog,
-        request: &Request,
+        request: Request,
         now: u64,
         reply: &mut Reply<'_>,
-    ) -> bool {
+    ) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let is_queued = |conn: &&mut Connection| {
-            conn.modes.has(Modes::MULTI) && !command.properties().has(Attribute::NeverQueued)
-        };
-        let Some(conn) = self.get_mut(id).filter(is_queued) else {
-            return false;
-        };
+        let Some(conn) = self.get_mut(id) else { return };
         let has_room = executor.admit(Demand::Memory, now).is_ok();
         let has_quotas = executor.quotas.rule_writes();
         let settings = &executor.settings;
@@ -207,8 +201,7 @@ impl Clients {
                 .any(|arg| arg.eq_ignore_ascii_case(b"DD"));
         if command.flags.has(Flags::NO_MULTI) || drops_documents {
             multi.is_aborted = true;
-            reply.error("ERR Command not allowed inside a transaction");
-            return true;
+            return reply.error("ERR Command not allowed inside a transaction");
         }
         if multi.queued.is_empty() {
             multi.queried = QueriedPrefixes::default();
@@ -239,7 +232,7 @@ impl Clients {
         {
             // Once it has started, a transaction adds all its data.
             Some(TOO_MUCH_MEMORY)
-        } else if multi.queried.is_changed_by(request, multi.db) {
+        } else if multi.queried.is_changed_by(&request, multi.db) {
             Some(WRITE_AFTER_QUERY)
         } else {
             (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
@@ -248,23 +241,19 @@ impl Clients {
             multi.is_aborted = true;
             multi.queued = Vec::new();
             multi.queued_bytes = 0;
-            reply.raw(error);
-            return true;
+            return reply.raw(error);
+        }
+        let db = multi.db;
+        if command.properties().action == Action::Select
+            && let Some(selected) = settings.resolve_db(request.args().get(1))
+        {
+            multi.db = selected;
         }
         if !multi.is_aborted {
-            multi.queried.note(request, multi.db, catalog);
-            multi.queued.push(Request {
-                db: multi.db,
-                ..request.clone()
-            });
+            multi.queried.note(&request, db, catalog);
+            multi.queued.push(Request { db, ..request });
         }
-        if command.properties().action == Action::Select
-            && let Some(db) = settings.resolve_db(request.args().get(1))
-        {
-            multi.db = db;
-        }
-        reply.status("QUEUED");
-        true
+        reply.raw(b"+QUEUED\r\n");
     }
 
     /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.

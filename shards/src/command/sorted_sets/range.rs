@@ -3,7 +3,7 @@
 use super::super::Call;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
-use crate::command::errors;
+use crate::command::{errors, long_reply};
 use crate::shard::Shard;
 use std::ops::Range;
 
@@ -295,7 +295,16 @@ fn reply_range(
         return call.reply.array(0);
     };
     let ranks = selection.ranks(&set);
-    call.begin_members(ranks.len(), selection.with_scores);
+    let count = ranks.len();
+    call.begin_members(count, selection.with_scores);
+    if long_reply::is_long(count) {
+        let source = long_reply::Source::SortedSet {
+            lowest_rank: ranks.start,
+            direction: selection.direction,
+            with_scores: selection.with_scores,
+        };
+        return long_reply::write_elements(shard, call, long_reply::Selection { source, count });
+    }
     set.visit(ranks, selection.direction, &mut |member, score| {
         call.member(member, score, selection.with_scores)
     });

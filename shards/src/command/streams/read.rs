@@ -7,6 +7,7 @@
 use super::{INVALID_ID, reply_no_group, write_entry, write_id_and_fields, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, ReadOrder, Reading};
+use crate::command::is_keyword;
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::key::Db;
@@ -22,7 +23,7 @@ use wire::{Args, Proto, Reply};
 pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
     let mut index = 1;
     while index < args.len() {
-        let is = |keyword: &str| args.get(index).eq_ignore_ascii_case(keyword.as_bytes());
+        let is = |keyword: &str| is_keyword(args.get(index), keyword);
         index += match () {
             () if is("STREAMS") => {
                 let from = index + 1;
@@ -46,7 +47,7 @@ pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
 pub fn claims(args: Args<'_>) -> bool {
     let mut index = 1;
     while index < args.len() {
-        let is = |keyword: &str| args.get(index).eq_ignore_ascii_case(keyword.as_bytes());
+        let is = |keyword: &str| is_keyword(args.get(index), keyword);
         index += match () {
             () if is("CLAIM") => return args.get(0).eq_ignore_ascii_case(b"XREADGROUP"),
             () if is("STREAMS") => return false,

@@ -1,6 +1,7 @@
 //! Starts `EXEC` and assembles its reply.
 
-use super::{Rest, RunningExec, Step, script_owner};
+use super::pipeline::script_owner;
+use super::{Rest, RunningExec, Step};
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::{Core, context};
 use crate::txn::multi::outcome::Outcome;
@@ -79,22 +80,22 @@ impl<K: Kernel> Core<K> {
         running: RunningExec,
         out: &mut Vec<u8>,
     ) {
-        // Earlier scripts of this connection are in flight to one shard, and this one follows them.
+        // Earlier scripts of this connection are in flight, and this one follows them.
         let has_script_pipeline = |conn: &&mut Connection| {
             let multi = conn.multi.as_ref();
-            multi.is_some_and(|multi| multi.scripts.owner.is_some())
+            multi.is_some_and(|multi| multi.scripts.is_open())
         };
         if let Some(conn) = self.connection(id).filter(has_script_pipeline) {
             let handle = ReplyHandle {
                 conn: id,
                 sequence: conn.reserve_reply(),
             };
-            let sent = conn
-                .multi
-                .get_or_insert_default()
-                .scripts
-                .push(handle, running.transaction);
-            return self.send_transaction(handle, sent);
+            let scripts = &mut conn.multi.get_or_insert_default().scripts;
+            let sent = scripts.push(handle, running.transaction);
+            return match scripts.round.clone() {
+                Some(cores) => self.txn.queue_script(cores, handle, sent),
+                None => self.send_transaction(handle, sent),
+            };
         }
         let tracker = self.clients.read_tracker(self.id, id);
         let is_local = self.runs_directly(id)
