@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Background work per call, in deadlines fired. A slice of compaction counts as half of it.
 const MAINTENANCE_BUDGET: usize = 256;
 /// Logged bytes that count as one more deadline, so that a large hook ends the call.
-const EFFECT_BYTES_PER_UNIT: usize = 16;
+const EFFECT_BYTES_PER_UNIT: usize = 256;
 const PURGE_SLICE_BYTES: u64 = if cfg!(test) { 4096 } else { 512 * 1024 };
 const LEAVES_FREED_PER_CALL: usize = 1024;
 const DEADLINE_RETRY_MS: u64 = 1000;
@@ -263,6 +263,14 @@ impl Stores {
                 .then(|| self.effects.last())
                 .flatten();
             spent += 1 + logged.map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
+            // A hook that is due again at once has done one slice of a long task.
+            let next_at = self
+                .slots
+                .get(id)
+                .and_then(|slot| slot.store.deadline(&deadline));
+            if next_at.is_some_and(|at| at <= now) {
+                spent += MAINTENANCE_BUDGET;
+            }
         }
         let allowance = self.accounts.allowance(id.db);
         let is_due = |slot: &Slot| {

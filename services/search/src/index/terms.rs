@@ -6,6 +6,7 @@
 use super::{DocId, allocation_bytes};
 use crate::text;
 use crate::text::language::{Language, sound};
+use foldhash::fast::RandomState;
 use roaring::RoaringBitmap;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
@@ -116,7 +117,8 @@ impl Terms {
             text::terms(new).for_each(|term| self.insert(id, term));
             return;
         }
-        let [old, new] = [old, new].map(|text| HashSet::<_>::from_iter(text::terms(text)));
+        let [old, new] =
+            [old, new].map(|text| HashSet::<_, RandomState>::from_iter(text::terms(text)));
         old.difference(&new).for_each(|term| self.remove(id, term));
         new.difference(&old).for_each(|term| self.insert(id, term));
     }
