@@ -148,7 +148,10 @@ impl<K: Kernel> Core<K> {
             let mut transaction = first.transaction.clone();
             let (origin, strategy) = match round.locks.as_ref().expect("it is open") {
                 // The pops differ in nothing that a participant checks.
-                LockSet::Keys(_) => (Origin::Command, Strategy::Dependent),
+                LockSet::Keys(_) => {
+                    self.count_further_members(round.members.len() - 1);
+                    (Origin::Command, Strategy::Dependent)
+                }
                 LockSet::Shards(cores) => {
                     // The participants read the cold keys of all scripts before they grant.
                     if round.members.len() > 1 {
@@ -159,12 +162,15 @@ impl<K: Kernel> Core<K> {
                     (Origin::Transaction, Strategy::Transfer(cores.to_vec()))
                 }
             };
-            let further_members = round.members.len() as u64 - 1;
-            self.executor.metrics.joints += further_members;
-            self.executor.metrics.joints_ordered += further_members;
             let op = self.request_locks(first.handle, transaction, origin, strategy);
             op.round = round;
         }
+    }
+
+    /// Counts operations that have shared the lock requests of another.
+    pub(super) fn count_further_members(&mut self, count: usize) {
+        self.executor.metrics.joints += count as u64;
+        self.executor.metrics.joints_ordered += count as u64;
     }
 
     /// Gives all queued operations their place in the request order. Call before a change such as

@@ -157,6 +157,7 @@ impl<K: Kernel> Core<K> {
 
     fn end_member(&mut self, mut op: CrossShardOp, mut shards: Vec<CoreShard>, outcome: Outcome) {
         if let Some(next) = self.next_script(&mut op, &mut shards) {
+            self.count_further_members(1);
             let finished = op.switch_to(next);
             op.round.finished.push((finished, outcome));
             for (_, transferred) in &mut shards {
