@@ -17,6 +17,10 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The parts of one [`Kernel::send_parts`]. Some may be empty.
+#[doc(hidden)]
+pub const SEND_PARTS: usize = 16;
+
 /// A handle to a connection. The generation makes stale handles harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId {
@@ -218,7 +222,7 @@ pub trait Kernel: 'static {
 
     /// Like [`Kernel::send`], for the concatenation of `parts`.
     #[doc(hidden)]
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
         let mut sent_bytes = 0;
         for part in parts.into_iter().filter(|part| !part.is_empty()) {
             match self.send(conn, part) {

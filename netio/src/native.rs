@@ -4,6 +4,7 @@
 //! [`Native`] lets both real backends share a copy, for one predictable branch per call.
 
 use crate::epoll::EpollWaker;
+use crate::kernel::SEND_PARTS;
 use crate::uring::UringWaker;
 use crate::{
     Backend, BlockingFile, BufferId, ConnId, Epoll, Event, Facts, FileId, FileRequest, Kernel,
@@ -102,7 +103,7 @@ impl Kernel for Native {
     }
 
     #[inline]
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
         delegate!(self.send_parts(conn, parts))
     }
 

@@ -1,5 +1,6 @@
 //! Non-blocking system calls on a connected socket.
 
+use crate::kernel::SEND_PARTS;
 use crate::kernel::Sent;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -12,7 +13,7 @@ pub(crate) fn send_now(fd: &OwnedFd, bytes: &[u8]) -> Sent {
 }
 
 /// Like [`send_now`], for the concatenation of `parts`.
-pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; 3]) -> Sent {
+pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; SEND_PARTS]) -> Sent {
     let mut vectors = parts.map(|part| libc::iovec {
         iov_base: part.as_ptr().cast_mut().cast(),
         iov_len: part.len(),
@@ -20,7 +21,8 @@ pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; 3]) -> Sent {
     // SAFETY: all zeros are a valid message header, with no address and no control data.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = vectors.as_mut_ptr();
-    message.msg_iovlen = vectors.len() as _;
+    let last_used = parts.iter().rposition(|part| !part.is_empty());
+    message.msg_iovlen = last_used.map_or(0, |last| last + 1) as _;
     // SAFETY: the header and the parts are valid for reading for the duration of the call.
     let sent =
         retry_send(|| unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, SEND_FLAGS) });

@@ -5,7 +5,7 @@
 //! completion signals that there is space again.
 
 use crate::net::connection::{Connection, Pending};
-use netio::{Kernel, Sent};
+use netio::{Kernel, SEND_PARTS, Sent};
 use shards::command::fused::SharedBytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -55,10 +55,12 @@ impl SharedOutput {
         self.pieces.push_back(piece);
     }
 
-    /// The unsent bytes of the first two pieces.
-    fn front(&self) -> [&[u8]; 2] {
-        let piece = |index| self.pieces.get(index).map_or(&[][..], Piece::bytes);
-        [&piece(0)[self.sent_bytes..], piece(1)]
+    /// The unsent bytes of the first pieces, followed by `output` if no other piece is left.
+    fn front<'a>(&'a self, output: &'a [u8]) -> [&'a [u8]; SEND_PARTS] {
+        let mut rest = self.pieces.iter().map(Piece::bytes).chain([output]);
+        let mut parts = std::array::from_fn(|_| rest.next().unwrap_or_default());
+        parts[0] = &parts[0][self.sent_bytes..];
+        parts
     }
 
     fn advance(&mut self, bytes: usize) {
@@ -167,7 +169,7 @@ impl Connection {
 
     /// The unsent part of the shared output.
     #[inline]
-    pub(super) fn shared_output_bytes(&self) -> usize {
+    pub(crate) fn shared_output_bytes(&self) -> usize {
         self.shared_output
             .as_ref()
             .map_or(0, |shared| shared.unsent_bytes)
@@ -198,16 +200,7 @@ impl Connection {
         };
         let unsent_before = shared.unsent_bytes;
         loop {
-            let [first, second] = shared.front();
-            let parts = [
-                first,
-                second,
-                if shared.pieces.len() <= 2 {
-                    &self.output
-                } else {
-                    &[]
-                },
-            ];
+            let parts = shared.front(&self.output);
             let (taken_bytes, is_full) = match kernel.send_parts(self.id, parts) {
                 Sent::All => (parts.iter().map(|part| part.len()).sum(), false),
                 Sent::Part { taken_bytes } => (taken_bytes, true),
@@ -220,7 +213,7 @@ impl Connection {
             }
             shared.advance(taken_bytes);
             if is_full || unsent_before - shared.unsent_bytes >= FLUSH_BYTES {
-                let [next, _] = shared.front();
+                let [next, ..] = shared.front(&[]);
                 let copy = next[..next.len().min(COPIED_BYTES)].to_vec();
                 shared.advance(copy.len());
                 return (Flushed::Until(copy), unsent_before - shared.unsent_bytes);

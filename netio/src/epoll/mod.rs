@@ -17,6 +17,7 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, Feature, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
+use crate::kernel::SEND_PARTS;
 use crate::kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
@@ -607,7 +608,7 @@ impl Kernel for Epoll {
         send_now(&open.fd, bytes)
     }
 
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
         let Some(open) = self.conns.get(conn) else {
             return Sent::Gone;
         };

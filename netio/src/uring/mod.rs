@@ -37,6 +37,7 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
+use crate::kernel::SEND_PARTS;
 use crate::kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
@@ -807,7 +808,7 @@ impl Kernel for Uring {
         send_now(&open.fd, bytes)
     }
 
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
         let Some(open) = self.open_conn(conn) else {
             return Sent::Gone;
         };

@@ -5,7 +5,7 @@ use super::reply_limit::ReplyLimit;
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::key::Key;
 use crate::shard::{Deadline, Expiry, Kind, Shard};
-use crate::storage::heap::{SHARED_BYTES_MIN, SharedBytes};
+use crate::storage::heap::{SHARED_REPLY_BYTES_MIN, SharedBytes};
 use crate::storage::record::Tag;
 
 /// `GET key`
@@ -56,7 +56,7 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
         Some((_, record)) if record.tag() != Tag::of(Kind::String) => {
             call.reply.error(errors::WRONG_TYPE)
         }
-        Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
+        Some((handle, record)) if record.value().len() >= SHARED_REPLY_BYTES_MIN && may_share => {
             let end = record.bytes().len();
             let len = record.value().len();
             if !shard.raw_record(handle).is_stub() {

@@ -305,7 +305,7 @@ impl Requests {
                 break Pause::Split;
             }
             let mut disk_is_behind = false;
-            let mut has_shared_value = false;
+            let mut shared_bytes = 0;
             if let Route::Hop(to) = route {
                 executor.metrics.hops += u64::from(to != *id);
                 cursor.conn.has_queued_locally |= to == *id;
@@ -337,7 +337,7 @@ impl Requests {
                         {
                             cursor.conn.send_shared(output, [Piece::Shared(value)]);
                             output.extend_from_slice(b"\r\n");
-                            has_shared_value = true;
+                            shared_bytes = cursor.conn.shared_output_bytes();
                         }
                         Some(value) => append_value(output, &value),
                         None => {}
@@ -383,7 +383,7 @@ impl Requests {
             let Some((request, following)) = cursor.following.split_first() else {
                 break Pause::Done;
             };
-            if output.len() >= OUTPUT_BURST_BYTES || has_shared_value {
+            if output.len() + shared_bytes >= OUTPUT_BURST_BYTES {
                 break Pause::Output;
             }
             cursor.request = request;

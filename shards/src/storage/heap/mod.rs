@@ -22,6 +22,7 @@ use class::{CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per
 pub(crate) use pool::ElementStore;
 pub(crate) use relocate::Relocation;
 use shared_bytes::Allocation;
+pub(crate) use shared_bytes::SHARED_REPLY_BYTES_MIN;
 pub use shared_bytes::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::collections::BTreeMap;

@@ -12,8 +12,11 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 use wire::Span;
 
-/// Values of this size are shared instead of copied.
+/// A request's value of this size is shared instead of copied.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;
+
+/// The same for a reply, where sharing needs no further system call.
+pub(crate) const SHARED_REPLY_BYTES_MIN: usize = 16 << 10;
 
 /// The most that an adopted buffer may have besides the key before its value. No one is charged for
 /// it.
