@@ -1,4 +1,4 @@
-/* Preloaded into the server by eviction_stalls.py. Records the CPU time that a thread uses from one epoll wait to the next.
+/* Preloaded into the server by iteration_probe.py. Records the CPU time that a thread uses from one epoll wait to the next.
  *
  * The file that ITERATION_CPU_FILE names holds a histogram: BUCKETS 64-bit counters, each BUCKET_NS wide. The last has no upper limit.
  */
