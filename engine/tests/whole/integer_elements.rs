@@ -45,3 +45,22 @@ fn ids_stay_small_and_unchanged_across_shards_and_restarts() {
         }
     }
 }
+
+#[test]
+fn a_long_packed_list_that_is_cut_at_its_tail_is_converted() {
+    let mut server = Server::new(Recipe::new(2, 1));
+    for (count, cut, encoding, last) in [
+        (129, "RPOP k", "listpack", 1127),
+        (130, "RPOP k", "quicklist", 1128),
+        (500, "LPOP k", "listpack", 1499),
+        (500, "LTRIM k 0 99", "listpack", 1099),
+        (500, "LTRIM k 0 399", "quicklist", 1399),
+    ] {
+        let ids: Vec<_> = (1000..1000 + count).map(|id| id.to_string()).collect();
+        server.ask("DEL k");
+        server.ask(&format!("RPUSH k {}", ids.join(" ")));
+        server.ask(cut);
+        assert_eq!(server.ask("OBJECT ENCODING k"), format!("\"{encoding}\""));
+        assert_eq!(server.ask("LINDEX k -1"), format!("\"{last}\""), "{cut}");
+    }
+}

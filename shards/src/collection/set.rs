@@ -12,6 +12,9 @@ use crate::key::KeySeed;
 use crate::number::{I64_BYTES_MAX, parse_i64};
 use std::collections::HashSet;
 
+/// Searching a pack for one member takes about as long as hashing this many.
+const HASHED_RATIO_MAX: usize = 4;
+
 impl PackLimits {
     /// Whether a packed set stays packed with this new member.
     pub(crate) fn admits_member(&self, pack: &Compact<'_>, member: &[u8]) -> bool {
@@ -54,14 +57,18 @@ impl Algebra {
         visit: &mut dyn FnMut(Element<'_>) -> bool,
     ) {
         match self {
-            Algebra::Intersection => intersect(sets, visit),
+            Algebra::Intersection => intersect(key_seed, sets, visit),
             Algebra::Union => unite(key_seed, sets, visit),
             Algebra::Difference => subtract(key_seed, sets, visit),
         }
     }
 }
 
-fn intersect(sets: &[Option<Elements<'_>>], visit: &mut dyn FnMut(Element<'_>) -> bool) {
+fn intersect(
+    key_seed: &KeySeed,
+    sets: &[Option<Elements<'_>>],
+    visit: &mut dyn FnMut(Element<'_>) -> bool,
+) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else {
         return;
     };
@@ -71,6 +78,19 @@ fn intersect(sets: &[Option<Elements<'_>>], visit: &mut dyn FnMut(Element<'_>) -
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
+    if let [other] = others
+        && !smallest.is_large()
+        && !other.is_large()
+        && other.len() <= smallest.len() * HASHED_RATIO_MAX
+    {
+        // A search in a pack is O(n), so two of similar size are joined by hash.
+        let mut members = HashSet::with_capacity_and_hasher(other.len(), key_seed.hashing());
+        other.visit_members(|member| _ = members.insert(member.smallest()));
+        let mut continues = true;
+        return smallest.visit_members(|member| {
+            continues = continues && (!members.contains(&member.smallest()) || visit(member));
+        });
+    }
     smallest.visit_until(&mut |member| {
         !others.iter().all(|other| other.contains(member)) || visit(Element::Text(member))
     });

@@ -124,7 +124,7 @@ fn relocate(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), n
 
 /// Copies a live record, including its TTL, to another key or database.
 fn copy_record(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
-    if shard.copy_large(source, target, now) {
+    if shard.copy_packed(source, target, now) || shard.copy_large(source, target, now) {
         return;
     }
     let record = shard

@@ -1,6 +1,7 @@
 //! Exports, imports and moves whole records, for renames, cross-shard commands and the WAL.
 
 use super::{Expiry, Shard};
+use crate::collection::compact::Layout;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::storage::heap::{BufferOffer, SharedBytes};
@@ -139,6 +140,31 @@ impl Shard {
         self.put(db, key, Kind::String, &value, expiry, now);
         assert!(self.offer.is_none(), "the record has taken the offer");
         copied
+    }
+
+    /// Copies a packed collection in the form that it has in memory, with its TTL. Returns `false`
+    /// without changes for other values.
+    pub(crate) fn copy_packed(
+        &mut self,
+        source: (Db, &Key<'_>),
+        target: (Db, &Key<'_>),
+        now: u64,
+    ) -> bool {
+        let is_packed =
+            |record: &Record<'_>| !record.is_stub() && Layout::of(record.tag()).is_some();
+        let Some(record) = self
+            .live_raw_record(source.0, source.1, now)
+            .filter(is_packed)
+        else {
+            return false;
+        };
+        let tag = record.tag();
+        let value = record.value().to_vec();
+        let access = record.access();
+        let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
+        self.put_tagged(target.0, target.1, tag, &value, expiry, now);
+        self.set_access(target.0, target.1, access);
+        true
     }
 
     /// Moves a long string or a large collection of any size, with its TTL, to another key or

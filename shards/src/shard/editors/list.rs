@@ -117,6 +117,9 @@ impl EditedList<'_, '_> {
     /// Removes up to `count` elements from one end, passing each to `visit` in pop order.
     #[inline]
     pub(crate) fn pop(&mut self, end: End, count: usize, visit: &mut dyn FnMut(&[u8])) {
+        if end == End::Tail {
+            self.convert_before_scan(|len| len.saturating_sub(count));
+        }
         match &mut self.form {
             Form::Packed(packed) => packed.pop(end, count, visit),
             form => {
@@ -181,6 +184,7 @@ impl EditedList<'_, '_> {
 
     /// Keeps only the elements in `keep`.
     pub(crate) fn trim(&mut self, keep: Range<usize>) {
+        self.convert_before_scan(|_| keep.len());
         match &mut self.form {
             Form::Packed(packed) => packed.trim(keep),
             form => {
@@ -231,10 +235,26 @@ impl EditedList<'_, '_> {
                 .pack_limits
                 .fits_list(packed.len() + elements, packed.bytes().len() + bytes)
         {
-            self.form = Form::Grown(Box::new(List::of(
-                packed.pack().iter(),
-                &mut self.shard.heap,
-            )));
+            self.convert();
+        }
+    }
+
+    /// A pack can only be read from its head, so a long one that is cut at its tail, like a queue
+    /// or a capped list, is converted. `len_after` maps its length to that after the cut.
+    #[inline]
+    fn convert_before_scan(&mut self, len_after: impl FnOnce(usize) -> usize) {
+        /// A scan of this many elements costs as much as the rest of the command.
+        const SCANNED_MAX: usize = 128;
+        if matches!(&self.form, Form::Packed(packed) if len_after(packed.len()) > SCANNED_MAX) {
+            self.convert();
+        }
+    }
+
+    #[cold]
+    fn convert(&mut self) {
+        if let Form::Packed(packed) = &self.form {
+            let list = List::of(packed.pack().iter(), &mut self.shard.heap);
+            self.form = Form::Grown(Box::new(list));
         }
     }
 }
