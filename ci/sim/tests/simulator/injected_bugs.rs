@@ -10,15 +10,15 @@ use simulation::plan::{Fault, Plan};
 /// time: the test prints the current one.
 const FAULTS: [(Bug, &str, u64); 12] = [
     (Bug::SyncSkipped, "unreadable WAL frame", 1),
-    (Bug::AckedBeforeSync, "ago is lost", 1),
-    (Bug::DamageTakenForTornTail, "what is left is no prefix", 1),
+    (Bug::AckedBeforeSync, "ago is lost", 28),
+    (Bug::DamageTakenForTornTail, "writes are left", 24),
     (Bug::DirectorySyncForgotten, "the file is missing", 1),
     (Bug::EntryReplayedTwice, "what is left is no prefix", 1),
     (Bug::ReadNotParked, "writes are left", 53),
     (
         Bug::HoldsReleasedEarly,
         "a write over several cores is left on some only",
-        34,
+        121,
     ),
     (
         Bug::HalfTransactionKept,
@@ -27,8 +27,8 @@ const FAULTS: [(Bug, &str, u64); 12] = [
     ),
     (Bug::ClockFloorForgotten, "the entry clock went back", 1),
     (Bug::TailNotSyncedAfterKill, "unreadable WAL frame", 1),
-    (Bug::SyncErrorIgnored, "unreadable WAL frame", 27),
-    (Bug::CutTakenForSafe, "ago is lost", 7),
+    (Bug::SyncErrorIgnored, "unreadable WAL frame", 121),
+    (Bug::CutTakenForSafe, "ago is lost", 75),
 ];
 
 /// Crashes per run.

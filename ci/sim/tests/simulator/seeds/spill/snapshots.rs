@@ -348,7 +348,11 @@ fn injected_snapshot_bugs_are_found() {
     );
     assert_detects(
         SpillBug::ErasedSegmentLinked,
-        |seed| erasure(seed, true),
+        |seed| {
+            // After a restart, the segments may have been rewritten before the snapshot begins.
+            erasure(seed, true);
+            erasure(seed, false);
+        },
         "erased data remains",
     );
 }
