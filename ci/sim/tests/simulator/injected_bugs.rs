@@ -11,7 +11,11 @@ use simulation::plan::{Fault, Plan};
 const FAULTS: [(Bug, &str, u64); 12] = [
     (Bug::SyncSkipped, "unreadable WAL frame", 1),
     (Bug::AckedBeforeSync, "ago is lost", 28),
-    (Bug::DamageTakenForTornTail, "writes are left", 24),
+    (
+        Bug::DamageTakenForTornTail,
+        "what is left is no prefix",
+        116,
+    ),
     (Bug::DirectorySyncForgotten, "the file is missing", 1),
     (Bug::EntryReplayedTwice, "what is left is no prefix", 1),
     (Bug::ReadNotParked, "writes are left", 53),
