@@ -217,14 +217,15 @@ fn encode_for(dialect: Dialect, value_type: Type, packed: &[u8], out: &mut Vec<u
     append_footer(version, from, out);
 }
 
-/// Appends the `DUMP` payload of a list, without packing it first.
-pub(crate) fn encode_list<'e>(
+/// Appends the `DUMP` payload of a list or a hash of `len` entries, without packing it first.
+pub(crate) fn encode_elements<'e>(
+    value_type: Type,
     len: usize,
     elements: impl Iterator<Item = Element<'e>>,
     out: &mut Vec<u8>,
 ) {
     let from = out.len();
-    let (number, version) = format_of(Dialect::default(), Type::List);
+    let (number, version) = format_of(Dialect::default(), value_type);
     out.push(number);
     encode_length(len, out);
     for element in elements {

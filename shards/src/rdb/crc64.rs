@@ -1,19 +1,15 @@
 //! The RDB checksum: CRC-64 with the Jones polynomial, reflected, with an initial value of zero.
 
-use crc::{CRC_64_REDIS, Crc, Table};
-
-/// Processes 16 bytes per step.
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+use crc_fast::{CrcAlgorithm, Digest};
 
 /// The checksum of `bytes`.
 pub fn crc64(bytes: &[u8]) -> u64 {
-    CRC.checksum(bytes)
+    crc_fast::checksum(CrcAlgorithm::Crc64Redis, bytes)
 }
 
 /// Extends the checksum `crc` with `bytes`.
 pub fn crc64_append(crc: u64, bytes: &[u8]) -> u64 {
-    // The library reflects an initial value, and a finished checksum is already reflected.
-    let mut digest = CRC.digest_with_initial(crc.reverse_bits());
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc64Redis, crc);
     digest.update(bytes);
     digest.finalize()
 }

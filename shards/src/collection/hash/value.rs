@@ -3,7 +3,7 @@
 use crate::collection::field_ttl::{self, TimedMembers};
 use crate::collection::members::{Elements, Members};
 use crate::collection::pack::{Pack, Packer, take_element};
-use crate::collection::{PackLimits, rewrite};
+use crate::collection::{PackLimits, View, rewrite};
 use crate::rdb::{self, Dialect, Encoder, Family, Form, Since, listpack, ziplist, zipmap};
 use crate::storage::heap::Heap;
 use crate::storage::record::{Deadline, Kind, Tag, take_field_deadline};
@@ -72,6 +72,13 @@ impl ValueType for HashType {
         Pack::trusted(packed)
             .pairs()
             .all(|(field, value)| members.set(heap, field, value))
+    }
+
+    fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
+        match value.view() {
+            View::Packed(pack) => rdb::encode_elements(Type::Hash, pack.len(), pack.iter(), out),
+            _ => rdb::encode(Type::Hash, &value.packed(), out),
+        }
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {

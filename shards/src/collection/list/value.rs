@@ -8,7 +8,7 @@ use crate::collection::{PackLimits, View, rewrite};
 use crate::rdb::{self, Encoder, Family, Form, ziplist};
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{Kind, Tag};
-use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, UnpackContext, ValueType};
+use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, Type, UnpackContext, ValueType};
 use std::collections::VecDeque;
 
 pub(crate) struct ListType;
@@ -74,10 +74,10 @@ impl ValueType for ListType {
 
     fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
         match value.view() {
-            View::Packed(pack) => rdb::encode_list(pack.len(), pack.iter(), out),
+            View::Packed(pack) => rdb::encode_elements(Type::List, pack.len(), pack.iter(), out),
             View::Large(Large::List(list), _) => {
                 out.reserve(list.bytes());
-                rdb::encode_list(list.len, list.iter_from(0, End::Tail), out)
+                rdb::encode_elements(Type::List, list.len, list.iter_from(0, End::Tail), out)
             }
             _ => unreachable!("the record is tagged as a list"),
         }
