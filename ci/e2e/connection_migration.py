@@ -100,7 +100,7 @@ def tls_session_survives(root: Path) -> None:
         assert client.call("GET", local_key) == value
 
 
-def queue_workers_and_scripts_move(_: Path) -> None:
+def queue_workers_scripts_and_transactions_move(_: Path) -> None:
     def push_and_pop(client: resp.Client, key: str) -> None:
         assert client.call("RPUSH", key, "job") == 1
         assert client.call("BLPOP", key, 0) == [key.encode(), b"job"]
@@ -108,8 +108,12 @@ def queue_workers_and_scripts_move(_: Path) -> None:
     def run_script(client: resp.Client, key: str) -> None:
         assert client.call("EVAL", "return redis.call('EXISTS', KEYS[1])", 1, key) == 0
 
+    def run_transaction(client: resp.Client, key: str) -> None:
+        replies = client.pipeline_raw([["PING"], ["MULTI"], ["EXISTS", key], ["EXEC"]])
+        assert replies[-1] == b"*1\r\n:0\r\n"
+
     with served() as (server, admin):
-        for request in (push_and_pop, run_script):
+        for request in (push_and_pop, run_script, run_transaction):
             with connect(server) as client:
                 key = remote_key(admin, client)
                 repeat_until_local(admin, client, key, functools.partial(request, client, key))
@@ -187,7 +191,7 @@ if __name__ == "__main__":
     cases = [
         session_survives_on_both_backends,
         tls_session_survives,
-        queue_workers_and_scripts_move,
+        queue_workers_scripts_and_transactions_move,
         a_moved_client_is_found_by_its_id,
         connections_with_state_on_their_core_stay,
         no_request_or_client_is_lost_while_many_move,

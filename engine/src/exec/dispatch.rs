@@ -79,6 +79,9 @@ impl<K: Kernel> Core<K> {
             return;
         };
         conn.totals.commands += 1;
+        if !route.uses_shards(request.command) {
+            conn.affinity.ignore_command();
+        }
         let (hash, slot) = key;
         let command = request.command;
         let in_multi = conn.modes.has(Modes::MULTI);

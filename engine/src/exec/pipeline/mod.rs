@@ -10,6 +10,7 @@ use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::Prefetcher;
 use shards::command::fused::{BufferOffer, Fused, Head, SharedBytes};
+use shards::command::properties::{Action, properties_of};
 use shards::shard::HashedKey;
 use shards::{Db, Slot};
 use std::cell::Cell;
@@ -143,6 +144,14 @@ pub(crate) enum Route {
     CrossSlot,
     /// Rejected: unknown command or wrong arity.
     Unresolved,
+}
+
+impl Route {
+    /// Whether a command on this route uses shards by itself. The commands of a transaction have
+    /// their own routes, so `EXEC` does not.
+    pub(crate) fn uses_shards(self, command: u16) -> bool {
+        self != Route::Engine || matches!(properties_of(command).action, Action::RunScript(_))
+    }
 }
 
 impl Batch {

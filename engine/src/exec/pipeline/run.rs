@@ -375,20 +375,23 @@ impl Requests {
 /// one other core.
 #[cold]
 fn sample_affinity<K: Kernel>(core: &mut Core<K>, id: ConnId, executed: &[ParsedRequest]) {
-    let Some(conn) = core.clients.get_mut(id).filter(|_| !executed.is_empty()) else {
+    let mut keyed = executed
+        .iter()
+        .filter(|request| request.route.uses_shards(request.command));
+    let run_len = keyed.clone().count();
+    let Some(conn) = core.clients.get_mut(id).filter(|_| run_len > 0) else {
         return;
     };
-    let request = &executed[conn.affinity.sample_index(executed.len())];
+    let request = keyed
+        .nth(conn.affinity.sample_index(run_len))
+        .expect("the index is below the length");
     let destination = match request.route {
         Route::Engine => conn.multi.as_ref().and_then(|multi| multi.script_core()),
         _ => Some(request.destination(core.id)),
     };
     let other_core = destination.filter(|to| *to != core.id);
     let commands = conn.totals.commands;
-    if let Some(to) = conn
-        .affinity
-        .add_sample(other_core, executed.len(), commands)
-    {
+    if let Some(to) = conn.affinity.add_sample(other_core, run_len, commands) {
         core.begin_departure(id, to);
     }
 }

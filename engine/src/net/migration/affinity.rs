@@ -2,7 +2,8 @@
 //!
 //! A *run* is the requests that a connection executes in one iteration. Each run that waits for
 //! another core gives one sample. Runs that do not wait cost nothing here: they show as a gap in
-//! the connection's command count.
+//! the connection's command count. Commands that use no shard, such as `PING` and `MULTI`, cost the
+//! same on every core and do not count.
 
 use base::slot_map::CoreId;
 
@@ -37,6 +38,11 @@ impl Affinity {
         self.is_pinned
     }
 
+    /// Leaves a command that uses no shard out of the gap before the next sample.
+    pub(crate) fn ignore_command(&mut self) {
+        self.commands = self.commands.wrapping_add(1);
+    }
+
     /// Counts a run that waits for another core, and returns whether to sample it.
     #[inline]
     pub(crate) fn wants_sample(&mut self) -> bool {
@@ -54,8 +60,9 @@ impl Affinity {
         usize::from(self.score) % run_len
     }
 
-    /// Adds a sample: the one other core that the request needed, if there is one. `commands` is
-    /// the connection's count, with the run. Returns the core to move to, once that is clear.
+    /// Adds a sample: the one other core that the request needed, if there is one. `run_len` is
+    /// without the ignored commands, and `commands` is the connection's count, with the run.
+    /// Returns the core to move to, once that is clear.
     pub(crate) fn add_sample(
         &mut self,
         core: Option<CoreId>,
