@@ -161,6 +161,8 @@ pub struct Shard {
     pack_limits: PackLimits,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
+    /// See [`Shard::set_partial_replies`].
+    pub(crate) has_partial_replies: bool,
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
@@ -172,7 +174,7 @@ pub struct Shard {
     pending_free: Vec<Keyspace>,
     /// Collections that are not packed in their records.
     larges: Larges,
-    store_host: StoreHost,
+    store_host: Box<StoreHost>,
     /// The node's function libraries, if this shard stores them.
     libraries: Libraries,
     system_records: Records,
@@ -220,19 +222,23 @@ pub struct Shard {
     replay_buffers: ReplayBuffers,
 }
 
+// A script on several shards swaps one into its executor for each call, so large parts are boxed.
+const _: () = assert!(size_of::<Shard>() <= 3 * 1024);
+
 impl Shard {
     /// An empty shard. Reserves addresses, but no memory.
     pub fn new(config: ShardConfig) -> Shard {
         Shard {
             pack_limits: PackLimits::default(),
             no_touch: false,
+            has_partial_replies: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
             heap: Heap::new(),
             dbs: (0..config.db_count).map(|_| Keyspace::default()).collect(),
             pending_free: Vec::new(),
             larges: Larges::default(),
-            store_host: StoreHost::default(),
+            store_host: Box::default(),
             libraries: Libraries::default(),
             system_records: Records::default(),
             partitions: Partitions::default(),

@@ -190,6 +190,37 @@ fn multi_key_commands_cost_the_same_across_shards() {
 }
 
 #[test]
+fn a_union_is_counted_without_locks_and_as_on_one_shard() {
+    let visitors = |from: usize| {
+        (from..from + 3000)
+            .map(|n| format!(" u{n}"))
+            .collect::<String>()
+    };
+    let setup = format!(
+        "PFADD {{a}}dense{}; PFADD {{b}}dense{}; PFADD {{a}}few u1 x; PFADD {{b}}few x y; \
+         SET {{a}}text x; SET {{b}}text x; SADD {{a}}set x; SADD {{b}}set x",
+        visitors(0),
+        visitors(2000)
+    );
+    let names = ["dense", "few", "none", "text", "set"];
+    let keys = || {
+        ["{a}", "{b}"]
+            .into_iter()
+            .flat_map(|tag| names.map(|name| format!("{tag}{name}")))
+    };
+    let mut counts = String::new();
+    for first in keys() {
+        for second in keys() {
+            counts.extend(keys().map(|third| format!("PFCOUNT {first} {second} {third};")));
+        }
+    }
+    let [mut one, mut several] = [1, 3].map(|cores| Server::new(1, cores));
+    assert_eq!(several.pipeline(&setup), one.pipeline(&setup));
+    assert_eq!(several.pipeline(&counts), one.pipeline(&counts));
+    assert_eq!(several.counters(["joints_ordered:"]), [0]);
+}
+
+#[test]
 fn pipelined_transactions_take_no_locks_and_share_syncs() {
     let mut server = Server::new(1, 3);
     let replies = server.pipeline(

@@ -333,11 +333,11 @@ fn reruns_keep_the_order_of_pipelined_scripts() {
 fn reads_of_the_same_keys_share_their_locks() {
     let mut server = Server::new(Recipe::new(1, 4));
     let [a, b] = server.far_keys();
-    server.ask(&format!("PFADD {a} 1 2"));
-    server.ask(&format!("PFADD {b} 2 3"));
+    server.ask(&format!("SADD {a} 1 2"));
+    server.ask(&format!("SADD {b} 2 3"));
     let mut clients: [Client; 8] = neighbors(&mut server);
     for client in &mut clients {
-        client.send(&format!("PFCOUNT {a} {b}"));
+        client.send(&format!("SINTERCARD 2 {a} {b}"));
         deliver_in_order(&mut server, client);
     }
     // One round trip is enough for all of them.
@@ -352,7 +352,7 @@ fn reads_of_the_same_keys_share_their_locks() {
         client.pump();
         assert_eq!(
             client.take_reply().map(|reply| reply.to_string()),
-            Some(":3".into())
+            Some(":1".into())
         );
     }
 }

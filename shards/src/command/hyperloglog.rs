@@ -72,6 +72,9 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `PFCOUNT key [key ...]`: with several keys, the cardinality of their union.
 pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    if shard.has_partial_replies {
+        return reply_with_union(shard, call);
+    }
     if call.args.len() == 2 {
         return count_one(shard, call);
     }
@@ -87,6 +90,46 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
         registers.merge(&sketch);
     }
     call.reply.integer(registers.count() as i64);
+}
+
+/// One shard's part of a `PFCOUNT`. The reply is the union of its keys as a bulk string, or an
+/// error followed by the index of the failed key among them.
+fn reply_with_union(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let mut union: Option<Registers> = None;
+    for index in 1..call.args.len() {
+        let key = call.key_at(shard, index);
+        let Some(found) = shard.read_key(call.db, &key, call.now) else {
+            continue;
+        };
+        let Some(sketch) = call.string_of(&found).and_then(|value| call.sketch(value)) else {
+            return call.reply.integer(index as i64 - 1);
+        };
+        if call.args.len() == 2 {
+            return call.reply.bulk(found.value);
+        }
+        union.get_or_insert_default().merge(&sketch);
+    }
+    let empty = sketches::empty();
+    let dense = union.map(|registers| registers.to_dense(&empty));
+    call.reply.bulk(&dense.unwrap_or(empty));
+}
+
+/// The result of a `PFCOUNT`, from the values in its [partial replies](Shard::set_partial_replies).
+#[doc(hidden)]
+pub fn count_union<'a>(values: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let mut registers = Registers::default();
+    for value in values {
+        registers.merge(&Sketch::check(value).expect("its shard has validated it"));
+    }
+    registers.count()
+}
+
+impl Shard {
+    /// Sets whether `PFCOUNT` is one shard's part of a command, and replies with a HyperLogLog.
+    #[doc(hidden)]
+    pub fn set_partial_replies(&mut self, on: bool) {
+        self.has_partial_replies = on;
+    }
 }
 
 /// Caches the cardinality in the value. This counts as a write, so that all copies of the value

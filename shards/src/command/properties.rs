@@ -185,6 +185,8 @@ pub enum Attribute {
     ForCounters,
     /// In the ACL category `@json`.
     Json,
+    /// Counts the union of HyperLogLogs, so each shard can merge its own keys first.
+    CountsUnion,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or

@@ -4,6 +4,7 @@
 use super::{PlannedCommand, SplitPlan};
 use base::slot_map::CoreId;
 use shards::command::Spread;
+use shards::command::hyperloglog::count_union;
 use shards::{EntryId, number};
 use std::ops::Range;
 use wire::{Code, Proto, Reply};
@@ -80,6 +81,9 @@ impl SplitReplies {
     /// Appends the reply to the plan's command at `index`. All cores must have replied.
     pub(crate) fn merge(&mut self, plan: &SplitPlan, index: usize, out: &mut Vec<u8>) {
         let command = &plan.commands[index];
+        if command.has_partial_replies() {
+            return self.merge_sketches(plan, command, out);
+        }
         let replies = self.ranges[command.subcommands.clone()]
             .iter()
             .map(|range| &self.bytes[range.clone()]);
@@ -102,6 +106,34 @@ impl SplitReplies {
             (Spread::Gather, 2..) => self.merge_values(plan, command, out),
             (Spread::Read | Spread::Borrow, 2..) => self.merge_streams(plan, command, out),
             _ => out.extend_from_slice(&self.bytes[self.ranges[command.subcommands.start].clone()]),
+        }
+    }
+
+    /// Counts the union of the parts of a `PFCOUNT`, or replies with the error of its first bad key.
+    fn merge_sketches(&self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
+        let replies = self.ranges[command.subcommands.clone()]
+            .iter()
+            .map(|range| &self.bytes[range.clone()]);
+        let subcommands = &plan.subcommands[command.subcommands.clone()];
+        let failures = replies.clone().zip(subcommands);
+        let first_failure = failures
+            .filter(|(reply, _)| reply[0] == b'-')
+            .map(|(reply, sub)| {
+                let (error, key_index) = reply.split_at(header(reply).0);
+                // No index follows an error that is not about a key.
+                let nth = match key_index {
+                    [] => 0,
+                    integer => header(integer).1.expect("an index is not negative"),
+                };
+                (plan.keys[sub.keys.start + nth].position, error)
+            })
+            .min();
+        match first_failure {
+            Some((_, error)) => out.extend_from_slice(error),
+            None => {
+                let count = count_union(replies.map(bulk_of));
+                Reply::new(out, command.proto).integer(count as i64);
+            }
         }
     }
 

@@ -19,6 +19,7 @@ use crate::txn::reply_limit::RepliesLimit;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
+use shards::command::properties::{Attribute, properties_of};
 use shards::command::streams::cut_at_refused;
 use shards::command::{
     COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate,
@@ -91,6 +92,11 @@ impl PlannedCommand {
     fn spec(&self) -> &'static Command {
         COMMANDS_BY_NUMBER[usize::from(self.number)]
     }
+
+    /// Whether its subcommands reply with HyperLogLogs instead of counts.
+    fn has_partial_replies(&self) -> bool {
+        self.subcommands.len() > 1 && properties_of(self.number).has(Attribute::CountsUnion)
+    }
 }
 
 /// A key's core and position as one integer, so that a plain sort groups keys by core and keeps
@@ -120,7 +126,7 @@ fn is_splittable(command: &Command) -> bool {
     matches!(
         command.spread,
         Spread::Sum | Spread::Gather | Spread::Read | Spread::Each
-    )
+    ) || command.properties().has(Attribute::CountsUnion)
 }
 
 impl SplitPlan {
@@ -447,6 +453,12 @@ impl SplitPlan {
                                     (started_ns, &clock),
                                 )
                                 .ended_ns
+                        }
+                        None if command.has_partial_replies() => {
+                            executor.shard.set_partial_replies(true);
+                            let ended_ns = executor.run(&job, out, started_ns, &clock);
+                            executor.shard.set_partial_replies(false);
+                            ended_ns
                         }
                         None => executor.run(&job, out, started_ns, &clock),
                     };

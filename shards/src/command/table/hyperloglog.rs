@@ -3,7 +3,7 @@
 use super::presets::{FAST_WRITE_DENYOOM, INSERT, READ};
 use super::row::{Group, Row};
 use crate::command::hyperloglog;
-use crate::command::properties::Form;
+use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
@@ -33,6 +33,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY, Flags::MAY_REPLICATE])
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .attributes(&[Attribute::CountsUnion])
         .writes(Form::Change, Events::None)
         .docs(
             "key...",

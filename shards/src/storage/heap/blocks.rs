@@ -29,7 +29,7 @@ pub(super) struct Blocks {
     /// Maps an arena page number to its index in `pages`.
     index_of: Vec<u32>,
     /// List heads, indexed by a page's longest free run, capped at [`BLOCK_LINES_MAX`].
-    by_run: [u32; BLOCK_LINES_MAX + 1],
+    by_run: Box<[u32; BLOCK_LINES_MAX + 1]>,
     page_count: usize,
     /// The index of the page that defragmentation is filling, or `NONE`.
     target: u32,
@@ -50,7 +50,7 @@ impl Blocks {
             pages: Vec::new(),
             vacant: Vec::new(),
             index_of: Vec::new(),
-            by_run: [NONE; BLOCK_LINES_MAX + 1],
+            by_run: Box::new([NONE; BLOCK_LINES_MAX + 1]),
             page_count: 0,
             target: NONE,
         }

@@ -87,7 +87,7 @@ pub(crate) struct Heap {
     strides: Vec<u16>,
     pages: Vec<Page>,
     /// First page of each class that has a free slot, `NONE` if there is none.
-    open: [u32; CLASS_COUNT],
+    open: Box<[u32; CLASS_COUNT]>,
     blocks: Blocks,
     /// The allocations that may have other owners, by the address of their record.
     shared: BTreeMap<usize, Arc<Allocation>>,
@@ -130,7 +130,7 @@ impl Heap {
             arena: Arena::reserve(PAGES_MAX, PageSize::Huge),
             strides: Vec::new(),
             pages: Vec::new(),
-            open: [NONE; CLASS_COUNT],
+            open: Box::new([NONE; CLASS_COUNT]),
             blocks: Blocks::new(),
             shared: BTreeMap::new(),
             bytes_record: 0,
