@@ -15,6 +15,8 @@
 
 mod commands;
 
+pub(crate) use commands::DemandOf;
+
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::psync::primary::{Effects, PsyncMessage};

@@ -12,7 +12,7 @@ use crate::scripting::vm::{Named, Vm};
 use crate::txn::multi::outcome::ShardSet;
 use crate::txn::multi::{Pause, Progress, counters, visible_shards};
 use crate::txn::runner::Runner;
-use crate::txn::shard_transfer::CoreShard;
+use crate::txn::shard_transfer::{CoreShard, DemandOf};
 use auth::Caller;
 use auth::audit::is_audited_command;
 use base::request::Request;
@@ -376,22 +376,34 @@ impl<S: Server> ScriptHost<'_, S> {
         } else {
             Flags::MAY_GROW
         });
-        let demand = |request, owner| {
-            if uses_reserve {
-                Demand::Reserve(request, owner)
-            } else {
-                Demand::Size(request)
-            }
+        let demand: Option<DemandOf<'_>> = if !command.flags.has_any(NEEDS_ADMISSION) {
+            None
+        } else if uses_reserve {
+            Some(Demand::Reserve)
+        } else {
+            Some(|request, _| Demand::Size(request))
         };
-        if command.flags.has_any(NEEDS_ADMISSION)
-            && let Err(why) = worker.executor.admit_on_shards(
-                worker.placement,
-                request,
-                demand,
-                self.transferred_shards,
-                self.now,
-            )
-        {
+        let ran = if self.transferred_shards.is_empty() {
+            let WorkerContext {
+                executor, kernel, ..
+            } = worker;
+            let admitted = demand.map_or(Ok(()), |demand| {
+                executor.admit_midway(request, demand(request, None), self.now)
+            });
+            admitted.map(|()| {
+                executor.granted = granted;
+                executor.run_request(request, self.now, reply, kernel.stamp_ns(), || {
+                    kernel.stamp_ns()
+                });
+                executor.granted = false;
+                *self.until = (*self.until).max(executor.take_depends());
+            })
+        } else {
+            let shards = visible_shards(self.node, request, self.transferred_shards);
+            Runner::new(worker, txn, mesh)
+                .run_on_transferred(request, demand, shards, self.now, granted, reply)
+        };
+        if let Err(why) = ran {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();
             return Answer::Done;
@@ -399,21 +411,6 @@ impl<S: Server> ScriptHost<'_, S> {
         if let Some(reads) = &mut self.scope.reads {
             reads.record_read(request);
             reads.record_write(request);
-        }
-        if self.transferred_shards.is_empty() {
-            let WorkerContext {
-                executor, kernel, ..
-            } = worker;
-            executor.granted = granted;
-            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || {
-                kernel.stamp_ns()
-            });
-            executor.granted = false;
-            *self.until = (*self.until).max(executor.take_depends());
-        } else {
-            let shards = visible_shards(self.node, request, self.transferred_shards);
-            Runner::new(worker, txn, mesh)
-                .run_on_transferred(request, shards, self.now, granted, reply);
         }
         let has_failed = reply.get(from) == Some(&b'-');
         if has_failed {

@@ -25,7 +25,7 @@ use crate::scripting::reads::ScriptReads;
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
 use crate::txn::locks::LockScope;
-use crate::txn::shard_transfer::{BUSY, CoreShard, TransferredShard};
+use crate::txn::shard_transfer::{BUSY, CoreShard, DemandOf, TransferredShard};
 use base::request::{DbKey, ReplyHandle, Request, TxnId};
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
@@ -435,17 +435,15 @@ impl<K: Kernel> Core<K> {
             });
             executor.granted = false;
             progress.until = progress.until.max(executor.take_depends());
-        } else if flags.has(Flags::AMPLIFIES)
-            && let Err(why) =
-                self.executor
-                    .admit_on_shards(self.placement, request, Demand::Reserve, shards, now)
-        {
-            progress.replies.push(|out| out.extend_from_slice(why));
         } else {
+            let demand = flags
+                .has(Flags::AMPLIFIES)
+                .then_some::<DemandOf<'_>>(Demand::Reserve);
             let shards = visible_shards(progress.transaction.node, request, shards);
             progress.replies.push(|out| {
-                self.runner()
-                    .run_on_transferred(request, shards, now, true, out)
+                let mut runner = self.runner();
+                let ran = runner.run_on_transferred(request, demand, shards, now, true, out);
+                ran.unwrap_or_else(|why| out.extend_from_slice(why));
             });
         }
         if let Some(undo) = &mut progress.scope.undo {

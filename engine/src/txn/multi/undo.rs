@@ -140,12 +140,18 @@ impl Undo {
     ) -> Vec<Request> {
         let mut transferred = transferred.iter_mut();
         for savepoint in self.savepoints {
-            let release = |executor: &mut Executor| {
+            let release = |executor: &mut Executor, savepoint: Savepoint| {
                 executor.indexed(now, |executor| savepoint.release(&mut executor.shard))
             };
-            match transferred.next() {
-                Some((_, shard)) => shard.with(executor, release),
-                None => release(executor),
+            let Some((_, held)) = transferred.next() else {
+                release(executor, savepoint);
+                continue;
+            };
+            // Only the change index needs the executor, and with it a swap.
+            if held.shard().tracks_changes() {
+                held.with(executor, |executor| release(executor, savepoint));
+            } else {
+                savepoint.release(held.shard());
             }
         }
         self.monitored

@@ -32,10 +32,35 @@ fn shard_of(shards: &mut [CoreShard], owner: CoreId) -> &mut TransferredShard {
         .1
 }
 
+/// Makes the demand that a shard must admit before it runs a request.
+pub(crate) type DemandOf<'r> = fn(&'r Request, Owner) -> Demand<'r>;
+
+/// The core that owns all keys that a request may use. `None` if there are no keys or several
+/// owners.
+fn sole_owner(request: &Request, slots: SlotMap) -> Option<CoreId> {
+    if slots.core_count() > 1 && request.may_read_undeclared_keys() {
+        return None;
+    }
+    let mut owners =
+        named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
+    let first = owners.next()?;
+    owners.all(|owner| owner == first).then_some(first)
+}
+
 impl Executor {
-    /// Asks the shards of a request's keys to admit it within a running transaction. Without
-    /// transferred `shards`, that is this core's.
-    pub(crate) fn admit_on_shards<'r>(
+    /// Asks the executor's shard to admit a request within a running transaction.
+    pub(crate) fn admit_midway(
+        &mut self,
+        request: &Request,
+        demand: Demand<'_>,
+        now: u64,
+    ) -> Result<(), &'static [u8]> {
+        self.admit(demand, now)
+            .inspect_err(|error| self.count_rejection(request.command, error))
+    }
+
+    /// [`Executor::admit_midway`] on each transferred shard that has a key of the request.
+    fn admit_on_shards<'r>(
         &mut self,
         slots: SlotMap,
         request: &'r Request,
@@ -43,45 +68,69 @@ impl Executor {
         shards: &mut [CoreShard],
         now: u64,
     ) -> Result<(), &'static [u8]> {
-        let admitted = if shards.is_empty() {
-            self.admit(demand(request, None), now)
-        } else {
-            let owners: BTreeSet<_> = named_keys(request.command, request.args())
-                .map(|key| slots.core_of(Slot::of(key)))
-                .collect();
-            owners.into_iter().try_for_each(|core| {
-                shard_of(shards, core).with(self, |executor| {
-                    executor.admit(demand(request, Some((slots, core))), now)
-                })
+        let owners: BTreeSet<_> = named_keys(request.command, request.args())
+            .map(|key| slots.core_of(Slot::of(key)))
+            .collect();
+        owners.into_iter().try_for_each(|core| {
+            shard_of(shards, core).with(self, |executor| {
+                executor.admit_midway(request, demand(request, Some((slots, core))), now)
             })
-        };
-        admitted.inspect_err(|error| self.count_rejection(request.command, error))
+        })
     }
 }
 
 impl<K: Kernel> Runner<'_, K> {
-    /// Runs one request on the transferred shards that own its keys. `granted` means that its
-    /// writes have already been admitted.
-    pub(crate) fn run_on_transferred(
+    /// Runs one request on the transferred shards that own its keys, if they admit its `demand`.
+    /// `granted` means that its writes need no other admission.
+    ///
+    /// # Errors
+    /// The reply to a demand that was refused. It is not appended to `out`.
+    pub(crate) fn run_on_transferred<'r>(
         &mut self,
-        request: &Request,
+        request: &'r Request,
+        demand: Option<DemandOf<'r>>,
         shards: &mut [CoreShard],
         now: u64,
         granted: bool,
         out: &mut Vec<u8>,
-    ) {
-        let started_ns = self.kernel.stamp_ns();
+    ) -> Result<(), &'static [u8]> {
+        let slots = self.placement;
         let rank = self.txn.next_number();
-        self.executor.granted = granted;
-        self.run_on_shards(request, rank, shards, now, out);
-        self.executor.granted = false;
-        let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
+        let ns = if let Some(core) = sole_owner(request, slots) {
+            // The admission and the command share one swap, which costs more than either.
+            let transferred = shard_of(shards, core);
+            transferred.swap(self.executor);
+            let admitted = demand.map_or(Ok(()), |demand| {
+                let demand = demand(request, Some((slots, core)));
+                self.executor.admit_midway(request, demand, now)
+            });
+            self.executor.granted = granted;
+            let ran = admitted.map(|()| self.run_timed_part(request, true, now, out));
+            self.executor.granted = false;
+            // The owner determines the LSN that the reply waits for.
+            self.executor.take_depends();
+            self.executor.shard.rank_touched(|_| (rank, 0));
+            transferred.swap(self.executor);
+            ran?
+        } else {
+            if let Some(demand) = demand {
+                self.executor
+                    .admit_on_shards(slots, request, demand, shards, now)?;
+            }
+            let started_ns = self.kernel.stamp_ns();
+            self.executor.granted = granted;
+            self.run_on_shards(request, rank, shards, now, out);
+            self.executor.granted = false;
+            self.kernel.stamp_ns().saturating_sub(started_ns)
+        };
         if self.executor.is_slow(ns) {
             self.executor
                 .note_slow(request.command, request.args(), ns, now);
         }
+        Ok(())
     }
 
+    /// Runs a request that has no [sole owner](sole_owner).
     fn run_on_shards(
         &mut self,
         request: &Request,
@@ -104,23 +153,18 @@ impl<K: Kernel> Runner<'_, K> {
             return self.run_on_all(request, shards, now, out);
         }
         let slots = self.placement;
-        let mut owners =
-            named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
-        // A command without keys runs on any shard.
-        let first = owners.next().unwrap_or(shards[0].0);
-        let is_single_shard = owners.all(|owner| owner == first)
-            && (slots.core_count() == 1 || !request.may_read_undeclared_keys());
-        if is_single_shard {
-            let transferred = shard_of(shards, first);
+        let Some(first_key) = named_keys(request.command, request.args()).next() else {
+            // A command without keys runs on any shard.
+            let (_, transferred) = &mut shards[0];
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
-        }
+        };
         if let Err(error) = self.admit_on_several(request, shards, now) {
             return out.extend_from_slice(error);
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);
         if request.may_read_undeclared_keys() {
-            let source = shard_of(shards, first).shard();
+            let source = shard_of(shards, slots.core_of(Slot::of(first_key))).shard();
             let named = sort::keys_by_pattern(source, request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
