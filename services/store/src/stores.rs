@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Background work per call, in deadlines fired. A slice of compaction counts as half of it.
+/// Background work per call, in deadlines fired. A slice of compaction uses all of it.
 const MAINTENANCE_BUDGET: usize = 256;
 /// Logged bytes that count as one more deadline, so that a large hook ends the call.
 const EFFECT_BYTES_PER_UNIT: usize = 256;
@@ -283,7 +283,7 @@ impl Stores {
                 ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
                 Ok(())
             });
-            spent += MAINTENANCE_BUDGET / 2;
+            spent += MAINTENANCE_BUDGET;
         }
         self.reschedule(id, false);
         spent

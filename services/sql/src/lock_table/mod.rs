@@ -36,8 +36,9 @@ const GUARANTEED_BYTES: usize = 256 << 10;
 const LOCK_BYTES: usize = 192;
 /// A waiter that has not repeated its request for this long is ignored.
 const WAITER_TIMEOUT_MS: u64 = 2000;
-/// More than one request can lock, so that sweeping keeps up.
-const SWEPT_KEYS_MAX: usize = 2 * BATCH_KEYS_MAX;
+/// A transaction sweeps when it begins and when it ends, which keeps up with one request's locks.
+/// Maintenance frees those of larger transactions.
+const SWEPT_KEYS_MAX: usize = BATCH_KEYS_MAX / 2;
 
 type Key = Arc<[u8]>;
 type GroupId = u64;

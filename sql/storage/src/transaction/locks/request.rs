@@ -12,6 +12,9 @@ use crate::{Place, Transaction};
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
 
+/// The most keys in one request. Locking them occupies the engine's core for under a millisecond.
+const LOCKED_KEYS_MAX: usize = 128;
+
 /// What the store locks for a key, and what it does about a conflict.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Policy {
@@ -74,7 +77,8 @@ impl Transaction {
         let mut replies = Vec::with_capacity(wanted.len());
         while replies.len() < wanted.len() {
             let remaining = &wanted[replies.len()..];
-            let (count, place) = self.next_batch(remaining.iter().map(|lock| lock.key));
+            let keys = remaining.iter().take(LOCKED_KEYS_MAX).map(|lock| lock.key);
+            let (count, place) = self.next_batch(keys);
             replies.extend(self.lock_batch(place, &remaining[..count]).await?);
         }
 
