@@ -98,7 +98,7 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
     pairs.extend(schema.has_own_stop_words.then(|| {
         (
             "stopwords_list",
-            schema.analyzer.stop_words.iter().cloned().collect(),
+            schema.analyzer.stop_words.words().iter().cloned().collect(),
         )
     }));
     Value::Map(pairs)

@@ -141,7 +141,6 @@ impl Schema {
                 schema.parse_option(args)?;
             }
         }
-        schema.analyzer.stop_words.sort_unstable();
         schema.fields = parse_fields(args, &schema)?;
         schema.condition = condition
             .map(|text| Condition::parse(text, &schema))
@@ -211,7 +210,7 @@ impl Schema {
         };
         (self.is_json.then_some("ON JSON"))
             .or((self.language != Language::NONE).then_some("LANGUAGE"))
-            .or((!self.analyzer.stop_words.is_empty()).then_some("STOPWORDS"))
+            .or((!self.analyzer.stop_words.words().is_empty()).then_some("STOPWORDS"))
             .or(self.condition.as_ref().map(|_| "FILTER"))
             .or(self.score_field.as_ref().map(|_| "SCORE_FIELD"))
             .or(self.payload_field.as_ref().map(|_| "PAYLOAD_FIELD"))

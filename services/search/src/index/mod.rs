@@ -91,6 +91,19 @@ enum FieldIndex {
     Vectors(Box<Vectors>),
 }
 
+impl FieldIndex {
+    fn has_unfinished_change(&self) -> bool {
+        matches!(self, FieldIndex::Terms(terms) if terms.has_unfinished_change())
+    }
+
+    fn unfinished_terms(&mut self) -> Option<&mut Terms> {
+        match self {
+            FieldIndex::Terms(terms) if terms.has_unfinished_change() => Some(terms),
+            _ => None,
+        }
+    }
+}
+
 impl Index {
     /// An index whose backfill has yet to run. `seed` must be secret.
     pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
@@ -173,6 +186,8 @@ impl Index {
         });
         units += source.path_units() - units_before;
         self.retries.set(key, retry_at);
+        // Queries wait for unfinished changes, so a stream of long texts would starve them.
+        let may_pause = running.is_empty();
         let old_length = old.map(|document| document.length);
         if let Some(Extracted {
             partition,
@@ -188,7 +203,7 @@ impl Index {
                     .sum::<usize>())
                 / UNIT_BYTES;
             let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
-            self.reindex(source, id, &cells, vectors, expires_at);
+            self.reindex(source, id, &cells, vectors, expires_at, may_pause);
             self.documents.update(id, &cells, expires_at, length);
             if old_length != Some(length) {
                 self.visibilities.forget(id, old_length.unwrap_or(0));
@@ -197,7 +212,7 @@ impl Index {
                 .iter_mut()
                 .for_each(|query| query.note_change(id, known.is_none()));
         } else if let Some(id) = known {
-            self.reindex(source, id, &[], Vec::new(), u64::MAX);
+            self.reindex(source, id, &[], Vec::new(), u64::MAX, may_pause);
             self.documents.remove(id);
             self.visibilities.forget(id, old_length.unwrap_or(0));
         }
@@ -226,6 +241,7 @@ impl Index {
         new: &[u8],
         vectors: Vec<NewVector>,
         expires_at: u64,
+        may_pause: bool,
     ) {
         let document = &self.documents[id];
         let mut vectors = vectors.into_iter();
@@ -244,7 +260,7 @@ impl Index {
                     || field.has("NOINDEX")
                     || matches!(field.kind, Kind::Shape { .. }) => {}
                 FieldIndex::Terms(terms) if !matches!(field.kind, Kind::Tag(_)) => {
-                    terms.replace_text(id, both)
+                    terms.replace_text(id, both, may_pause)
                 }
                 FieldIndex::Terms(terms) => {
                     each_term(field.kind, both[0], |term| terms.remove(id, term));
@@ -286,6 +302,14 @@ impl Index {
     pub fn catch_up<T>(&mut self, source: &impl Source, running: &mut [Execution<T>]) -> bool {
         let mut units = 0;
         while units < SLICE_UNITS {
+            if let Some(terms) = self
+                .fields
+                .iter_mut()
+                .find_map(FieldIndex::unfinished_terms)
+            {
+                terms.advance(SLICE_UNITS);
+                return false;
+            }
             units += 1;
             let recheck = if let Some(id) = self.stale.max() {
                 self.stale.remove(id);
@@ -348,6 +372,7 @@ impl Index {
         !self.backfill.is_empty()
             || !self.stale.is_empty()
             || self.retries.is_due(0)
+            || self.fields.iter().any(FieldIndex::has_unfinished_change)
             || self.pending_vectors() > 0
     }
 

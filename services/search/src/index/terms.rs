@@ -3,13 +3,16 @@
 //! Terms are indexed as written. Each is stemmed once, when it enters the dictionary, and a query
 //! looks up all terms with its stem.
 
+mod text_change;
+
 use super::{DocId, allocation_bytes};
+use crate::limits::SLICE_UNITS;
 use crate::text;
 use crate::text::language::{Language, sound};
-use foldhash::fast::RandomState;
 use roaring::RoaringBitmap;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use text_change::TextChange;
 
 /// A term's share of the dictionary's nodes, at the average fill.
 const ENTRY_BYTES: usize = 56;
@@ -24,6 +27,8 @@ pub(crate) struct Terms {
     postings: BTreeMap<Box<[u8]>, Posting>,
     /// `STEM TERM` for each term that differs from its stem, and `SOUND TERM` in a phonetic field.
     stems: BTreeSet<Box<[u8]>>,
+    /// A change that took longer than a slice. No query may run until it is complete.
+    unfinished: Option<Box<TextChange>>,
     bytes: usize,
 }
 
@@ -58,6 +63,7 @@ impl Terms {
             is_phonetic,
             postings: BTreeMap::new(),
             stems: BTreeSet::new(),
+            unfinished: None,
             bytes: 0,
         }
     }
@@ -110,17 +116,34 @@ impl Terms {
             .map(move |stem| [&*stem, b" ", term].concat().into())
     }
 
-    /// Replaces the terms of a document's old analyzed text with those of its new one.
-    pub(super) fn replace_text(&mut self, id: DocId, [old, new]: [&[u8]; 2]) {
-        if old.len().max(new.len()) < REPETITIVE_BYTES_MIN {
+    /// Replaces the terms of a document's old analyzed text with those of its new one. If it
+    /// `may_pause`, it leaves all but a slice of the work to [`Terms::advance`].
+    pub(super) fn replace_text(&mut self, id: DocId, [old, new]: [&[u8]; 2], may_pause: bool) {
+        let is_short = old.len().max(new.len()) < REPETITIVE_BYTES_MIN;
+        // A document's changes apply in order, and only one change is left unfinished.
+        if !is_short || self.unfinished.as_ref().is_some_and(|last| last.id == id) {
+            self.advance(usize::MAX);
+        }
+        if is_short {
             text::terms(old).for_each(|term| self.remove(id, term));
             text::terms(new).for_each(|term| self.insert(id, term));
             return;
         }
-        let [old, new] =
-            [old, new].map(|text| HashSet::<_, RandomState>::from_iter(text::terms(text)));
-        old.difference(&new).for_each(|term| self.remove(id, term));
-        new.difference(&old).for_each(|term| self.insert(id, term));
+        self.unfinished = Some(Box::new(TextChange::new(id, [old, new])));
+        self.advance(if may_pause { SLICE_UNITS } else { usize::MAX });
+    }
+
+    pub(super) fn has_unfinished_change(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Continues the unfinished change, if there is one, for about this many units of work.
+    pub(super) fn advance(&mut self, units_max: usize) {
+        if let Some(mut change) = self.unfinished.take()
+            && !change.advance(self, units_max)
+        {
+            self.unfinished = Some(change);
+        }
     }
 
     pub(super) fn insert(&mut self, id: DocId, term: &[u8]) {

@@ -364,3 +364,42 @@ fn long_text_follows_changes_and_limits_patterns() {
             .starts_with("TOOLARGE")
     );
 }
+
+#[test]
+fn a_long_text_is_indexed_in_slices() {
+    let text = |words: std::ops::Range<usize>| {
+        let words = words.map(|number| format!("w{number} common "));
+        words.collect::<String>().into_bytes()
+    };
+    let mut library = Fixture::new("body TEXT");
+    let count = |library: &Fixture, word: &str| library.keys(word, &[]).len();
+    library.settle();
+
+    library.put("a", &[("body", &text(0..300))]);
+    assert!(library.index.terms(0).get(b"w299").is_none());
+    assert!(
+        !library
+            .index
+            .catch_up(&library.hashes, &mut library.running)
+    );
+    // Each of these finds an unfinished change, of its own document or of another.
+    library.put("b", &[("body", b"w0 w299")]);
+    library.put("a", &[("body", &text(200..500))]);
+    library.put("c", &[("body", &text(400..700))]);
+    library.put("c", &[("body", b"w699")]);
+    library.put("d", &[("body", &text(1000..1300))]);
+    library.settle();
+    let words = [
+        "w0", "w199", "w200", "w299", "w499", "w698", "w699", "w1299", "common",
+    ];
+    assert_eq!(
+        words.map(|word| count(&library, word)),
+        [1, 0, 1, 2, 1, 0, 1, 1, 2]
+    );
+
+    for key in ["a", "b", "c", "d"] {
+        library.put(key, &[]);
+    }
+    library.settle();
+    assert_eq!(library.index.terms(0).with_prefix(b"", b"").count(), 0);
+}

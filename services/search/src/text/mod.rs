@@ -5,9 +5,11 @@
 
 pub(crate) mod language;
 pub(crate) mod pattern;
+mod stop_words;
 
 use std::borrow::Cow;
 use std::ops::Range;
+use stop_words::StopWords;
 use unicode_segmentation::UnicodeSegmentation;
 
 /// Stands between the values of a multi-valued field in analyzed form, so that no phrase spans two
@@ -48,8 +50,7 @@ pub(crate) struct Analyzer {
     /// Whether a run of letters is split further at Unicode word boundaries, as between Han
     /// characters.
     pub(crate) uses_word_boundaries: bool,
-    /// Sorted and case-folded.
-    pub(crate) stop_words: Vec<Vec<u8>>,
+    pub(crate) stop_words: StopWords,
 }
 
 impl Analyzer {
@@ -77,19 +78,31 @@ impl Analyzer {
     }
 
     pub(crate) fn is_stop_word(&self, word: &[u8]) -> bool {
-        self.stop_words
-            .binary_search_by(|stop_word| stop_word[..].cmp(word))
-            .is_ok()
+        self.stop_words.contains(word)
     }
 
     /// Appends the terms of `value` to an analyzed form, which must end with a space.
     pub(crate) fn analyze(&self, value: &[u8], keeps_stop_words: bool, analyzed: &mut Vec<u8>) {
-        self.each_word(value, |_, word| {
-            if keeps_stop_words || !self.is_stop_word(&word) {
-                analyzed.extend_from_slice(&word);
+        let mut append = |word: &[u8]| {
+            if keeps_stop_words || !self.is_stop_word(word) {
+                analyzed.extend_from_slice(word);
                 analyzed.push(b' ');
             }
-        });
+        };
+        if !value.is_ascii() {
+            return self.each_word(value, |_, word| append(&word));
+        }
+        // A write waits for this, so ASCII is folded in one pass and never decoded.
+        let mut folded = value.to_vec();
+        for byte in &mut folded {
+            let is_word = byte.is_ascii_alphanumeric() | (*byte == b'_');
+            *byte = if is_word {
+                byte.to_ascii_lowercase()
+            } else {
+                b' '
+            };
+        }
+        tokens(&folded).for_each(append);
     }
 }
 
@@ -152,7 +165,7 @@ mod tests {
         let mut analyzed = vec![b' '];
         Analyzer {
             uses_word_boundaries,
-            stop_words: Vec::new(),
+            stop_words: StopWords::default(),
         }
         .analyze(text.as_bytes(), false, &mut analyzed);
         String::from_utf8(analyzed).unwrap()
@@ -169,6 +182,13 @@ mod tests {
         ] {
             assert_eq!([analyze(text, false), analyze(text, true)], [words; 2]);
         }
+    }
+
+    #[test]
+    fn ascii_has_the_same_words_beside_other_text() {
+        let ascii: String = (0..128).flat_map(|code| ['A', char::from(code)]).collect();
+        let with_other = analyze(&format!("é {ascii}"), true);
+        assert_eq!(with_other, format!(" é{}", analyze(&ascii, true)));
     }
 
     #[test]
