@@ -7,6 +7,9 @@ use shards::{Db, Key, Slot};
 use std::ops::Range;
 use wire::{Args, Proto, Span};
 
+/// The initial capacity of a request that is built, which saves a short one its reallocations.
+const BYTES_TYPICAL: usize = 64;
+
 /// A request that owns its bytes.
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -37,7 +40,7 @@ impl Request {
             db,
             proto,
             no_touch: false,
-            bytes: Vec::new(),
+            bytes: Vec::with_capacity(BYTES_TYPICAL),
             spans: Vec::new(),
         };
         for arg in args {
