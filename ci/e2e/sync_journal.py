@@ -101,5 +101,16 @@ def a_clean_shutdown_leaves_no_journal(root: Path) -> None:
     assert not (root / JOURNAL).exists()
 
 
+def crashes_leave_no_unused_segments(root: Path) -> None:
+    allocated_bytes = []
+    for crashes in range(3):
+        with durable_server(root, 8, "--log-segment-bytes", "4mb") as server, connect(server) as client:
+            assert client.call("INCR", "starts") == crashes + 1
+            server.kill()
+        allocated_bytes.append(sum(512 * path.stat().st_blocks for path in (root / "log").glob("*.log")))
+    assert allocated_bytes[-1] < 1.1 * allocated_bytes[0], allocated_bytes
+
+
 if __name__ == "__main__":
-    run_functions(with_fixture(temporary_directory, [a_killed_servers_directory, the_fixture, a_clean_shutdown_leaves_no_journal]))
+    cases = [a_killed_servers_directory, the_fixture, a_clean_shutdown_leaves_no_journal, crashes_leave_no_unused_segments]
+    run_functions(with_fixture(temporary_directory, cases))

@@ -113,6 +113,26 @@ impl DataDir {
         self.log().join(JOURNAL_NAME)
     }
 
+    /// Frees the unused space of the WAL segments, which only a clean shutdown truncates. Otherwise
+    /// each crash would cost a segment per shard until the next snapshot. Blocks, so call it before
+    /// the workers start.
+    ///
+    /// # Errors
+    /// If the directory is new or in use, or its file system cannot do that.
+    #[doc(hidden)]
+    pub fn release_unused_wal_space(&self) -> std::io::Result<()> {
+        let lock = std::fs::File::open(self.lock())?;
+        lock.try_lock()?;
+        for entry in std::fs::read_dir(self.log())? {
+            let entry = entry?;
+            if entry.file_name().to_str().is_some_and(is_log_file) {
+                netio::release_unwritten(&entry.path())?;
+            }
+        }
+        // A child process that has yet to exec would otherwise keep the lock.
+        lock.unlock()
+    }
+
     /// A generation manifest.
     pub fn opening(&self, generation: Generation) -> PathBuf {
         self.log().join(opening_name(generation))

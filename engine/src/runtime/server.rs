@@ -14,6 +14,7 @@ use config::settings::Settings;
 use netio::native::Native;
 use netio::topology::Topology;
 use netio::{Backend, Facts, Kernel, Listen, Options};
+use persistence::data_dir::DataDir;
 use persistence::recovery::RecoveryError;
 use persistence::replica_state::StateFile;
 use persistence::snapshot::AfterSave;
@@ -153,6 +154,12 @@ impl Server {
     {
         settings.try_extended().map_err(refused)?;
         let mut settings = settings;
+        if let Some(dir) = &settings.dir
+            && let Err(error) = DataDir::new(dir).release_unused_wal_space()
+        {
+            // Recovery reports whatever is wrong with the directory.
+            tracing::debug!(%error, "no unused WAL space was released");
+        }
         let remembered = match settings.dir.as_deref().map(StateFile::load).transpose() {
             Ok(remembered) => remembered.flatten(),
             Err(error) => return Err(ServerError::Note(error)),

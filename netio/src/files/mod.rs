@@ -5,6 +5,7 @@
 //! run on a worker. They are infrequent, so one thread per backend instance, started by the first
 //! request, runs them in order. Under epoll, that thread also reads, writes and syncs.
 
+mod holes;
 mod machine;
 mod worker;
 
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use worker::Worker;
 
+pub use holes::release_unwritten;
 pub use machine::disk_space;
 pub(crate) use worker::Job;
 

@@ -593,7 +593,7 @@ impl Decision {
                 let why = if is_gap {
                     "the WAL had just been enabled, and the base snapshot was incomplete"
                 } else {
-                    "they follow an incomplete cross-shard command"
+                    "they follow an incomplete cross-shard command, so they were never committed"
                 };
                 tracing::warn!(
                     "{}: discarding entries {} to {}: {why}",
