@@ -55,6 +55,7 @@ def the_banner_explains_the_number_of_shards() -> None:
     for flags, variables, expected in (
         (["--threads", "1"], {"COREWHEEL_THREADS": "2"}, "1 (CPUs 0): set by --threads"),
         (["--maxmemory", "8mb"], {"COREWHEEL_THREADS": "2"}, "2 (CPUs 0"),
+        (["--maxmemory", "8mb", "--cores", "0,0,1"], {}, "3 (CPUs 0-1): --cores repeats a CPU"),
         (["--maxmemory", "100mb"], {}, "1 (not pinned): at most one per 64 MiB of maxmemory"),
     ):
         server = resp_server(*flags, cores=None)

@@ -239,14 +239,15 @@ def plot(points: list[Point]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default="target/dist/corewheel", help="the corewheel binary")
-    parser.add_argument("--valkey", default=os.environ.get("VALKEY_SERVER", "target/tools/valkey-server/bin/valkey-server"))
-    parser.add_argument("--memcached", default="memcached")
+    parser.add_argument("--server", default="target/dist/corewheel", help="the corewheel binary (default: %(default)s)")
+    valkey = os.environ.get("VALKEY_SERVER", "target/tools/valkey-server/bin/valkey-server")
+    parser.add_argument("--valkey", default=valkey, help="the valkey-server binary, which is required (default: %(default)s)")
+    parser.add_argument("--memcached", default="memcached", help="the memcached binary, which is required (default: %(default)s)")
     parser.add_argument("--cpus", type=int, nargs="+", metavar="COUNT", help="CPU counts to measure (default: doubling, up to all)")
     parser.add_argument("--keys", default="1M", help="the number of keys (default: %(default)s)")
     parser.add_argument("--duration", default="5s", help="the length of each run (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3, help="runs per point (default: %(default)s)")
-    parser.add_argument("--out", type=Path, default=Path("target/perf"), help="directory for cores.md, cores.json and cores.svg")
+    parser.add_argument("--out", type=Path, default=Path("target/perf"), help="directory for the results (default: %(default)s)")
     options = parser.parse_args()
     if options.rounds < 1:
         parser.error("--rounds must be at least 1")

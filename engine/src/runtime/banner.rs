@@ -49,12 +49,18 @@ fn durability(settings: &Settings) -> String {
 
 /// Describes the workers, and what determined their number.
 fn cores(settings: &Settings, count_cause: CountCause) -> String {
+    let mut distinct = settings.cpus.clone();
+    distinct.sort_unstable();
+    distinct.dedup();
     let cpus = if settings.pins_workers {
-        format!("CPUs {}", ranges(&settings.cpus))
+        format!("CPUs {}", ranges(&distinct))
     } else {
         "not pinned".to_owned()
     };
     let cause = match count_cause {
+        CountCause::Cpus if distinct.len() < settings.cpus.len() => {
+            "--cores repeats a CPU, so workers share it".to_owned()
+        }
         CountCause::Cpus => "one per CPU".to_owned(),
         CountCause::Threads => "set by --threads".to_owned(),
         CountCause::Quota => "limited by the cgroup CPU quota".to_owned(),

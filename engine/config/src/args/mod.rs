@@ -85,8 +85,8 @@ pub struct ServerOptions {
     #[arg(long, value_name = "LIST")]
     pub cores: Option<CpuList>,
 
-    /// Memory limit for data, buffers and connections, such as 4gb. Default: 80% of the machine's
-    /// or container's memory.
+    /// Memory limit for data, such as 4gb; buffers have limits of their own. Default: 80% of the
+    /// machine's or container's memory.
     #[arg(long, value_name = "BYTES")]
     pub maxmemory: Option<String>,
 
@@ -535,8 +535,9 @@ impl ServerOptions {
         let request = match &self.cores {
             Some(_) if threads > 0 => {
                 return Err(ConfigError::Conflict(
-                    "--threads cannot be combined with --cores, which starts one thread for each \
-                     listed CPU"
+                    "threads cannot be combined with cores, which starts one thread for each \
+                     listed CPU; remove one of them from the flags, the environment or the \
+                     configuration file"
                         .into(),
                 ));
             }
@@ -544,7 +545,8 @@ impl ServerOptions {
                 let allowed = topology.cpu_ids();
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
                     return Err(ConfigError::Conflict(format!(
-                        "--cores: CPU {cpu} is not available to this process (available: {})",
+                        "--cores: CPU {cpu} is not available to this process (available: {}); \
+                         --cores lists CPUs, and --threads takes a count",
                         ranges(&allowed)
                     )));
                 }

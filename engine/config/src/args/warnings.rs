@@ -14,12 +14,18 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     }
     warnings.extend(memory_warning(settings));
     warnings.extend(threads_warning(settings));
+    warnings.extend(worker_memory_warning(settings));
     let ignored: BTreeSet<&str> = without_effect()
         .filter(|name| sources.get(name).is_some())
         .collect();
     if !ignored.is_empty() {
+        let advice = if ignored.contains("io-threads") {
+            "; threads sets the number of workers"
+        } else {
+            ""
+        };
         warnings.push(format!(
-            "these Redis directives have no effect: {}",
+            "these Redis directives have no effect: {}{advice}",
             Vec::from_iter(ignored).join(", ")
         ));
     }
@@ -108,6 +114,23 @@ fn threads_warning(settings: &Settings) -> Option<String> {
         format!(
             "threads is {threads}, but this machine or container can run {cpus} at once; requests \
              will wait for a CPU"
+        )
+    })
+}
+
+/// The warning for so many workers that they leave less than half of `maxmemory` for data.
+fn worker_memory_warning(settings: &Settings) -> Option<String> {
+    /// About what an empty shard counts toward the limit.
+    const WORKER_BYTES: u64 = 256 << 10;
+    let workers = settings.cpus.len() as u64;
+    let limit_bytes = settings.memory_bytes_max;
+    let is_crowded = workers > 1 && limit_bytes > 0 && 2 * workers * WORKER_BYTES > limit_bytes;
+    is_crowded.then(|| {
+        format!(
+            "maxmemory is {}, and {workers} workers need about {} without any data; raise it, or \
+             start fewer with threads or cores",
+            human_bytes(limit_bytes),
+            human_bytes(workers * WORKER_BYTES)
         )
     })
 }

@@ -268,8 +268,30 @@ fn directives_without_effect_are_listed_once() {
         .unwrap();
     assert_eq!(
         loaded.warnings,
-        ["these Redis directives have no effect: hz, io-threads, tcp-backlog"]
+        [
+            "these Redis directives have no effect: hz, io-threads, tcp-backlog; threads sets the \
+          number of workers"
+        ]
     );
+}
+
+#[test]
+fn mistakes_in_the_number_of_workers_are_explained() {
+    let sandbox = Sandbox::new("workers");
+    for (flags, advice) in [
+        ("--threads 0-3", "give a count"),
+        ("--cores 1000", "--threads takes a count"),
+        ("--threads 2 --cores 0", "remove one of them"),
+    ] {
+        let error = sandbox.load(flags).err().unwrap();
+        assert!(error.contains(advice), "{error}");
+    }
+    let warns = |memory: &str| {
+        let flags = format!("--threads 16 --maxmemory {memory}");
+        let warnings = sandbox.load(&flags).unwrap().warnings;
+        warnings.iter().any(|text| text.contains("16 workers need"))
+    };
+    assert!(warns("3mb") && !warns("64mb"));
 }
 
 #[test]

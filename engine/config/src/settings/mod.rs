@@ -633,6 +633,9 @@ impl Settings {
                 .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),
             ("threads", _) => table::THREADS
                 .check(value)
+                .map_err(|why| {
+                    format!("{why}; give a count, or 0 for automatic (cores lists CPUs)")
+                })
                 .and_then(|value| self.put_extended(|to| &mut to.threads, &value)),
             ("daemonize", Some((_, stored))) => {
                 Kind::Switch.check(value).map(|value| *stored = value)
