@@ -212,7 +212,7 @@ impl Indexes {
                     // make paths visit a whole document.
                     let is_json = index.schema().json_paths().is_some();
                     if !(is_json && units > JSON_UNITS_PER_ITERATION && index.postpone(key)) {
-                        units += index.refresh(&Database::new(shard, db, now), key, running)
+                        units += index.begin_refresh(&Database::new(shard, db, now), key, running)
                             * usize::from(is_json);
                     }
                 } else {

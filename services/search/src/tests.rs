@@ -152,6 +152,19 @@ impl Fixture {
 
     /// Replaces a hash, or deletes it if there are no fields.
     fn put(&mut self, key: &str, fields: &[(&str, &[u8])]) {
+        self.store(key, fields);
+        self.index
+            .refresh(&self.hashes, key.as_bytes(), &mut self.running);
+    }
+
+    /// Like [`Fixture::put`], but the index may still have to catch up.
+    fn begin_put(&mut self, key: &str, fields: &[(&str, &[u8])]) {
+        self.store(key, fields);
+        self.index
+            .begin_refresh(&self.hashes, key.as_bytes(), &mut self.running);
+    }
+
+    fn store(&mut self, key: &str, fields: &[(&str, &[u8])]) {
         let entry = (partition(key.as_bytes()), key.into());
         match fields {
             [] => self.hashes.0.remove(&entry),
@@ -163,8 +176,6 @@ impl Fixture {
                     .collect(),
             ),
         };
-        self.index
-            .refresh(&self.hashes, key.as_bytes(), &mut self.running);
     }
 
     fn settle(&mut self) {

@@ -109,7 +109,7 @@ impl SplitReplies {
         }
     }
 
-    /// Counts the union of the parts of a `PFCOUNT`, or replies with the error of its first bad key.
+    /// Counts the union of the parts of a `PFCOUNT`, or gives the error of its first bad key.
     fn merge_sketches(&self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
         let replies = self.ranges[command.subcommands.clone()]
             .iter()

@@ -1,7 +1,7 @@
 //! One shard's part of an index.
 //!
-//! Every change goes through [`Index::refresh`], which makes a document equal to its key as it is
-//! now. It is idempotent, so a backfill needs no coordination with concurrent writes.
+//! Every change goes through [`Index::begin_refresh`], which makes a document equal to its key as
+//! it is now. It is idempotent, so a backfill needs no coordination with concurrent writes.
 
 pub(crate) mod documents;
 pub(crate) mod extract;
@@ -142,6 +142,25 @@ impl Index {
     /// Adds, updates or removes the document of a key that may have changed. Returns the work
     /// units.
     pub fn refresh<T>(
+        &mut self,
+        source: &impl Source,
+        key: &[u8],
+        running: &mut [Execution<T>],
+    ) -> usize {
+        let units = self.begin_refresh(source, key, running);
+        for terms in self
+            .fields
+            .iter_mut()
+            .filter_map(FieldIndex::unfinished_terms)
+        {
+            terms.advance(usize::MAX);
+        }
+        units
+    }
+
+    /// Like [`Index::refresh`], but may leave the terms of a long text to [`Index::catch_up`].
+    #[doc(hidden)]
+    pub fn begin_refresh<T>(
         &mut self,
         source: &impl Source,
         key: &[u8],
@@ -316,13 +335,13 @@ impl Index {
                 self.documents.get(id).map(|_| id)
             } else if let Some((partition, cursor)) = self.backfill.pop_front() {
                 if let Some(next) = source.scan(partition, cursor, &mut |key| {
-                    units += self.refresh(source, key, running)
+                    units += self.begin_refresh(source, key, running)
                 }) {
                     self.backfill.push_front((partition, next));
                 }
                 None
             } else if let Some(key) = self.retries.first_due(source.now()) {
-                units += self.refresh(source, &key, running);
+                units += self.begin_refresh(source, &key, running);
                 None
             } else {
                 // The shard reports an expiry only when it frees the data, which may be much later.
@@ -336,7 +355,7 @@ impl Index {
                 Some(*id)
             };
             if let Some(key) = recheck.map(|id| self.documents[id].key().to_vec()) {
-                units += self.refresh(source, &key, running);
+                units += self.begin_refresh(source, &key, running);
             }
         }
         false

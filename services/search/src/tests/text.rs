@@ -375,7 +375,7 @@ fn a_long_text_is_indexed_in_slices() {
     let count = |library: &Fixture, word: &str| library.keys(word, &[]).len();
     library.settle();
 
-    library.put("a", &[("body", &text(0..300))]);
+    library.begin_put("a", &[("body", &text(0..300))]);
     assert!(library.index.terms(0).get(b"w299").is_none());
     assert!(
         !library
@@ -383,11 +383,11 @@ fn a_long_text_is_indexed_in_slices() {
             .catch_up(&library.hashes, &mut library.running)
     );
     // Each of these finds an unfinished change, of its own document or of another.
-    library.put("b", &[("body", b"w0 w299")]);
-    library.put("a", &[("body", &text(200..500))]);
-    library.put("c", &[("body", &text(400..700))]);
-    library.put("c", &[("body", b"w699")]);
-    library.put("d", &[("body", &text(1000..1300))]);
+    library.begin_put("b", &[("body", b"w0 w299")]);
+    library.begin_put("a", &[("body", &text(200..500))]);
+    library.begin_put("c", &[("body", &text(400..700))]);
+    library.begin_put("c", &[("body", b"w699")]);
+    library.begin_put("d", &[("body", &text(1000..1300))]);
     library.settle();
     let words = [
         "w0", "w199", "w200", "w299", "w499", "w698", "w699", "w1299", "common",
@@ -398,7 +398,7 @@ fn a_long_text_is_indexed_in_slices() {
     );
 
     for key in ["a", "b", "c", "d"] {
-        library.put(key, &[]);
+        library.begin_put(key, &[]);
     }
     library.settle();
     assert_eq!(library.index.terms(0).with_prefix(b"", b"").count(), 0);
