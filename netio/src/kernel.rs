@@ -11,15 +11,11 @@ use crate::clock::{MonotonicNs, Now};
 use crate::facts::Facts;
 use crate::file::{FileDone, FileFailure, FileRequest};
 use std::fmt;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// The parts of one [`Kernel::send_parts`]. Some may be empty.
-#[doc(hidden)]
-pub const SEND_PARTS: usize = 16;
 
 /// A handle to a connection. The generation makes stale handles harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -222,9 +218,9 @@ pub trait Kernel: 'static {
 
     /// Like [`Kernel::send`], for the concatenation of `parts`.
     #[doc(hidden)]
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: &[IoSlice<'_>]) -> Sent {
         let mut sent_bytes = 0;
-        for part in parts.into_iter().filter(|part| !part.is_empty()) {
+        for part in parts.iter().filter(|part| !part.is_empty()) {
             match self.send(conn, part) {
                 Sent::All => sent_bytes += part.len(),
                 Sent::Part { taken_bytes } => {

@@ -59,8 +59,6 @@ pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
 #[doc(hidden)]
 pub use files::release_unwritten;
-#[doc(hidden)]
-pub use kernel::SEND_PARTS;
 pub use kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };

@@ -4,13 +4,12 @@
 //! [`Native`] lets both real backends share a copy, for one predictable branch per call.
 
 use crate::epoll::EpollWaker;
-use crate::kernel::SEND_PARTS;
 use crate::uring::UringWaker;
 use crate::{
     Backend, BlockingFile, BufferId, ConnId, Epoll, Event, Facts, FileId, FileRequest, Kernel,
     Listen, ListenError, ListenerId, Now, Options, Sent, SharedSocket, Uring, Wait, Wake,
 };
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -103,7 +102,7 @@ impl Kernel for Native {
     }
 
     #[inline]
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: &[IoSlice<'_>]) -> Sent {
         delegate!(self.send_parts(conn, parts))
     }
 

@@ -1,8 +1,7 @@
 //! Non-blocking system calls on a connected socket.
 
-use crate::kernel::SEND_PARTS;
 use crate::kernel::Sent;
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 const SEND_FLAGS: libc::c_int = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
@@ -13,16 +12,12 @@ pub(crate) fn send_now(fd: &OwnedFd, bytes: &[u8]) -> Sent {
 }
 
 /// Like [`send_now`], for the concatenation of `parts`.
-pub(crate) fn send_parts_now(fd: &OwnedFd, parts: [&[u8]; SEND_PARTS]) -> Sent {
-    let mut vectors = parts.map(|part| libc::iovec {
-        iov_base: part.as_ptr().cast_mut().cast(),
-        iov_len: part.len(),
-    });
+pub(crate) fn send_parts_now(fd: &OwnedFd, parts: &[IoSlice<'_>]) -> Sent {
     // SAFETY: all zeros are a valid message header, with no address and no control data.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-    message.msg_iov = vectors.as_mut_ptr();
-    let last_used = parts.iter().rposition(|part| !part.is_empty());
-    message.msg_iovlen = last_used.map_or(0, |last| last + 1) as _;
+    // An `IoSlice` has the layout of an `iovec`, and the kernel only reads them.
+    message.msg_iov = parts.as_ptr().cast_mut().cast();
+    message.msg_iovlen = parts.len() as _;
     // SAFETY: the header and the parts are valid for reading for the duration of the call.
     let sent =
         retry_send(|| unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, SEND_FLAGS) });

@@ -5,9 +5,10 @@
 //! completion signals that there is space again.
 
 use crate::net::connection::{Connection, Pending};
-use netio::{Kernel, SEND_PARTS, Sent};
+use netio::{Kernel, Sent};
 use shards::command::fused::SharedBytes;
 use std::collections::{BTreeMap, VecDeque};
+use std::io::IoSlice;
 
 /// How much is copied to wait for the socket.
 const COPIED_BYTES: usize = 4096;
@@ -16,6 +17,8 @@ const COPIED_BYTES: usize = 4096;
 const FLUSH_BYTES: usize = 1 << 20;
 /// A header and a value.
 const USUAL_PIECES: usize = 2;
+/// The most parts of one system call.
+const SEND_PARTS_MAX: usize = 16;
 
 /// Part of a reply.
 pub(crate) enum Piece {
@@ -55,12 +58,20 @@ impl SharedOutput {
         self.pieces.push_back(piece);
     }
 
-    /// The unsent bytes of the first pieces, followed by `output` if no other piece is left.
-    fn front<'a>(&'a self, output: &'a [u8]) -> [&'a [u8]; SEND_PARTS] {
-        let mut rest = self.pieces.iter().map(Piece::bytes).chain([output]);
-        let mut parts = std::array::from_fn(|_| rest.next().unwrap_or_default());
-        parts[0] = &parts[0][self.sent_bytes..];
-        parts
+    /// The unsent bytes of the first piece. `None` if the last one was copied to be sent.
+    fn front(&self) -> Option<&[u8]> {
+        Some(&self.pieces.front()?.bytes()[self.sent_bytes..])
+    }
+
+    /// Fills `parts` with the unsent bytes of the first pieces, followed by `output` if no other
+    /// piece is left. Returns how many it has used.
+    fn gather<'a>(&'a self, output: &'a [u8], parts: &mut [IoSlice<'a>; SEND_PARTS_MAX]) -> usize {
+        let count = SEND_PARTS_MAX.min(self.pieces.len() + 1);
+        parts[0] = IoSlice::new(self.front().unwrap_or(output));
+        for (index, part) in parts[..count].iter_mut().enumerate().skip(1) {
+            *part = IoSlice::new(self.pieces.get(index).map_or(output, Piece::bytes));
+        }
+        count
     }
 
     fn advance(&mut self, bytes: usize) {
@@ -200,7 +211,9 @@ impl Connection {
         };
         let unsent_before = shared.unsent_bytes;
         loop {
-            let parts = shared.front(&self.output);
+            let mut parts = [IoSlice::new(&[]); SEND_PARTS_MAX];
+            let count = shared.gather(&self.output, &mut parts);
+            let parts = &parts[..count];
             let (taken_bytes, is_full) = match kernel.send_parts(self.id, parts) {
                 Sent::All => (parts.iter().map(|part| part.len()).sum(), false),
                 Sent::Part { taken_bytes } => (taken_bytes, true),
@@ -213,11 +226,34 @@ impl Connection {
             }
             shared.advance(taken_bytes);
             if is_full || unsent_before - shared.unsent_bytes >= FLUSH_BYTES {
-                let [next, ..] = shared.front(&[]);
+                let next = shared.front().expect("some bytes are unsent");
                 let copy = next[..next.len().min(COPIED_BYTES)].to_vec();
                 shared.advance(copy.len());
                 return (Flushed::Until(copy), unsent_before - shared.unsent_bytes);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_follows_the_last_piece_from_any_offset() {
+        let bytes: Vec<u8> = (0..60).collect();
+        for sent_bytes in 0..=bytes.len() {
+            let mut shared = SharedOutput::new();
+            for chunk in bytes.chunks(3) {
+                shared.push(Piece::Owned(chunk.to_vec()));
+            }
+            shared.advance(sent_bytes);
+            let mut parts = [IoSlice::new(&[]); SEND_PARTS_MAX];
+            let count = shared.gather(b"output", &mut parts);
+            let gathered = Vec::from_iter(parts[..count].iter().flat_map(|part| part.to_vec()));
+            let unsent = [&bytes[sent_bytes..], b"output"].concat();
+            assert!(unsent.starts_with(&gathered));
+            assert_eq!(gathered == unsent, shared.pieces.len() < SEND_PARTS_MAX);
         }
     }
 }

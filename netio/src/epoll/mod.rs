@@ -17,7 +17,6 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, Feature, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
-use crate::kernel::SEND_PARTS;
 use crate::kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
@@ -28,7 +27,7 @@ use crate::slab::Slab;
 use crate::socket::{SharedSocket, Socket};
 use crate::stream::{append_now, receive_now, send_now, send_parts_now, try_send};
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -608,7 +607,7 @@ impl Kernel for Epoll {
         send_now(&open.fd, bytes)
     }
 
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: &[IoSlice<'_>]) -> Sent {
         let Some(open) = self.conns.get(conn) else {
             return Sent::Gone;
         };

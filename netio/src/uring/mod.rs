@@ -37,7 +37,6 @@ use crate::eventfd::EventFd;
 use crate::facts::{Facts, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
-use crate::kernel::SEND_PARTS;
 use crate::kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
@@ -52,7 +51,7 @@ use io_uring::types::{CancelBuilder, Fd};
 use io_uring::{cqueue, opcode, squeue};
 use ring::Ring;
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
@@ -808,7 +807,7 @@ impl Kernel for Uring {
         send_now(&open.fd, bytes)
     }
 
-    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; SEND_PARTS]) -> Sent {
+    fn send_parts(&mut self, conn: ConnId, parts: &[IoSlice<'_>]) -> Sent {
         let Some(open) = self.open_conn(conn) else {
             return Sent::Gone;
         };
