@@ -100,21 +100,40 @@ impl Call {
     }
 }
 
+/// Replaces each written value that occurs in no reply with question marks. Replies depend only on
+/// the length of such a value, so the same orders explain them. But orders that differ only in
+/// which of these values they leave now reach the same state, which the search visits once.
+fn mask_unread_values(calls: &mut [Vec<Call>], recovered_replies: &str) {
+    let replies = calls.iter().flatten().flat_map(|call| &call.replies);
+    let read = replies.fold(recovered_replies.to_owned(), |read, reply| read + reply);
+    let mask = |word: &str| {
+        let is_value = word.starts_with(['v', 'w', 'e', '+']);
+        if is_value && !read.contains(word) {
+            "?".repeat(word.len())
+        } else {
+            word.to_owned()
+        }
+    };
+    // An argument of a transaction or a script is a whole command.
+    for argument in calls.iter_mut().flatten().flat_map(|call| &mut call.words) {
+        *argument = argument.split(' ').map(mask).collect::<Vec<_>>().join(" ");
+    }
+}
+
 /// Searches for a serial order of the connections' calls whose final state satisfies
-/// `is_recovered`.
-fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> bool {
+/// `is_recovered`. `None` if the search reaches its limit.
+fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> Option<bool> {
     let mut stack = vec![([0; CLIENTS], State::new())];
     let mut visited = HashSet::new();
     while let Some((done, state)) = stack.pop() {
-        assert!(
-            visited.len() < STATES_MAX,
-            "the history is too ambiguous to check: {calls:?}"
-        );
+        if visited.len() >= STATES_MAX {
+            return None;
+        }
         let heads =
             || (0..CLIENTS).filter_map(|client| Some((client, calls[client].get(done[client])?)));
         let first_answer = heads().map(|(_, call)| call.answered).min();
         if first_answer.is_none() && is_recovered(&state) {
-            return true;
+            return Some(true);
         }
         // The likeliest call is pushed last, and so tried first.
         let mut candidates: Vec<_> = heads()
@@ -132,7 +151,7 @@ fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -
             );
         }
     }
-    false
+    Some(false)
 }
 
 fn sharing_command(rng: &mut Rng, number: usize) -> Vec<String> {
@@ -285,7 +304,7 @@ fn run(seed: u64, mix: Mix, shape: Shape) -> Result<(), String> {
             core.set_mesh_credit_bytes(1 + rng.below(1000));
         }
     }
-    let calls = serve(&mut world, &mut rng, mix, is_relaxed);
+    let mut calls = serve(&mut world, &mut rng, mix, is_relaxed);
 
     world.power_cycle(1 + rng.below(2) as u16);
     let mut reader = world.client();
@@ -315,16 +334,20 @@ fn run(seed: u64, mix: Mix, shape: Shape) -> Result<(), String> {
             .iter()
             .all(|(db, words, reply)| apply(&mut state, *db, words) == *reply)
     };
-    if is_linearizable(&calls, is_recovered) {
-        return Ok(());
-    }
+    let recovered_replies: String = recovered.iter().map(|(.., reply)| &**reply).collect();
+    mask_unread_values(&mut calls, &recovered_replies);
+    let verdict = match is_linearizable(&calls, is_recovered) {
+        Some(true) => return Ok(()),
+        Some(false) => "not linearizable",
+        None => "too ambiguous to check",
+    };
     let lines = calls.iter().enumerate().flat_map(|(client, calls)| {
         calls
             .iter()
             .map(move |call| format!("client {client}: {call:?}"))
     });
     Err(format!(
-        "COREWHEEL_SIM_SEED={seed}: not linearizable on {cores} cores\n{}\n{recovered:?}",
+        "COREWHEEL_SIM_SEED={seed}: {verdict} on {cores} cores\n{}\n{recovered:?}",
         lines.collect::<Vec<_>>().join("\n")
     ))
 }
