@@ -205,6 +205,12 @@ impl Packer {
         self.elements.extend_from_slice(&score.to_le_bytes());
     }
 
+    /// Appends elements that are already packed.
+    pub(crate) fn append(&mut self, pack: Pack<'_>) {
+        self.count += pack.count;
+        self.elements.extend_from_slice(pack.elements);
+    }
+
     /// The number of elements so far, or of a hash's pairs.
     #[inline]
     pub(crate) fn len(&self) -> usize {

@@ -13,9 +13,12 @@
 //! | 25 (23 in Redis 7.4 RC) | Hash listpack: field, value, expiry time |
 //! | 22 in Valkey | Hash: field, value, expiry time |
 
+mod buffered;
+
 use super::source::{ReadError, Source};
 use super::structure::Family;
 use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
+use crate::collection::compact::Layout;
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer, take_score};
 use crate::collection::ranked::sort_by_score;
@@ -324,23 +327,16 @@ pub(super) fn read<R: BufRead>(
     match form {
         Form::Stream(number) => return stream::read(source, number, text),
         Form::Blob(visit) => read_blob(source, visit, text, &mut builder)?,
-        Form::Plain => {
-            let count = source.length()?;
-            for _ in 0..count.saturating_mul(if kind == Kind::Hash { 2 } else { 1 }) {
-                match source.with_string(text, |element| builder.add(element))? {
-                    Some(Some(())) => {}
-                    Some(None) => return source.damaged(INVALID_ENCODING),
-                    None => builder.discard(),
-                }
+        Form::Plain if kind == Kind::Hash => {
+            members(source, Layout::Pairs, text, &mut builder)?;
+        }
+        Form::Plain => members(source, Layout::Plain, text, &mut builder)?,
+        Form::ScoresInDoubles => members(source, Layout::Scored, text, &mut builder)?,
+        Form::ScoresInText => {
+            for _ in 0..source.length()? {
+                scored_member(source, score_in_text, text, &mut builder)?;
             }
         }
-        Form::ScoresInText => scored(source, score_in_text, text, &mut builder)?,
-        Form::ScoresInDoubles => scored(
-            source,
-            |source| source.array().map(f64::from_le_bytes),
-            text,
-            &mut builder,
-        )?,
         Form::Nodes => {
             for _ in 0..source.length()? {
                 read_blob(source, ziplist::visit, text, &mut builder)?;
@@ -349,7 +345,7 @@ pub(super) fn read<R: BufRead>(
         Form::MarkedNodes => {
             for _ in 0..source.length()? {
                 match source.length()? {
-                    NODE_PLAIN => read_blob(source, |text, take| take(text), text, &mut builder)?,
+                    NODE_PLAIN => element(source, text, &mut builder)?,
                     NODE_PACKED => read_blob(source, listpack::visit, text, &mut builder)?,
                     _ => return source.damaged("unknown quicklist node type"),
                 }
@@ -454,24 +450,63 @@ fn timed_fields<R: BufRead>(
     Ok(())
 }
 
-/// Reads sorted set members and their scores.
-fn scored<R: BufRead>(
+/// Reads a count and that many members, each with what follows it in `layout`.
+#[inline(always)]
+fn members<R: BufRead>(
+    source: &mut Source<R>,
+    layout: Layout,
+    text: &mut Vec<u8>,
+    builder: &mut Builder,
+) -> Result<(), ReadError> {
+    let mut left = source.length()?;
+    while left > 0 {
+        source.read_buffered(|buffered| {
+            let rest = builder.add_buffered(buffered, layout, &mut left);
+            Some((buffered.len() - rest.len(), ()))
+        })?;
+        if left == 0 {
+            break;
+        }
+        // The next member is long, compressed, invalid or not wholly buffered.
+        match layout {
+            Layout::Plain => element(source, text, builder)?,
+            Layout::Pairs => (0..2).try_for_each(|_| element(source, text, builder))?,
+            Layout::Scored => scored_member(source, score_in_double, text, builder)?,
+        }
+        left -= 1;
+    }
+    Ok(())
+}
+
+/// Reads one element of a list, a set or a hash.
+fn element<R: BufRead>(
+    source: &mut Source<R>,
+    text: &mut Vec<u8>,
+    builder: &mut Builder,
+) -> Result<(), ReadError> {
+    read_blob(source, |text, take| take(text), text, builder)
+}
+
+/// Reads a sorted set member and its score.
+fn scored_member<R: BufRead>(
     source: &mut Source<R>,
     score: impl Fn(&mut Source<R>) -> Result<f64, ReadError>,
     text: &mut Vec<u8>,
     builder: &mut Builder,
 ) -> Result<(), ReadError> {
-    for _ in 0..source.length()? {
-        if !source.string(text)? {
-            builder.discard();
-        }
-        let score = score(source)?;
-        if score.is_nan() {
-            return source.damaged("a score is not a number");
-        }
-        builder.add_scored(text, score);
+    if !source.string(text)? {
+        builder.discard();
     }
+    let score = score(source)?;
+    if score.is_nan() {
+        return source.damaged("a score is not a number");
+    }
+    builder.add_scored(text, score);
     Ok(())
+}
+
+fn score_in_double<R: BufRead>(source: &mut Source<R>) -> Result<f64, ReadError> {
+    source.array().map(f64::from_le_bytes)
 }
 
 fn score_in_text<R: BufRead>(source: &mut Source<R>) -> Result<f64, ReadError> {

@@ -141,7 +141,7 @@ impl<R: BufRead> Source<R> {
     /// Consumes the bytes that `parse` takes from those already buffered. `parse` returns their
     /// number and its result, or `None` if they do not suffice.
     #[inline(always)]
-    fn read_buffered<T>(
+    pub(super) fn read_buffered<T>(
         &mut self,
         parse: impl FnOnce(&[u8]) -> Option<(usize, T)>,
     ) -> Result<Option<T>, ReadError> {
@@ -159,33 +159,6 @@ impl<R: BufRead> Source<R> {
         self.input.consume(taken);
         self.at += taken as u64;
         Ok(Some(result))
-    }
-
-    /// Passes the next string to `take`, in place if it is short and already buffered. `None` as
-    /// for [`Source::string`], whose `text` this may use.
-    #[inline]
-    pub(super) fn with_string<T>(
-        &mut self,
-        text: &mut Vec<u8>,
-        mut take: impl FnMut(&[u8]) -> T,
-    ) -> Result<Option<T>, ReadError> {
-        let in_place = self.read_buffered(|buffered| {
-            let (first, rest) = buffered.split_first()?;
-            let digits;
-            let (bytes, string) = match *first {
-                length @ ..0x40 => (usize::from(length), rest.get(..usize::from(length))?),
-                ENCODED_I32 => {
-                    digits = Digits::of_i64(i32::from_le_bytes(*rest.first_chunk()?).into());
-                    (size_of::<i32>(), digits.as_bytes())
-                }
-                _ => return None,
-            };
-            Some((1 + bytes, take(string)))
-        })?;
-        match in_place {
-            Some(result) => Ok(Some(result)),
-            None => Ok(self.string(text)?.then(|| take(text))),
-        }
     }
 
     #[inline]

@@ -311,6 +311,41 @@ fn inconsistent_encodings_are_rejected() {
 }
 
 #[test]
+fn buffer_boundaries_change_neither_the_elements_nor_their_charge() {
+    let long = "x".repeat(64);
+    let texts = ["a", "", "-7", "b", "c", "-300", "70000", &long, "d", "12"];
+    for (kind, form, layout) in [
+        (Kind::List, Form::Plain, Layout::Plain),
+        (Kind::Hash, Form::Plain, Layout::Pairs),
+        (Kind::SortedSet, Form::ScoresInDoubles, Layout::Scored),
+    ] {
+        let mut expected = Builder::new(kind);
+        let mut body = Vec::new();
+        for (score, text) in texts.iter().enumerate() {
+            crate::rdb::encode_text(text.as_bytes(), &mut body);
+            expected.add(text.as_bytes()).unwrap();
+            if layout == Layout::Scored {
+                body.extend((score as f64).to_le_bytes());
+                expected.add(score.to_string().as_bytes()).unwrap();
+            }
+        }
+        body.insert(0, expected.packer.len() as u8);
+        // What follows the collection looks like more members.
+        body.extend([1; 30]);
+        let charged_bytes = expected.bytes;
+        let expected = expected.finish().unwrap();
+        for capacity in 1..=body.len() {
+            let source = || Source::new(std::io::BufReader::with_capacity(capacity, &*body), 0, 0);
+            let read = read(&mut source(), kind, form, &mut Vec::new()).unwrap();
+            assert_eq!(read, expected, "{kind:?} in pieces of {capacity}");
+            let mut builder = Builder::new(kind);
+            members(&mut source(), layout, &mut Vec::new(), &mut builder).unwrap();
+            assert_eq!(builder.bytes, charged_bytes);
+        }
+    }
+}
+
+#[test]
 fn oversized_collection_is_skipped() {
     let mut builder = Builder::new(Kind::List);
     builder.bytes = STRING_BYTES_MAX - 2 * ELEMENT_BYTES;
