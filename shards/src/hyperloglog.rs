@@ -46,6 +46,9 @@ const SPARSE_RANK_MAX: u8 = 32;
 /// `hll-sparse-max-bytes`.
 pub(crate) const SPARSE_BYTES_DEFAULT: usize = 3000;
 
+/// The space that a few additions to a sparse value need. Each takes at most three bytes.
+pub(crate) const GROWTH_BYTES_TYPICAL: usize = 64;
+
 /// The number of registers with each value.
 type Histogram = [u32; 1 << REGISTER_BITS];
 
@@ -147,14 +150,38 @@ impl Cursor {
     #[inline]
     fn seek_with_previous(mut self, value: &[u8], index: usize) -> (Cursor, Cursor) {
         let mut previous = self;
-        while let Some((bytes, len)) = run_size(value, self.at)
-            && self.first + len <= index
-        {
-            previous = self;
-            self.at += bytes;
-            self.first += len;
+        loop {
+            self = self.skip_pairs(value, index);
+            match run_size(value, self.at) {
+                Some((bytes, len)) if self.first + len <= index => {
+                    previous = self;
+                    self.at += bytes;
+                    self.first += len;
+                }
+                _ => return (previous, self),
+            }
         }
-        (previous, self)
+    }
+
+    /// Skips [pairs of runs](split_pair) that end at or before register `index`, except for the
+    /// very last run.
+    #[inline(always)]
+    fn skip_pairs(self, value: &[u8], index: usize) -> Cursor {
+        let mut rest = &value[self.at..];
+        let mut end = self.first;
+        while let Some((after, len)) = split_pair(rest)
+            && end + len <= index
+        {
+            rest = after;
+            end += len;
+        }
+        if end == self.first {
+            return self;
+        }
+        // A run of values takes one byte.
+        let at = value.len() - rest.len() - 1;
+        let first = end - usize::from(value[at] & 3) - 1;
+        Cursor { at, first }
     }
 }
 
@@ -185,29 +212,34 @@ fn run_size(value: &[u8], at: usize) -> Option<(usize, usize)> {
     }
 }
 
+/// If `runs` start with a run of zeros and one of values, which is the usual order: the runs after
+/// these two, and the registers that they cover.
+#[inline(always)]
+fn split_pair(runs: &[u8]) -> Option<(&[u8], usize)> {
+    match *runs {
+        [zeros @ 0..0x40, value @ 0x80..=0xFF, ref rest @ ..] => {
+            Some((rest, usize::from(zeros) + usize::from(value & 3) + 2))
+        }
+        [high @ 0x40..0x80, low, value @ 0x80..=0xFF, ref rest @ ..] => {
+            let zeros = usize::from(high & 0x3f) << 8 | usize::from(low);
+            Some((rest, zeros + usize::from(value & 3) + 2))
+        }
+        _ => None,
+    }
+}
+
 /// The registers that these runs cover. `None` if the last one is truncated.
 fn register_count(mut runs: &[u8]) -> Option<usize> {
     let mut count = 0;
-    loop {
-        runs = match *runs {
-            // A run of zeros and one of values, which is the usual order.
-            [high @ 0x40..0x80, low, value @ 0x80..=0xFF, ref rest @ ..] => {
-                count += usize::from(high & 0x3f) << 8 | usize::from(low);
-                count += usize::from(value & 3) + 2;
-                rest
-            }
-            [zeros @ 0..0x40, value @ 0x80..=0xFF, ref rest @ ..] => {
-                count += usize::from(zeros) + usize::from(value & 3) + 2;
-                rest
-            }
-            [] => return Some(count),
-            _ => {
-                let (bytes, len) = run_size(runs, 0)?;
-                count += len;
-                &runs[bytes..]
-            }
+    while !runs.is_empty() {
+        let (rest, len) = match split_pair(runs) {
+            Some(pair) => pair,
+            None => run_size(runs, 0).map(|(bytes, len)| (&runs[bytes..], len))?,
         };
+        runs = rest;
+        count += len;
     }
+    Some(count)
 }
 
 /// The runs of a sparse value, up to its last byte. Does not check their total length.
