@@ -161,8 +161,6 @@ pub struct Shard {
     pack_limits: PackLimits,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
-    /// See [`Shard::set_partial_replies`].
-    pub(crate) has_partial_replies: bool,
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
@@ -231,7 +229,6 @@ impl Shard {
         Shard {
             pack_limits: PackLimits::default(),
             no_touch: false,
-            has_partial_replies: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
             heap: Heap::new(),

@@ -23,7 +23,7 @@ use persistence::scan_lock::ScanLock;
 use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
 use shards::cold::Reader;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, Handler, keys_of};
 use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
@@ -173,6 +173,20 @@ impl Executor {
         let Handler::Shard(handler) = command.handler else {
             unreachable!("{} does not run on a shard", command.name)
         };
+        self.run_with(handler, job, out, started_ns, clock)
+    }
+
+    /// Like [`Executor::run`], with `handler` in place of the command's own.
+    #[inline]
+    pub(crate) fn run_with(
+        &mut self,
+        handler: fn(&mut Shard, &mut Call<'_, '_>),
+        job: &Job<'_>,
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
+        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
         let reply_from = out.len();
         let evicted_before = self.shard.counts().evicted;
         if self.shard.may_have_released() && self.has_released_keys(job) {

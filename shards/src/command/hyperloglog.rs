@@ -49,7 +49,9 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 return call.reply.integer(1);
             }
             // Copying a sparse value costs less than searching it to see whether it will change.
-            (value.to_vec(), false)
+            let mut copy = Vec::with_capacity(value.len() + sketches::GROWTH_BYTES_TYPICAL);
+            copy.extend_from_slice(value);
+            (copy, false)
         }
     };
     for update in updates() {
@@ -72,9 +74,6 @@ pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `PFCOUNT key [key ...]`: with several keys, the cardinality of their union.
 pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if shard.has_partial_replies {
-        return reply_with_union(shard, call);
-    }
     if call.args.len() == 2 {
         return count_one(shard, call);
     }
@@ -94,7 +93,8 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// One shard's part of a `PFCOUNT`. The reply is the union of its keys as a bulk string, or an
 /// error followed by the index of the failed key among them.
-fn reply_with_union(shard: &mut Shard, call: &mut Call<'_, '_>) {
+#[doc(hidden)]
+pub fn pfcount_part(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut union: Option<Registers> = None;
     for index in 1..call.args.len() {
         let key = call.key_at(shard, index);
@@ -114,7 +114,7 @@ fn reply_with_union(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.bulk(&dense.unwrap_or(empty));
 }
 
-/// The result of a `PFCOUNT`, from the values in its [partial replies](Shard::set_partial_replies).
+/// The result of a `PFCOUNT`, from the values that [`pfcount_part`] has replied with.
 #[doc(hidden)]
 pub fn count_union<'a>(values: impl Iterator<Item = &'a [u8]>) -> u64 {
     let mut registers = Registers::default();
@@ -122,14 +122,6 @@ pub fn count_union<'a>(values: impl Iterator<Item = &'a [u8]>) -> u64 {
         registers.merge(&Sketch::check(value).expect("its shard has validated it"));
     }
     registers.count()
-}
-
-impl Shard {
-    /// Sets whether `PFCOUNT` is one shard's part of a command, and replies with a HyperLogLog.
-    #[doc(hidden)]
-    pub fn set_partial_replies(&mut self, on: bool) {
-        self.has_partial_replies = on;
-    }
 }
 
 /// Caches the cardinality in the value. This counts as a write, so that all copies of the value

@@ -19,6 +19,7 @@ use crate::txn::reply_limit::RepliesLimit;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
+use shards::command::hyperloglog::pfcount_part;
 use shards::command::properties::{Attribute, properties_of};
 use shards::command::streams::cut_at_refused;
 use shards::command::{
@@ -455,10 +456,7 @@ impl SplitPlan {
                                 .ended_ns
                         }
                         None if command.has_partial_replies() => {
-                            executor.shard.set_partial_replies(true);
-                            let ended_ns = executor.run(&job, out, started_ns, &clock);
-                            executor.shard.set_partial_replies(false);
-                            ended_ns
+                            executor.run_with(pfcount_part, &job, out, started_ns, &clock)
                         }
                         None => executor.run(&job, out, started_ns, &clock),
                     };
