@@ -24,6 +24,9 @@ const QUIET_NS_MAX: u64 = 1_000_000;
 const TIMEOUT_NS_MIN: u64 = 25_000_000;
 const TIMEOUT_NS_MAX: u64 = 500_000_000;
 const TIMEOUT_DURATIONS: u64 = 4;
+/// The first batch also waits while the file is created, which takes several syncs of unknown
+/// duration.
+const FIRST_TIMEOUT_NS: u64 = 100_000_000;
 
 /// The delay before a journal that ran out of disk space is created again.
 const RETRY_NS: u64 = 10_000_000_000;
@@ -161,6 +164,9 @@ impl Queue {
     }
 
     fn timeout_ns(&self) -> u64 {
+        if self.durable == 0 {
+            return FIRST_TIMEOUT_NS;
+        }
         (TIMEOUT_NS_MIN + TIMEOUT_DURATIONS * self.forecast.duration_ns).min(TIMEOUT_NS_MAX)
     }
 
@@ -216,8 +222,8 @@ impl Queue {
         if batch.members.count() >= self.forecast.cores {
             return Some(MonotonicNs(0));
         }
-        // A core that misses this batch waits for a whole write, so half of that is worth waiting.
-        let quiet_ns = (self.forecast.duration_ns / 2).min(QUIET_NS_MAX);
+        // A core that misses this batch waits for a whole write, so that long is worth waiting.
+        let quiet_ns = self.forecast.duration_ns.min(QUIET_NS_MAX);
         let due_ns = (batch.last_at.0 + quiet_ns).min(batch.first_at.0 + GATHER_NS_MAX);
         Some(MonotonicNs(due_ns))
     }
@@ -356,7 +362,7 @@ mod tests {
 
         for start in [2 * MS, 4 * MS] {
             assert!(is_queued(submit(&mut queue, 0, start)));
-            assert_eq!(queue.batch_due(), Some(MonotonicNs(start + MS / 2)));
+            assert_eq!(queue.batch_due(), Some(MonotonicNs(start + MS)));
             queue.take_batch(MonotonicNs(start + MS));
             queue.complete_batch(MonotonicNs(start + 2 * MS), &mut signals);
         }
@@ -366,8 +372,16 @@ mod tests {
     #[test]
     fn no_core_joins_an_overdue_batch() {
         let mut queue = contended();
-        assert!(is_queued(submit(&mut queue, 5, TIMEOUT_NS_MIN - 1)));
-        assert_eq!(submit(&mut queue, 6, TIMEOUT_NS_MIN), Admission::OwnSync);
+        assert!(is_queued(submit(&mut queue, 5, FIRST_TIMEOUT_NS - 1)));
+        assert_eq!(submit(&mut queue, 6, FIRST_TIMEOUT_NS), Admission::OwnSync);
+
+        let start = FIRST_TIMEOUT_NS;
+        queue.take_batch(MonotonicNs(start));
+        queue.complete_batch(MonotonicNs(start + MS), &mut CoreSet::default());
+        assert!(is_queued(submit(&mut queue, 2, start + MS)));
+        let overdue = start + MS + TIMEOUT_NS_MIN + TIMEOUT_DURATIONS * MS;
+        assert!(is_queued(submit(&mut queue, 3, overdue - 1)));
+        assert_eq!(submit(&mut queue, 4, overdue), Admission::OwnSync);
     }
 
     #[test]
