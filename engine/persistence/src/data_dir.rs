@@ -123,14 +123,11 @@ impl DataDir {
     pub fn release_unused_wal_space(&self) -> std::io::Result<()> {
         let lock = std::fs::File::open(self.lock())?;
         lock.try_lock()?;
-        for entry in std::fs::read_dir(self.log())? {
-            let entry = entry?;
-            if entry.file_name().to_str().is_some_and(is_log_file) {
-                netio::release_unwritten(&entry.path())?;
-            }
-        }
+        let released = names_in(&self.log())
+            .filter(|name| is_log_file(name))
+            .try_for_each(|name| netio::release_unwritten(&self.log().join(name)));
         // A child process that has yet to exec would otherwise keep the lock.
-        lock.unlock()
+        lock.unlock().and(released)
     }
 
     /// A generation manifest.

@@ -15,7 +15,7 @@ pub fn release_unwritten(path: &Path) -> io::Result<()> {
     let length = file.metadata()?.len() as libc::off_t;
     let mut at = 0;
     while at < length {
-        // The kernel reports an unwritten extent as a hole, and so is the end of the file.
+        // The kernel reports both an unwritten extent and the end of the file as holes.
         let start = seek(&file, at, libc::SEEK_HOLE)?.unwrap_or(length);
         at = seek(&file, start, libc::SEEK_DATA)?.unwrap_or(length);
         if start < at {
