@@ -284,6 +284,8 @@ impl<K: Kernel> Core<K> {
         };
         let respond = responder();
         let running = self.commands.helpers.clone();
+        let helpers = Arc::strong_count(&running) - 1;
+        tracing::debug!(core = self.id.0, helpers, "a helper thread builds a reply");
         let spawned = base::spawn_helper("replies", move || {
             let reply = work();
             // Before the reply, so that the client's next request finds the place free.
