@@ -270,7 +270,7 @@ fn directives_without_effect_are_listed_once() {
         loaded.warnings,
         [
             "these Redis directives have no effect: hz, io-threads, tcp-backlog; threads sets the \
-          number of workers"
+             number of workers"
         ]
     );
 }
