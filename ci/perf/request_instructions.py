@@ -36,7 +36,7 @@ LARGE = b"v" * (512 << 10)
 OK = b"+OK\r\n"
 # By the number of cores: a workload, its depth and the pipelines to count. Eviction changes the server, so it comes last.
 ROWS = {
-    1: [("get", 1, 400), ("get", 16, 100), ("set", 1, 400), ("set", 16, 100), ("setex", 16, 100), ("mget", 16, 20), ("getlarge", 1, 20),
+    1: [("get", 1, 400), ("get", 16, 100), ("set", 1, 400), ("set", 16, 100), ("setex", 16, 100), ("mget", 16, 20), ("getlarge", 1, 200),
         ("evict", 16, 200), ("evictex", 16, 200)],
     2: [("far", 16, 200), ("farmget", 16, 40)],
 }
