@@ -88,7 +88,7 @@ def measure(binary: str, shards: int, count: int) -> tuple[dict[str, str], list[
         command = [*valgrind, binary, "server", "--http-port", "off", "--grpc-port", "off"]
         with Server(command, cores=cores, io="epoll", maxmemory="1gb", env={"LD_PRELOAD": library}) as server, server.client() as client:
             # Valgrind's own memory looks like fragmentation.
-            send(client, [[["CONFIG", "SET", "activedefrag", "no"]]], 1)
+            send(client, [[["CONFIG", "SET", "activedefrag", "no", "connection-migration", "no"]]], 1)
             keys = key_per_shard(shards)
             local = next(key for key in keys if messages(client, partial(send, client, [[["GET", key]]], 20)) < 20)
             remote = [key for key in keys if key != local]
