@@ -21,7 +21,7 @@ def a_long_command_is_logged_once() -> None:
     flags = ["--loglevel", "notice", "--enable-debug-command", "yes"]
     with resp_server(*flags, cores=1) as server, connect(server) as client:
         for _ in range(2):
-            client.call("EVAL", "return redis.call('debug', 'sleep', '0.02')", 0)
+            assert call(client, "DEBUG SLEEP 0.02") == b"OK"
         wait_strictly("the log line", lambda: LOG_LINE in server.log())
         call(client, "PING")
         assert server.log().count(LOG_LINE) == 1

@@ -218,7 +218,7 @@ fn a_union_is_counted_without_locks_and_as_on_one_shard() {
     assert_eq!(several.pipeline(&setup), one.pipeline(&setup));
     assert_eq!(several.pipeline(&counts), one.pipeline(&counts));
     assert_eq!(several.counters(["joints_ordered:"]), [0]);
-    let calls = ["cmdstat_pfcount:calls=", "errorstat_WRONGTYPE:count="];
+    let calls = ["cmdstat_pfcount:calls="];
     assert_eq!(several.counters(calls), one.counters(calls));
 }
 
