@@ -47,7 +47,7 @@ jobs:
           - name: packages
             sections: packages
           - name: arm
-            sections: arm
+            sections: arm oldest_rust
           - name: distributed-sql
             sections: distributed_sql
           - name: coverage

@@ -35,6 +35,7 @@ def jobs() -> list[Job]:
         *deployment(server),
         *packages(server),
         arm(),
+        *oldest_rust(),
         coverage(),
     ]
     # Many of these load the whole machine, or use fixed ports and network namespaces.
@@ -235,6 +236,16 @@ def packages(server: Job) -> list[Job]:
 def arm() -> Job:
     built = builds.build("arm/build", "bash ci/package/arm build")
     return Job("arm/smoke", "bash ci/package/arm test", (built, tools.PEERS))
+
+
+def oldest_rust() -> list[Job]:
+    check = "bash ci/package/oldest_rust"
+    return [
+        Job("oldest_rust/server", f"{check} .", (tools.BASICS,)),
+        Job("oldest_rust/sdk", f"{check} sdk/rust", (tools.BASICS,)),
+        Job("oldest_rust/connect", f"{check} connect", (tools.BASICS,)),
+        Job("oldest_rust/sql", f"{check} sql", (tools.LIBCLANG,)),
+    ]
 
 
 def coverage() -> Job:

@@ -109,8 +109,8 @@ impl Link {
                 };
                 // Before Redis 6 there was one user, and AUTH took a password only.
                 let reply = match &login.user {
-                    Some(user) => self.call(&[b"AUTH", user.as_bytes(), password])?,
-                    None => self.call(&[b"AUTH", &password[..]])?,
+                    Some(user) => self.call::<&[u8]>(&[b"AUTH", user.as_bytes(), password])?,
+                    None => self.call::<&[u8]>(&[b"AUTH", password])?,
                 };
                 reply::checked(reply)?;
             }
@@ -121,7 +121,7 @@ impl Link {
 
     fn select(&mut self, db: u32) -> Result<(), ToolError> {
         if db != 0 {
-            reply::checked(self.call(&[b"SELECT", db.to_string().as_bytes()])?)?;
+            reply::checked(self.call(&["SELECT", &db.to_string()])?)?;
         }
         Ok(())
     }
