@@ -46,7 +46,7 @@ pub(super) struct IndexField {
     name: String,
     /// The name in the hash, or a JSONPath.
     identifier: String,
-    /// `TAG`, `TEXT`, `NUMERIC`, `GEO` or `VECTOR`.
+    /// `TAG`, `TEXT`, `NUMERIC`, `GEO`, `GEOSHAPE` or `VECTOR`.
     #[serde(rename = "type")]
     kind: String,
 }

@@ -67,7 +67,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
         .docs(
-            "name SCHEMA ADD field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
+            "name SCHEMA ADD field (TAG | TEXT | NUMERIC | GEO | GEOSHAPE | VECTOR) [argument...]",
             "Adds fields to a search index.",
         ),
     Row::container("ft.config", "7.4.0", CONFIG).docs("", "Reports the fixed settings of search."),
@@ -78,7 +78,7 @@ const COMMANDS: &[Row] = &[
         .databases(SELECTED_DATABASE)
         .docs(
             "name [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [STOPWORDS count \
-             word...] SCHEMA field (TAG | TEXT | NUMERIC | GEO | VECTOR) [argument...]",
+             word...] SCHEMA field (TAG | TEXT | NUMERIC | GEO | GEOSHAPE | VECTOR) [argument...]",
             "Creates a search index over hashes or JSON documents.",
         ),
     Row::container("ft.cursor", "7.4.0", CURSOR)
