@@ -1,6 +1,7 @@
 """Smoke test of an Arm build, run by ci/package/arm. It covers system calls, C libraries, vector code and stored formats.
 
-qemu-user has no io_uring, and keeps the host's stronger memory ordering, so neither is tested.
+qemu-user has no io_uring, and keeps the host's stronger memory ordering, so neither is tested. Nor is the gateway: the server
+starts it by executing its own file, which an x86-64 kernel cannot do.
 """
 
 import os
@@ -9,8 +10,8 @@ from pathlib import Path
 
 from e2e.released import RELEASES, check_contents, unpack
 from judge import resp
-from judge.commands import wait_gateway_ready, wait_loaded
-from judge.program import durable_server, resp_server, run_tool
+from judge.commands import wait_loaded
+from judge.program import resp_server, run_tool
 from judge.server import Server
 from judge.suite import run_functions, temporary_directory, with_fixture
 
@@ -71,16 +72,15 @@ def answers_the_cli() -> None:
 
 
 def recovers_after_a_crash(scratch: Path) -> None:
-    with durable_server(scratch, CORES) as server, server.client(timeout=60) as client:
+    with resp_server("--dir", scratch, cores=CORES) as server, server.client(timeout=60) as client:
         wait_loaded(server)
-        wait_gateway_ready(server)
         for number in range(KEYS):
             # Half of the keys are in the snapshot, and half in the WAL.
             if number == KEYS // 2:
                 assert client.call("SAVE") == b"OK"
             assert client.call("SET", f"key:{number}", number) == b"OK"
         server.kill()
-    with durable_server(scratch, CORES) as server, server.client(timeout=60) as client:
+    with resp_server("--dir", scratch, cores=CORES) as server, server.client(timeout=60) as client:
         wait_loaded(server)
         assert [client.call("GET", f"key:{number}") for number in range(KEYS)] == [b"%d" % number for number in range(KEYS)]
 
@@ -88,7 +88,7 @@ def recovers_after_a_crash(scratch: Path) -> None:
 def opens_data_from_x86(scratch: Path) -> None:
     expected = unpack(RELEASES / "9c5a79c/data.tar.xz", scratch)
     for name, flags in {"plain": [], "encrypted": ["--encryption-key-file", str(scratch / "test-key")]}.items():
-        with durable_server(scratch / name, CORES, *flags) as server:
+        with resp_server("--dir", scratch / name, *flags, cores=CORES) as server:
             check_contents(server, expected)
 
 
