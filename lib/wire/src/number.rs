@@ -43,6 +43,11 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || digits[0] == b'0' || digits.len() > DIGITS_SAFE + 1 {
         return None;
     }
+    if digits.len() <= size_of::<u64>()
+        && let (Some(head), Some(tail)) = (digits.first_chunk(), digits.last_chunk())
+    {
+        return parse_word(*head, *tail, digits.len());
+    }
     let (safe, last) = digits.split_at(digits.len().min(DIGITS_SAFE));
     let mut value = 0u64;
     for &byte in safe {
@@ -59,6 +64,24 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
         }
         _ => None,
     }
+}
+
+/// Parses four to eight digits in one word. `head` and `tail` are the first four and the last four.
+#[inline]
+fn parse_word(head: [u8; 4], tail: [u8; 4], len: usize) -> Option<u64> {
+    const EACH_BYTE: u64 = u64::MAX / 0xFF;
+    let values = |text| u64::from(u32::from_le_bytes(text) ^ u32::from_le_bytes(*b"0000"));
+    // The last digit goes to the highest byte, so the unused low bytes are leading zeros.
+    let unused_bits = 8 * (size_of::<u64>() - len);
+    let digits = (values(head) << unused_bits) | (values(tail) << 32);
+    // Adding this sets the top bit of a byte above nine.
+    let raised = digits.wrapping_add((0x80 - 10) * EACH_BYTE);
+    if (digits | raised) & (0x80 * EACH_BYTE) != 0 {
+        return None;
+    }
+    let pairs = (digits * 10 + (digits >> 8)) & 0x00FF_00FF_00FF_00FF;
+    let quads = (pairs * 100 + (pairs >> 16)) & 0x0000_FFFF_0000_FFFF;
+    Some((quads & 0xFFFF_FFFF) * 10_000 + (quads >> 32))
 }
 
 /// The decimal text of an integer, stored on the stack.
@@ -178,8 +201,9 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
 
 /// The text of a number of up to eight digits, with the first digit in the lowest byte, and the
 /// digit count. `None` for larger numbers.
-#[inline]
-fn short_text(value: u64) -> Option<(u64, usize)> {
+#[doc(hidden)]
+#[inline(always)]
+pub fn short_text(value: u64) -> Option<(u64, usize)> {
     if value >= 100_000_000 {
         return None;
     }
@@ -297,6 +321,18 @@ mod tests {
         assert_eq!(parse_u64(b"18446744073709551615"), Some(u64::MAX));
         assert_eq!(parse_u64(b"18446744073709551616"), None);
         assert_eq!(parse_u64(b"-1"), None);
+    }
+
+    #[test]
+    fn every_byte_at_every_place_parses_as_in_the_standard_library() {
+        for (len, filler) in (2..=10).flat_map(|len| [(len, b'1'), (len, b'9')]) {
+            for (place, byte) in (1..len).flat_map(|place| (0..=255).map(move |it| (place, it))) {
+                let mut text = vec![filler; len];
+                text[place] = byte;
+                let expected = str::from_utf8(&text).ok().and_then(|it| it.parse().ok());
+                assert_eq!(parse_i64(&text), expected, "{}", text.escape_ascii());
+            }
+        }
     }
 
     #[test]
