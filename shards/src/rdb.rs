@@ -15,6 +15,7 @@ pub(crate) mod listpack;
 mod lzf;
 mod pieces;
 mod reader;
+mod small;
 mod source;
 pub(crate) mod stream;
 mod structure;
@@ -22,8 +23,10 @@ mod writer;
 pub(crate) mod ziplist;
 pub(crate) mod zipmap;
 
+use crate::collection::PackLimits;
 use crate::collection::element::Element;
 use crate::collection::pack::Pack;
+use crate::collection::stream::Stream;
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
 use crate::value::{Type, ValueType, with_type};
@@ -276,25 +279,70 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
 
 /// Like [`decode`], including the extension types, which [`Decoded`] cannot hold.
 pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
+    let (number, family, encoded) = open_value(payload)?;
+    decode_value(number, family, encoded)
+}
+
+/// A decoded payload, in the form that is the least work to store in a shard.
+pub(crate) enum Restored<'a> {
+    Packed(Type, Cow<'a, [u8]>),
+    /// The value of a small collection's record; see [`crate::collection::compact`].
+    Compact(Kind, Vec<u8>),
+    Stream(Box<Stream>),
+}
+
+/// Decodes a payload for a shard with these limits.
+pub(crate) fn decode_for_shard<'a>(
+    payload: &'a [u8],
+    limits: &PackLimits,
+) -> Result<Restored<'a>, RdbError> {
+    let (number, family, encoded) = open_value(payload)?;
+    match collection::form_of(number, family) {
+        Some((_, Form::Stream(number))) => {
+            let mut source = source::Source::without_checksum(encoded);
+            return match stream::read(&mut source, number, limits.stream, &mut Vec::new()) {
+                Ok(Some(stream)) if source.input.is_empty() => Ok(Restored::Stream(stream.into())),
+                _ => Err(RdbError::Format),
+            };
+        }
+        Some((kind, Form::Plain | Form::ScoresInDoubles)) => {
+            if let Some(value) = small::read(kind, encoded, limits) {
+                return Ok(Restored::Compact(kind, value));
+            }
+        }
+        _ => {}
+    }
+    let (value_type, packed) = decode_value(number, family, encoded)?;
+    Ok(Restored::Packed(value_type, packed))
+}
+
+/// Validates a payload's footer. Returns its type byte, the family of servers that defines that
+/// byte, and the encoded value.
+fn open_value(payload: &[u8]) -> Result<(u8, Family, &[u8]), RdbError> {
     let (mut body, version) = open(payload)?;
     if let [structure::OPCODE_KEY_METADATA, rest @ ..] = body {
         let mut source = source::Source::without_checksum(rest);
         structure::skip_key_metadata(&mut source).map_err(|_| RdbError::Format)?;
         body = source.input;
     }
-    let (kind, encoded) = body.split_first().ok_or(RdbError::Format)?;
-    let (value_type, packed) = match *kind {
+    let (number, encoded) = body.split_first().ok_or(RdbError::Format)?;
+    let family = if version == VERSION_VALKEY {
+        Family::Valkey
+    } else {
+        Family::Redis
+    };
+    Ok((*number, family, encoded))
+}
+
+fn decode_value(
+    number: u8,
+    family: Family,
+    encoded: &[u8],
+) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
+    let (value_type, packed) = match number {
         TYPE_STRING => return Ok((Type::String, decode_text(encoded)?)),
         TYPE_MODULE => decode_module(encoded),
-        number => decode_collection(
-            number,
-            if version == VERSION_VALKEY {
-                Family::Valkey
-            } else {
-                Family::Redis
-            },
-            encoded,
-        ),
+        _ => decode_collection(number, family, encoded),
     }
     .ok_or(RdbError::Format)?;
     Ok((value_type, packed.into()))

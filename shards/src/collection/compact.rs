@@ -114,7 +114,10 @@ impl<'a> Compact<'a> {
     #[inline]
     pub(crate) fn iter(&self) -> impl Iterator<Item = Element<'a>> + Clone + use<'a> {
         let mut rest = self.elements;
-        std::iter::from_fn(move || take(&mut rest))
+        std::iter::from_fn(
+            #[inline(always)]
+            move || take(&mut rest),
+        )
     }
 
     /// Fields and their values.
@@ -288,7 +291,7 @@ fn decode(first: u8, high: &[u8]) -> i64 {
 }
 
 /// An integer's encoding, which is the given number of bytes at the front.
-#[inline]
+#[inline(always)]
 fn encode(value: i64) -> ([u8; INTEGER_BYTES_MAX], usize) {
     let (first, high) = if UNSIGNED_VALUES.contains(&value) {
         (UNSIGNED | (value & 63) as u8, value >> 6)
@@ -354,7 +357,7 @@ pub(crate) fn bytes_of(element: Element<'_>) -> usize {
 }
 
 /// Appends an element.
-#[inline]
+#[inline(always)]
 pub(crate) fn put(element: Element<'_>, bytes: &mut Vec<u8>) {
     match element {
         Element::Text(text) => {

@@ -34,6 +34,12 @@ impl<'a> Element<'a> {
         }
     }
 
+    /// Whether this is an integer that [`Element::of`] would have left as text.
+    #[inline]
+    pub(crate) fn is_shorter_as_text(self) -> bool {
+        matches!(self, Element::Integer(-9..=99))
+    }
+
     /// The bytes that a client has sent.
     #[inline]
     pub(crate) fn text(self) -> Text<'a> {

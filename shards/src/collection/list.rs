@@ -86,10 +86,23 @@ impl List {
     /// Builds a list from elements in order.
     pub(crate) fn of<'e>(elements: impl Iterator<Item = Element<'e>>, heap: &mut Heap) -> List {
         let mut list = List::default();
-        for element in elements {
-            list.push_element(heap, End::Tail, element.smallest());
+        let mut elements = elements.map(Element::smallest);
+        loop {
+            // Fill the last node, up to the first element that needs an allocation.
+            let next = match list.nodes.back_mut() {
+                Some(last) => {
+                    let len_before = last.len();
+                    let next = last.fill(&mut elements);
+                    list.len += last.len() - len_before;
+                    next
+                }
+                None => elements.next(),
+            };
+            let Some(element) = next else {
+                return list;
+            };
+            list.push_element(heap, End::Tail, element);
         }
-        list
     }
 
     #[inline]

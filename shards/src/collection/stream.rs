@@ -6,6 +6,7 @@
 
 pub(crate) mod group;
 pub(crate) mod id;
+mod loader;
 mod node;
 mod packed;
 pub(crate) mod row;
@@ -17,6 +18,7 @@ mod value;
 
 pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
+pub(crate) use loader::{EntrySource, Loader};
 pub(crate) use node::Entry;
 pub(crate) use packed::ConsumerTimes;
 pub(crate) use row::{Keep, NodeLimits, ReadOrder, Row, Trim};

@@ -3,9 +3,9 @@
 use super::{Call, errors};
 use crate::headroom::packed_bytes;
 use crate::key::{Db, Key};
-use crate::rdb;
+use crate::rdb::{self, Restored};
 use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
-use crate::value::{ValueType, with_type};
+use crate::value::{Type, ValueType, with_type};
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -42,13 +42,14 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             (ttl as u64).saturating_add(call.now).min(i64::MAX as u64),
         )),
     };
-    let value = match rdb::decode_packed(call.args.get(3)) {
+    let value = match rdb::decode_for_shard(call.args.get(3), shard.pack_limits()) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
+    let (value_type, bytes) = type_and_bytes(&value);
     if let Err(error) = shard
         .feature_level()
-        .require(value.0.level(), "this value type")
+        .require(value_type.level(), "this value type")
     {
         return call
             .reply
@@ -60,16 +61,25 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
         _ => {
             let key = call.key;
-            if !call.may_store(shard, call.db, &key, packed_bytes(value.0, &value.1)) {
+            if !call.may_store(shard, call.db, &key, bytes) {
                 return;
             }
-            shard.put_value(call.db, &call.key, value, expiry, call.now);
+            shard.put_restored(call.db, &call.key, value, expiry, call.now);
             if let Some(usage) = options.usage {
                 shard.set_usage(call.db, &call.key, usage, call.now);
             }
         }
     }
     call.reply.ok();
+}
+
+/// A decoded value's type, and the memory that it takes once it is stored.
+fn type_and_bytes(value: &Restored<'_>) -> (Type, usize) {
+    match value {
+        Restored::Packed(value_type, packed) => (*value_type, packed_bytes(*value_type, packed)),
+        Restored::Compact(kind, value) => (Type::of_kind(*kind), value.len()),
+        Restored::Stream(stream) => (Type::Stream, stream.bytes()),
+    }
 }
 
 impl Shard {
@@ -91,7 +101,8 @@ impl Shard {
                 let key = self.key(&key);
                 payload.clear();
                 self.encode_value(db, &key, now, &mut payload);
-                self.put_value(db, &key, rdb::decode_packed(&payload)?, Expiry::Keep, now);
+                let value = rdb::decode_for_shard(&payload, self.pack_limits())?;
+                self.put_restored(db, &key, value, Expiry::Keep, now);
             }
         }
         Ok(())
@@ -163,10 +174,9 @@ impl RestoreOptions {
 mod tests {
     use super::*;
     use crate::command::test_support::{empty_shard, run};
-    use crate::value::Type;
 
     #[test]
-    fn stream_has_the_payload_of_its_packed_form() {
+    fn stream_payload_decodes_to_its_packed_form() {
         let mut shard = empty_shard();
         for id in 1..=250 {
             run(
@@ -184,11 +194,11 @@ mod tests {
             run(&mut shard, line, 0);
             let key = shard.key(b"key");
             let packed = shard.stored(Db(0), &key, 0).unwrap().packed();
-            let mut expected = b"earlier bytes".to_vec();
-            let mut payload = expected.clone();
-            rdb::encode(Type::Stream, &packed, &mut expected);
+            let mut payload = b"earlier".to_vec();
             shard.encode_value(Db(0), &key, 0, &mut payload);
-            assert_eq!(payload, expected, "{line}");
+            let payload = payload.strip_prefix(b"earlier").unwrap();
+            let decoded = rdb::decode_packed(payload).unwrap();
+            assert_eq!(decoded, (Type::Stream, packed), "{line}");
         }
     }
 }

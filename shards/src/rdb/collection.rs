@@ -22,12 +22,14 @@ use crate::collection::compact::Layout;
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer, take_score};
 use crate::collection::ranked::sort_by_score;
-use crate::collection::stream::{EntryId, NodeLimits, ReadOrder, Stream};
+use crate::collection::stream::{ConsumerTimes, EntryId, NodeLimits, ReadOrder, Stream};
 use crate::number;
 use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind};
 use crate::value::{Type, ValueType, with_type};
 use std::io::BufRead;
 use std::ops::ControlFlow;
+
+pub(super) use buffered::{split_element, take_valid_score};
 
 /// A decoded list, set, sorted set, hash or stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -325,7 +327,11 @@ pub(super) fn read<R: BufRead>(
 ) -> Result<Read, ReadError> {
     let mut builder = Builder::new(kind);
     match form {
-        Form::Stream(number) => return stream::read(source, number, text),
+        Form::Stream(number) => {
+            let stream = stream::read(source, number, NodeLimits::default(), text)?;
+            let packed = stream.map(|stream| stream.pack(ConsumerTimes::Included));
+            return Ok(packed.map_or(Read::TooLong, Read::Packed));
+        }
         Form::Blob(visit) => read_blob(source, visit, text, &mut builder)?,
         Form::Plain if kind == Kind::Hash => {
             members(source, Layout::Pairs, text, &mut builder)?;

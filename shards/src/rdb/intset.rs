@@ -26,6 +26,7 @@ pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
 }
 
 /// Decodes a signed little-endian integer of up to eight bytes.
+#[inline]
 pub(super) fn signed(bytes: &[u8]) -> i64 {
     let magnitude = bytes
         .iter()
@@ -37,6 +38,7 @@ pub(super) fn signed(bytes: &[u8]) -> i64 {
 }
 
 /// Takes the next `length` bytes.
+#[inline]
 pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     let (taken, after) = rest.split_at_checked(length)?;
     *rest = after;

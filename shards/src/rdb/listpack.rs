@@ -15,30 +15,71 @@ const END: u8 = 0xFF;
 /// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or
 /// `take` fails.
 pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
-    visit_elements(bytes, |element| element.read(&mut *take))
-}
-
-/// Like [`visit`], with integers as they are stored.
-#[inline]
-pub(super) fn visit_elements<'a>(
-    bytes: &'a [u8],
-    mut take: impl FnMut(Element<'a>) -> Option<()>,
-) -> Option<()> {
-    let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let [total @ .., count_low, count_high] = head;
-    if u32::from_le_bytes(*total) as usize != bytes.len() {
-        return None;
-    }
-    let count = u16::from_le_bytes([*count_low, *count_high]);
-    let mut seen = 0usize;
-    while *rest.first()? != END {
-        let before = rest.len();
-        take(entry(&mut rest)?)?;
-        let length = before - rest.len();
-        skip_back_length(&mut rest, length)?;
+    let (count, mut reader) = Reader::open(bytes)?;
+    let mut seen = 0;
+    while reader.bytes_left() > 0 {
+        reader.element()?.read(&mut *take)?;
         seen += 1;
     }
-    (rest.len() == 1 && (count == COUNT_UNKNOWN || usize::from(count) == seen)).then_some(())
+    count.is_none_or(|count| count == seen).then_some(())
+}
+
+/// Reads the entries of a listpack in order. Each method returns `None` if the next one is missing
+/// or malformed.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    /// The entries not yet read, without the terminator.
+    rest: &'a [u8],
+}
+
+impl<'a> Reader<'a> {
+    /// Also returns the number of entries, if the header has it. The caller must check it.
+    pub(super) fn open(bytes: &'a [u8]) -> Option<(Option<usize>, Reader<'a>)> {
+        let (head, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+        let [total @ .., count_low, count_high] = head;
+        if u32::from_le_bytes(*total) as usize != bytes.len() {
+            return None;
+        }
+        let count = u16::from_le_bytes([*count_low, *count_high]);
+        let known_count = (count != COUNT_UNKNOWN).then_some(usize::from(count));
+        let rest = rest.strip_suffix(&[END])?;
+        Some((known_count, Reader { rest }))
+    }
+
+    #[inline(always)]
+    pub(super) fn bytes_left(&self) -> usize {
+        self.rest.len()
+    }
+
+    #[inline(always)]
+    pub(super) fn element(&mut self) -> Option<Element<'a>> {
+        let before = self.rest.len();
+        let element = entry(&mut self.rest)?;
+        let length = before - self.rest.len();
+        skip_back_length(&mut self.rest, length)?;
+        Some(element)
+    }
+
+    /// The next entry, which must be a number.
+    #[inline(always)]
+    pub(super) fn number(&mut self) -> Option<i64> {
+        match self.small_number() {
+            Some(small) => Some(i64::from(small)),
+            None => self.element()?.integer(),
+        }
+    }
+
+    /// The next entry, if it is a number below 128: one byte, and a back-length of one.
+    #[inline(always)]
+    pub(super) fn small_number(&mut self) -> Option<u8> {
+        let (pair, rest) = self.rest.split_first_chunk()?;
+        let number = u16::from_le_bytes(*pair) ^ u16::from_le_bytes([0, 1]);
+        if number >= 0x80 {
+            return None;
+        }
+        self.rest = rest;
+        Some(number as u8)
+    }
 }
 
 #[inline(always)]
@@ -57,13 +98,18 @@ fn entry<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
         }
         0xE0..=0xEF => low(4) << 8 | usize::from(take_bytes(rest, 1)?[0]),
         0xF0 => u32::from_le_bytes(take_bytes(rest, 4)?.try_into().ok()?) as usize,
-        0xF1..=0xF4 => {
-            let width = [2, 3, 4, 8][usize::from(first - 0xF1)];
-            return Some(Element::Integer(signed(take_bytes(rest, width)?)));
-        }
+        0xF1 => return take_integer::<2>(rest),
+        0xF2 => return take_integer::<3>(rest),
+        0xF3 => return take_integer::<4>(rest),
+        0xF4 => return take_integer::<8>(rest),
         _ => return None,
     };
     take_bytes(rest, length).map(Element::Text)
+}
+
+#[inline(always)]
+fn take_integer<const WIDTH: usize>(rest: &mut &[u8]) -> Option<Element<'static>> {
+    take_bytes(rest, WIDTH).map(|bytes| Element::Integer(signed(bytes)))
 }
 
 /// Validates and skips the back-length of an entry of `length` bytes. It is big-endian with seven
@@ -71,15 +117,17 @@ fn entry<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
 #[inline(always)]
 fn skip_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
     if length >= 0x80 {
-        return skip_long_back_length(rest, length);
+        *rest = skip_long_back_length(rest, length)?;
+        return Some(());
     }
     (usize::from(*rest.split_off_first()?) == length).then_some(())
 }
 
-fn skip_long_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
+/// Returns the bytes after the back-length.
+fn skip_long_back_length(mut rest: &[u8], length: usize) -> Option<&[u8]> {
     // The padded form starts with a zero byte; the minimal form never does.
     let is_minimal = is_boundary(length) && *rest.first()? != 0;
-    let encoded = take_bytes(rest, back_width(length) - usize::from(is_minimal))?;
+    let encoded = take_bytes(&mut rest, back_width(length) - usize::from(is_minimal))?;
     let is_marked = encoded
         .iter()
         .enumerate()
@@ -87,7 +135,7 @@ fn skip_long_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
     let number = encoded
         .iter()
         .fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
-    (is_marked && number == length as u64).then_some(())
+    (is_marked && number == length as u64).then_some(rest)
 }
 
 /// How to write an entry whose back-length differs between servers; see [`super::dialect`].
@@ -174,6 +222,7 @@ impl Listpack {
     }
 
     /// Appends an entry, using an integer encoding if possible.
+    #[inline(always)]
     pub(super) fn put(&mut self, text: &[u8]) {
         let text = if self.back == BackLength::Placeholder && is_ambiguous(text) {
             &[]
@@ -201,7 +250,7 @@ impl Listpack {
     }
 
     /// Appends an integer entry.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put_number(&mut self, number: i64) {
         if let 0..0x80 = number {
             self.entries.extend_from_slice(&[number as u8, 1]);
@@ -211,25 +260,37 @@ impl Listpack {
         }
     }
 
+    #[inline(always)]
     fn put_wide_number(&mut self, number: i64) {
-        let from = self.entries.len();
-        let (mark, width) = match number {
-            -0x1000..0x1000 => (0xC0 | (number >> 8 & 0x1F) as u8, 1),
-            -0x8000..0x8000 => (0xF1, 2),
-            -0x80_0000..0x80_0000 => (0xF2, 3),
-            -0x8000_0000..0x8000_0000 => (0xF3, 4),
-            _ => (0xF4, 8),
-        };
-        self.entries.push(mark);
-        self.entries.extend_from_slice(&number.to_le_bytes());
-        self.entries.truncate(from + 1 + width);
-        self.end_entry(from);
+        match number {
+            -0x1000..0x1000 => self.put_integer::<1>(0xC0 | (number >> 8 & 0x1F) as u8, number),
+            -0x8000..0x8000 => self.put_integer::<2>(0xF1, number),
+            -0x80_0000..0x80_0000 => self.put_integer::<3>(0xF2, number),
+            -0x8000_0000..0x8000_0000 => self.put_integer::<4>(0xF3, number),
+            _ => self.put_integer::<8>(0xF4, number),
+        }
     }
 
-    /// Appends the entries of another listpack.
-    pub(super) fn append(&mut self, other: &Listpack) {
-        self.entries.extend_from_slice(&other.entries);
-        self.count += other.count;
+    /// Appends an encoding byte, the low `WIDTH` bytes of a number, and their back-length.
+    #[inline(always)]
+    fn put_integer<const WIDTH: usize>(&mut self, encoding: u8, number: i64) {
+        let mut entry = [0; 2 + size_of::<i64>()];
+        entry[0] = encoding;
+        entry[1..=WIDTH].copy_from_slice(&number.to_le_bytes()[..WIDTH]);
+        entry[1 + WIDTH] = 1 + WIDTH as u8;
+        self.entries.extend_from_slice(&entry[..WIDTH + 2]);
+        self.count += 1;
+    }
+
+    /// Removes all entries, and keeps the buffer.
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+        self.count = 0;
+    }
+
+    /// The encoded size of the entries.
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.entries.len()
     }
 
     /// The number of entries.
@@ -258,18 +319,23 @@ impl Listpack {
         }
     }
 
-    /// Returns the encoded listpack.
-    pub(super) fn finish(self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + self.entries.len() + 1);
-        bytes.extend(((HEADER_BYTES + self.entries.len() + 1) as u32).to_le_bytes());
-        bytes.extend(
-            u16::try_from(self.count)
-                .unwrap_or(COUNT_UNKNOWN)
-                .to_le_bytes(),
-        );
-        bytes.extend(self.entries);
+    /// The encoded listpack that has these entries, and then those of `more`.
+    pub(super) fn finish_with(&self, more: &Listpack) -> Vec<u8> {
+        let total_bytes = EMPTY_BYTES + self.entries.len() + more.entries.len();
+        let count = u16::try_from(self.count + more.count).unwrap_or(COUNT_UNKNOWN);
+        let mut bytes = Vec::with_capacity(total_bytes);
+        bytes.extend((total_bytes as u32).to_le_bytes());
+        bytes.extend(count.to_le_bytes());
+        bytes.extend_from_slice(&self.entries);
+        bytes.extend_from_slice(&more.entries);
         bytes.push(END);
         bytes
+    }
+
+    /// The encoded listpack.
+    #[cfg(test)]
+    pub(super) fn finish(&self) -> Vec<u8> {
+        self.finish_with(&Listpack::default())
     }
 }
 

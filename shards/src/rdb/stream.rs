@@ -7,25 +7,23 @@
 //! | 21 | 7.2 | Consumer active time |
 //! | 26 | 8.6 | Idempotent producer state (skipped) |
 //! | 27 | 8.8 | Pending entries without an owner |
-//!
-//! A node starts with `count | deleted | field count | fields ... | 0`. An entry is `flags | ms |
-//! seq | [field count] | fields and values, or values only | element count`, with `ms` and `seq`
-//! relative to the node's key.
 
+mod node;
 mod parts;
 
-use super::collection::{INVALID_ENCODING, Read};
-use super::listpack::{self, BackLength, Listpack};
+use super::collection::INVALID_ENCODING;
+use super::listpack::{self, BackLength};
 use super::source::{ReadError, Source};
 use super::{
     Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
+    encode_text_plain,
 };
-use crate::collection::element::{Element, Text};
 use crate::collection::stream::{
-    ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, ReadOrder, Stream,
+    ConsumerTimes, EntryId, Group, Loader, NodeLimits, Pending, ReadOrder, Stream,
 };
 use crate::number::Digits;
 use crate::storage::record::Kind;
+use node::Nodes;
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::ops::ControlFlow;
@@ -42,13 +40,6 @@ const VERSION_WITH_ACTIVE_TIMES: u16 = 11;
 /// The shortest string whose back-length differs between servers.
 const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 
-const FLAG_REMOVED: i64 = 1;
-const FLAG_SAME_FIELDS: i64 = 2;
-
-/// The limits of a written node. The last entry may take it over the byte limit.
-const NODE_ENTRIES: usize = 100;
-const NODE_BYTES: usize = 4096;
-
 /// Appends the encoding of a packed stream.
 pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     let stream =
@@ -56,12 +47,12 @@ pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
 }
 
-/// Appends the `DUMP` payload of a stream.
+/// Appends the `DUMP` payload of a stream. Compressing its nodes would triple the cost.
 pub(crate) fn dump(stream: &Stream, out: &mut Vec<u8>) {
     let from = out.len();
     out.push(TYPE_WRITTEN);
     let back = super::Dialect::default().back_length();
-    encode_stream(stream, false, back, encode_text, out);
+    encode_stream(stream, false, back, encode_text_plain, out);
     append_footer(VERSION_WRITTEN, from, out);
 }
 
@@ -77,7 +68,7 @@ pub(crate) fn payload_with_active_times(stream: &Stream) -> Option<Vec<u8>> {
         stream,
         true,
         super::Dialect::default().back_length(),
-        encode_text,
+        encode_text_plain,
         &mut payload,
     );
     append_footer(VERSION_WITH_ACTIVE_TIMES, 0, &mut payload);
@@ -105,25 +96,16 @@ fn encode_stream(
     text: fn(&[u8], &mut Vec<u8>),
     out: &mut Vec<u8>,
 ) {
-    let mut nodes = Nodes {
-        text,
-        back,
-        count: 0,
-        written: Vec::new(),
-        open: None,
-    };
-    stream.entries().visit(
-        EntryId::MIN,
-        EntryId::MAX,
-        ReadOrder::OldestFirst,
-        &mut |entry| {
-            nodes.add(&entry);
-            ControlFlow::Continue(())
-        },
-    );
-    nodes.close();
-    encode_length(nodes.count, out);
-    out.extend_from_slice(&nodes.written);
+    let mut nodes = Nodes::new(back, text);
+    stream.entries().for_each(|entry| {
+        if nodes.is_full() {
+            nodes.close();
+        }
+        nodes.add(entry);
+    });
+    let (count, encoded) = nodes.finish();
+    encode_length(count, out);
+    out.extend_from_slice(&encoded);
     encode_length(stream.entries().len(), out);
     let first = stream
         .entries()
@@ -323,95 +305,16 @@ fn of_raw(bytes: [u8; 16]) -> EntryId {
     }
 }
 
-/// Encodes entries into nodes.
-struct Nodes {
-    back: BackLength,
-    text: fn(&[u8], &mut Vec<u8>),
-    count: usize,
-    written: Vec<u8>,
-    open: Option<Open>,
-}
-
-/// The node being built.
-struct Open {
-    base: EntryId,
-    names: Vec<Vec<u8>>,
-    entries: Listpack,
-    len: usize,
-    bytes: usize,
-}
-
-impl Nodes {
-    fn add(&mut self, entry: &Entry<'_>) {
-        if self
-            .open
-            .as_ref()
-            .is_some_and(|open| open.len >= NODE_ENTRIES || open.bytes >= NODE_BYTES)
-        {
-            self.close();
-        }
-        self.add_to_open(entry);
-    }
-
-    /// Adds an entry to the current node, ignoring the node limits.
-    fn add_to_open(&mut self, entry: &Entry<'_>) {
-        let open = self.open.get_or_insert_with(|| Open {
-            base: entry.id,
-            names: entry.fields.map(|(name, _)| name.to_vec()).collect(),
-            entries: Listpack::new(self.back),
-            len: 0,
-            bytes: 0,
-        });
-        let same_fields = entry.fields.len() == open.names.len()
-            && entry
-                .fields
-                .zip(&open.names)
-                .all(|((name, _), other)| name == other);
-        let from = open.entries.len();
-        let flags = if same_fields { FLAG_SAME_FIELDS } else { 0 };
-        let ms = entry.id.ms.wrapping_sub(open.base.ms);
-        let seq = entry.id.seq.wrapping_sub(open.base.seq);
-        for number in [flags, ms as i64, seq as i64] {
-            open.entries.put_number(number);
-        }
-        if !same_fields {
-            open.entries.put_number(entry.fields.len() as i64);
-        }
-        for (name, value) in entry.fields {
-            if !same_fields {
-                open.entries.put(name);
-            }
-            open.entries.put(value);
-            open.bytes += name.len() + value.len();
-        }
-        let elements = open.entries.len() - from;
-        open.entries.put_number(elements as i64);
-        open.len += 1;
-    }
-
-    fn close(&mut self) {
-        let Some(open) = self.open.take() else { return };
-        let mut node = Listpack::new(self.back);
-        [open.len, 0, open.names.len()]
-            .iter()
-            .for_each(|number| node.put_number(*number as i64));
-        open.names.iter().for_each(|name| node.put(name));
-        node.put_number(0);
-        node.append(&open.entries);
-        self.count += 1;
-        (self.text)(&raw(open.base), &mut self.written);
-        (self.text)(&node.finish(), &mut self.written);
-    }
-}
-
-/// Reads a whole stream of RDB type `number`. `text` is a scratch buffer for strings.
+/// Reads a whole stream of RDB type `number`. `text` is a scratch buffer for strings. `None` if the
+/// stream exceeds the size limit and was skipped.
 pub(super) fn read<R: BufRead>(
     source: &mut Source<R>,
     number: u8,
+    limits: NodeLimits,
     text: &mut Vec<u8>,
-) -> Result<Read, ReadError> {
+) -> Result<Option<Stream>, ReadError> {
     let since_7_0 = number >= 19;
-    let mut stream = Stream::default();
+    let mut loader = Loader::new(limits);
     let mut bytes = 0usize;
     let mut is_too_long = false;
     for _ in 0..source.length()? {
@@ -426,11 +329,12 @@ pub(super) fn read<R: BufRead>(
         is_too_long |= bytes > STRING_BYTES_MAX;
         if is_too_long {
             // Skip the remaining entries.
-            stream = Stream::default();
-        } else if read_node(&mut stream, of_raw(base), text).is_none() {
+            loader = Loader::new(limits);
+        } else if node::read(&mut loader, of_raw(base), text).is_none() {
             return source.damaged(INVALID_ENCODING);
         }
     }
+    let mut stream = loader.finish();
     source.length()?;
     let last = read_id(source)?;
     let mut last_removed = EntryId::MIN;
@@ -460,11 +364,7 @@ pub(super) fn read<R: BufRead>(
     if number >= 26 {
         skip_idempotency_state(source)?;
     }
-    Ok(if is_too_long {
-        Read::TooLong
-    } else {
-        Read::Packed(stream.pack(ConsumerTimes::Included))
-    })
+    Ok((!is_too_long).then_some(stream))
 }
 
 /// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and
@@ -557,57 +457,4 @@ fn read_group<R: BufRead>(
     } else {
         source.damaged("a pending entry has no consumer")
     }
-}
-
-/// Adds the entries of a node to `stream`. `None` if the node is malformed.
-fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
-    let mut elements = Vec::with_capacity(node.len() / 4);
-    listpack::visit_elements(node, |element| {
-        elements.push(element);
-        Some(())
-    })?;
-    let mut elements = elements.into_iter();
-    let mut next = || elements.next();
-    let number = |element: Option<Element<'_>>| element?.integer();
-    let live = number(next())?;
-    let removed = number(next())?;
-    let names_count = number(next())?;
-    let names = (0..names_count)
-        .map(|_| next().map(Element::text))
-        .collect::<Option<Vec<Text<'_>>>>()?;
-    if number(next())? != 0 {
-        return None;
-    }
-    let mut found = 0;
-    let mut fields: Vec<(Text<'_>, Text<'_>)> = Vec::new();
-    for _ in 0..live.checked_add(removed)? {
-        let flags = number(next())?;
-        let ms = number(next())?;
-        let seq = number(next())?;
-        let id = EntryId {
-            ms: base.ms.wrapping_add(ms as u64),
-            seq: base.seq.wrapping_add(seq as u64),
-        };
-        fields.clear();
-        if flags & FLAG_SAME_FIELDS != 0 {
-            for name in &names {
-                fields.push((*name, next()?.text()));
-            }
-        } else {
-            for _ in 0..number(next())? {
-                fields.push((next()?.text(), next()?.text()));
-            }
-        }
-        number(next())?;
-        if flags & FLAG_REMOVED != 0 {
-            continue;
-        }
-        if fields.is_empty() || id <= stream.last() {
-            return None;
-        }
-        let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
-        stream.push(NodeLimits::default(), id, pairs);
-        found += 1;
-    }
-    (found == live && next().is_none()).then_some(())
 }

@@ -11,6 +11,7 @@ use crate::collection::stream::Stream;
 use crate::collection::{Large, LargeId, PackLimits, View, WrongKind};
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
+use crate::rdb::Restored;
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Kind, Record, Tag};
 use crate::value::{Stored, Type, UnpackContext, ValueType, with_large, with_type};
@@ -338,6 +339,30 @@ impl Shard {
     pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
         self.live_raw_record(db, key, now)
             .map(|record| Type::of(record).name())
+    }
+
+    /// Stores a value that was decoded with this shard's pack limits.
+    pub(crate) fn put_restored(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        value: Restored<'_>,
+        expiry: Expiry,
+        now: u64,
+    ) {
+        match value {
+            Restored::Packed(value_type, packed) => {
+                self.put_value(db, key, (value_type, packed), expiry, now);
+            }
+            Restored::Compact(kind, value) => {
+                self.put_tagged(db, key, Tag::of(kind), &value, expiry, now);
+            }
+            Restored::Stream(stream) => {
+                self.heap.note_directory(0, stream.bytes());
+                let id = self.larges.insert(Large::Stream(stream));
+                self.put_tagged(db, key, Tag::large(Kind::Stream), &id.bytes(), expiry, now);
+            }
+        }
     }
 
     /// Stores a validated packed value, in the large form if it exceeds the pack limits.

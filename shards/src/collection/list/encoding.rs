@@ -35,7 +35,7 @@ pub(super) fn encoded_bytes(element: Element<'_>) -> usize {
 }
 
 /// Encodes an element that fills `target` exactly.
-#[inline]
+#[inline(always)]
 pub(super) fn encode(target: &mut [u8], element: Element<'_>) {
     match element {
         Element::Integer(value) => {

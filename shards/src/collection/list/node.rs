@@ -121,6 +121,25 @@ impl Node {
         true
     }
 
+    /// Appends elements while they fit. Returns the first that does not.
+    #[inline]
+    pub(super) fn fill<'e>(
+        &mut self,
+        elements: &mut impl Iterator<Item = Element<'e>>,
+    ) -> Option<Element<'e>> {
+        let mut free = &mut self.buffer[self.end..];
+        for element in elements {
+            let bytes = encoded_bytes(element);
+            let Some(target) = free.split_off_mut(..bytes) else {
+                return Some(element);
+            };
+            encode(target, element);
+            self.end += bytes;
+            self.len += 1;
+        }
+        None
+    }
+
     /// Makes space at one end for an element, unless it belongs in a new node.
     /// The buffer gets at least as much free space as is copied, which amortizes the copy.
     pub(super) fn grow(&mut self, end: End, element: Element<'_>) -> bool {

@@ -6,6 +6,8 @@
 //! for `names`; others store the count and the names. Names and values are `length | bytes`, and
 //! all numbers are varints.
 
+mod fill;
+
 use super::id::EntryId;
 use crate::collection::pack::take_element;
 use crate::rdb::listpack::{EMPTY_BYTES, number_bytes, text_bytes};
@@ -60,14 +62,20 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The encoded names.
-    pub(super) fn names(&self) -> &'a [u8] {
+    /// The encoded names. Equal names have equal encodings.
+    pub(crate) fn names(&self) -> &'a [u8] {
         self.names
     }
 
     /// The encoded values.
     pub(super) fn values(&self) -> &'a [u8] {
         self.values
+    }
+
+    /// The values alone.
+    #[inline]
+    pub(crate) fn into_values(mut self) -> impl Iterator<Item = &'a [u8]> {
+        std::iter::from_fn(move || take_element(&mut self.values))
     }
 }
 
@@ -209,12 +217,18 @@ impl Node {
         self.len += 1;
     }
 
+    /// The encoded names that entries can omit.
+    #[inline]
+    pub(super) fn shared_names(&self) -> &[u8] {
+        &self.bytes[..self.names_bytes as usize]
+    }
+
     #[inline]
     fn has_names<'f>(
         &self,
         mut fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])>,
     ) -> bool {
-        let mut names = &self.bytes[..self.names_bytes as usize];
+        let mut names = self.shared_names();
         fields.len() == self.names_count as usize
             && fields.all(|(name, _)| take_element(&mut names) == Some(name))
     }
@@ -300,11 +314,7 @@ impl Node {
             }
         }
         // Omit the dead bytes before the first entry.
-        let bytes = [
-            &self.bytes[..self.names_bytes as usize],
-            &self.bytes[first_at..at],
-        ]
-        .concat();
+        let bytes = [self.shared_names(), &self.bytes[first_at..at]].concat();
         let last_at = (last_at - first_at) as u32 + self.names_bytes;
         Node {
             bytes,
@@ -322,7 +332,7 @@ impl Node {
     }
 
     /// The entry at a byte offset, and the offset of the next one.
-    #[inline]
+    #[inline(always)]
     fn entry_at(&self, at: usize) -> (Entry<'_>, usize) {
         let mut rest = &self.bytes[at..];
         let length = take_number(&mut rest) as usize;
@@ -335,11 +345,7 @@ impl Node {
             seq: if ms == 0 { self.base.seq + seq } else { seq },
         };
         let fields = match take_number(&mut rest) as usize {
-            0 => Fields::new(
-                self.names_count as usize,
-                &self.bytes[..self.names_bytes as usize],
-                rest,
-            ),
+            0 => Fields::new(self.names_count as usize, self.shared_names(), rest),
             count => {
                 let names = rest;
                 (0..count).for_each(|_| {
@@ -389,7 +395,7 @@ pub(super) struct Entries<'a> {
 impl<'a> Iterator for Entries<'a> {
     type Item = Entry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Entry<'a>> {
         if self.at >= self.node.bytes.len() {
             return None;

@@ -15,11 +15,10 @@
 use super::group::{ConsumerId, Group, Pending};
 use super::id::EntryId;
 use super::node::{Fields, put_element};
-use super::row::{NodeLimits, ReadOrder};
+use super::row::NodeLimits;
 use super::{Entry, Stream};
 use crate::collection::pack::take_element;
 use crate::wal::varint;
-use std::ops::ControlFlow;
 
 /// Whether to include consumers' seen and active times, which change without counting as a
 /// modification.
@@ -39,24 +38,18 @@ impl Stream {
         put_id(self.last_removed, &mut out);
         let mut before: EntryId = EntryId::MIN;
         let mut names: &[u8] = &[];
-        self.entries.visit(
-            EntryId::MIN,
-            EntryId::MAX,
-            ReadOrder::OldestFirst,
-            &mut |Entry { id, fields }| {
-                put_delta(before, id, &mut out);
-                if fields.names() == names {
-                    out.push(0);
-                } else {
-                    varint::put(fields.len() as u64, &mut out);
-                    out.extend_from_slice(fields.names());
-                }
-                out.extend_from_slice(fields.values());
-                before = id;
-                names = fields.names();
-                ControlFlow::Continue(())
-            },
-        );
+        self.entries.for_each(|Entry { id, fields }| {
+            put_delta(before, id, &mut out);
+            if fields.names() == names {
+                out.push(0);
+            } else {
+                varint::put(fields.len() as u64, &mut out);
+                out.extend_from_slice(fields.names());
+            }
+            out.extend_from_slice(fields.values());
+            before = id;
+            names = fields.names();
+        });
         varint::put(self.groups.len() as u64, &mut out);
         for (name, group) in &self.groups {
             put_element(name, &mut out);

@@ -29,6 +29,22 @@ impl NodeLimits {
         bytes: 4096,
         entries: 100,
     };
+
+    #[inline]
+    pub(super) fn bytes_max(self) -> usize {
+        match self.bytes {
+            0 => NODE_BYTES_MAX,
+            bytes => bytes.min(NODE_BYTES_MAX),
+        }
+    }
+
+    #[inline]
+    pub(super) fn entries_max(self) -> usize {
+        match self.entries {
+            0 => usize::MAX,
+            entries => entries,
+        }
+    }
 }
 
 impl Default for NodeLimits {
@@ -83,8 +99,8 @@ pub(crate) struct Row {
 const FREED_AT_ONCE_MAX: usize = 64;
 
 impl Row {
-    /// Wraps nodes, in any order, to be emitted or freed.
-    fn of(nodes: VecDeque<Node>) -> Row {
+    /// Wraps nodes. If they are only to be emitted or freed, they can be in any order.
+    pub(super) fn of(nodes: VecDeque<Node>) -> Row {
         let (len, buffer_bytes) = nodes.iter().fold((0, 0), |(len, bytes), node| {
             (len + node.len(), bytes + node.buffer_bytes())
         });
@@ -110,6 +126,12 @@ impl Row {
     /// The number of nodes.
     pub(crate) fn nodes(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// Each node's number of entries.
+    #[cfg(test)]
+    pub(crate) fn node_lens(&self) -> Vec<usize> {
+        self.nodes.iter().map(Node::len).collect()
     }
 
     /// Memory used.
@@ -190,6 +212,16 @@ impl Row {
         self.nodes
             .partition_point(|node| node.base() <= id)
             .checked_sub(1)
+    }
+
+    /// Visits every entry, oldest first.
+    #[inline]
+    pub(crate) fn for_each<'s>(&'s self, mut visit: impl FnMut(Entry<'s>)) {
+        for node in &self.nodes {
+            for entry in node.entries() {
+                visit(entry);
+            }
+        }
     }
 
     /// Visits the entries in `from..=to` until `visit` breaks.
@@ -417,12 +449,7 @@ impl Row {
 
 /// Whether an entry of `more_bytes` must start a new node.
 #[inline]
-fn is_full(node: &Node, limits: NodeLimits, more_bytes: usize) -> bool {
-    let bytes_max = if limits.bytes == 0 {
-        NODE_BYTES_MAX
-    } else {
-        limits.bytes.min(NODE_BYTES_MAX)
-    };
-    node.redis_bytes() + more_bytes >= bytes_max
-        || (limits.entries > 0 && node.added_len() >= limits.entries)
+pub(super) fn is_full(node: &Node, limits: NodeLimits, more_bytes: usize) -> bool {
+    node.redis_bytes() + more_bytes >= limits.bytes_max()
+        || node.added_len() >= limits.entries_max()
 }

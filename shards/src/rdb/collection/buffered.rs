@@ -104,7 +104,7 @@ fn split_text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Like [`split_text`], or an integer.
 #[inline(always)]
-fn split_element(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
+pub(in crate::rdb) fn split_element(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
     let (number, rest) = match *bytes {
         [ENCODED_I8, byte, ref rest @ ..] => (i32::from(byte as i8), rest),
         [ENCODED_I16, low, high, ref rest @ ..] => (i16::from_le_bytes([low, high]).into(), rest),
@@ -118,6 +118,6 @@ fn split_element(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
 }
 
 #[inline(always)]
-fn take_valid_score(rest: &mut &[u8]) -> Option<f64> {
+pub(in crate::rdb) fn take_valid_score(rest: &mut &[u8]) -> Option<f64> {
     take_score(rest).filter(|score| !score.is_nan())
 }

@@ -4,10 +4,9 @@
 //! 16 bytes per pending entry.
 
 use super::{BackLength, Nodes, encode_id, raw};
-use crate::collection::stream::{EntryId, Group, NodeLimits, ReadOrder, Stream, StreamRest};
+use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest};
 use crate::rdb::chunks::Chunks;
 use crate::rdb::encode_length;
-use std::ops::ControlFlow;
 
 /// The encoder's state between parts.
 #[derive(Debug, Default)]
@@ -62,24 +61,10 @@ impl Parts {
         }
         if has_entries {
             self.len += part.entries().len();
-            let mut node = Nodes {
-                text,
-                back,
-                count: 0,
-                written: Vec::new(),
-                open: None,
-            };
-            part.entries().visit(
-                EntryId::MIN,
-                EntryId::MAX,
-                ReadOrder::OldestFirst,
-                &mut |entry| {
-                    node.add_to_open(&entry);
-                    ControlFlow::Continue(())
-                },
-            );
-            node.close();
-            out.end().extend_from_slice(&node.written);
+            let mut node = Nodes::new(back, text);
+            part.entries().for_each(|entry| node.add(entry));
+            let (_, encoded) = node.finish();
+            out.end().extend_from_slice(&encoded);
         }
         if rest.nodes == 0 && !std::mem::replace(&mut self.has_entries, true) {
             let out = out.end();
