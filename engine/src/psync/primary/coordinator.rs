@@ -242,6 +242,7 @@ impl Coordinator {
     }
 
     /// Whether the next event-loop iteration has work even without a new message.
+    #[inline]
     pub(super) fn has_work(&self) -> bool {
         !self.unflushed.is_empty() || self.needs_getack || self.outbox.len > 0
     }

@@ -228,10 +228,9 @@ impl Replication {
         (!effects.is_empty() && can_send_to(COORDINATOR_CORE))
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
-            || self
-                .coordinator
-                .as_ref()
-                .is_some_and(|coordinator| coordinator.can_progress(can_send_to))
+            || self.coordinator.as_ref().is_some_and(|coordinator| {
+                coordinator.has_work() && coordinator.can_progress(can_send_to)
+            })
     }
 
     #[inline]
