@@ -78,7 +78,7 @@ def connect(mode: str, database: Database | str, server: Server | Node | int, *f
     """Runs a connector to its end, and returns its log."""
     url, port = database if isinstance(database, str) else database.dsn(), server if isinstance(server, int) else server.port
     command = [CONNECT, mode, url, "-h", "127.0.0.1", "-p", str(port), *flags]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, check=False)
     assert result.returncode == status, result
     return result.stderr
 

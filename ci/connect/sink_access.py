@@ -1,7 +1,11 @@
 """Which sinks may share a table, dropping a sink, least privileges, TLS and invalid arguments."""
 
+import os
+import shutil
 import signal
+import tempfile
 from pathlib import Path
+from unittest import mock
 
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
 from judge.connectors import Source, call, certificates, corewheel, new_source
@@ -51,6 +55,25 @@ def default_names_and_invalid_arguments(source: Source) -> None:
             assert "invalid URL" in connect("load", url, server, status=2)
 
 
+def shared_login_flags(source: Source) -> None:
+    folder = certificates(source)
+    files = f"--tls-cert-file {folder}/server.crt --tls-key-file {folder}/server.key"
+    nodes = ReplicaSet(COREWHEEL, 1, flags=files.split(), password="admin")
+    server = nodes.nodes[0]
+    server.flags += ["--tls-port", str(server.spare_port)]
+    once = ["--once", "--prefix=k:"]
+    with nodes:
+        assert "requires a terminal" in connect("sink", source, server, *once, "--askpass", status=2)
+        with mock.patch.dict(os.environ, REDISCLI_AUTH="wrong"):
+            assert "WRONGPASS" in connect("sink", source, server, *once, status=1)
+        with mock.patch.dict(os.environ, REDISCLI_AUTH="admin"), tempfile.TemporaryDirectory() as trusted:
+            tls = [*once, "--tls", "--cacertdir", trusted]
+            assert "no usable CA" in connect("sink", source, server.spare_port, *tls, status=2)
+            shutil.copy(f"{folder}/ca.crt", trusted)
+            connect("sink", source, server.spare_port, *tls)
+        assert len(sinks(server)) == 1
+
+
 def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
     folder = certificates(source)
     source.sql("CREATE USER app; GRANT CREATE ON SCHEMA public TO app")
@@ -91,5 +114,5 @@ def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
 
 
 if __name__ == "__main__":
-    cases = [sharing_and_dropping, default_names_and_invalid_arguments, tenant_with_tls_and_the_documented_privileges]
+    cases = [sharing_and_dropping, default_names_and_invalid_arguments, shared_login_flags, tenant_with_tls_and_the_documented_privileges]
     run_functions(with_fixture(new_source, cases))

@@ -17,6 +17,9 @@ pub(crate) struct TlsFiles {
     /// Trusted CA certificates (PEM) [default: the system trust store]
     #[arg(long, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
+    /// Directory of trusted CA certificates (PEM)
+    #[arg(long, value_name = "DIR")]
+    cacertdir: Option<PathBuf>,
     /// Client certificate chain (PEM)
     #[arg(long, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
@@ -35,10 +38,16 @@ pub(crate) enum Verify {
 impl TlsFiles {
     pub(crate) fn load(&self, verify: Verify) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.cacert {
-            Some(path) => load_chain(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
+        if let Some(path) = &self.cacert {
+            roots.add_parsable_certificates(load_chain(path)?);
+        }
+        if let Some(dir) = &self.cacertdir {
+            let found = rustls_native_certs::load_certs_from_paths(None, Some(dir));
+            roots.add_parsable_certificates(found.certs);
+        }
+        if self.cacert.is_none() && self.cacertdir.is_none() {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
         if roots.is_empty() && verify != Verify::Nothing {
             return Err(Error::Usage("no usable CA certificate found".into()));
         }

@@ -63,18 +63,17 @@ impl Url {
         })
     }
 
-    /// The first line of `file`, or else the URL's password, or else the environment variable.
+    /// The first line of `file`, or else the URL's password, or else the first of the environment
+    /// variables that is set.
     pub(crate) fn find_password(
         &self,
         file: Option<&Path>,
-        variable: &str,
+        variables: &[&str],
     ) -> Result<Option<String>> {
         let Some(file) = file else {
-            return Ok(self.password.clone().or_else(|| {
-                std::env::var(variable)
-                    .ok()
-                    .filter(|password| !password.is_empty())
-            }));
+            let mut values = variables.iter().filter_map(|name| std::env::var(name).ok());
+            let from_environment = values.find(|password| !password.is_empty());
+            return Ok(self.password.clone().or(from_environment));
         };
         text_file::read_password(file).map(Some)
     }

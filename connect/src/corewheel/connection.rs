@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::stream::{Address, Stream};
 use crate::tls::{TlsFiles, Verify};
 use crate::url::Url;
-use std::io::BufReader;
+use std::io::{self, BufReader, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use wire::{ArgList, Code, ServerError};
 /// Short, so that a frozen node does not delay the search for the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const PASSWORD_VARIABLES: [&str; 2] = ["COREWHEEL_PASSWORD", "REDISCLI_AUTH"];
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Corewheel", disable_help_flag = true)]
@@ -49,6 +50,9 @@ pub(crate) struct ServerOptions {
     /// File whose first line is the password [default: the URL's, or $COREWHEEL_PASSWORD]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Prompt for the password
+    #[arg(long, conflicts_with_all = ["password", "password_file"])]
+    askpass: bool,
     /// Use TLS, as a rediss:// URL does
     #[arg(long = "tls")]
     use_tls: bool,
@@ -84,9 +88,10 @@ impl ServerOptions {
             port: self.port.unwrap_or(url.address.port),
         };
         url.user = self.user.clone().or(url.user);
-        url.password = self.password.clone().or(url.password);
+        let typed = self.askpass.then(ask_password).transpose()?;
+        url.password = typed.or(self.password.clone()).or(url.password);
         let is_tls = self.use_tls || url.scheme == "rediss";
-        let password = url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?;
+        let password = url.find_password(self.password_file.as_deref(), &PASSWORD_VARIABLES)?;
         if !url.parameters.is_empty() {
             return Err(Error::Usage("a Corewheel URL takes no parameters".into()));
         }
@@ -123,6 +128,16 @@ impl ServerOptions {
             sni: self.sni.clone(),
         })
     }
+}
+
+fn ask_password() -> Result<String> {
+    if !io::stdin().is_terminal() {
+        return Err(Error::Usage(
+            "--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".into(),
+        ));
+    }
+    rpassword::prompt_password("Password: ")
+        .map_err(|error| Error::Usage(format!("cannot read the password: {error}")))
 }
 
 pub(crate) struct Connection {

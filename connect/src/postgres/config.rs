@@ -48,7 +48,7 @@ impl Config {
                 ));
             }
         };
-        let password = url.find_password(password_file, "PGPASSWORD")?;
+        let password = url.find_password(password_file, &["PGPASSWORD"])?;
         let user = url.user.unwrap_or("postgres".into());
         let tls = verify.map(|verify| files.load(verify)).transpose()?;
         Ok(Config {

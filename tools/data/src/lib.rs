@@ -25,6 +25,7 @@ mod value;
 
 use client::target::TargetError;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -135,9 +136,22 @@ pub fn running_settings(
     address: &str,
     tls: &client::TlsOptions,
 ) -> Result<BTreeMap<String, String>, String> {
+    running_settings_with(address, None, tls)
+}
+
+/// Like [`running_settings`], but a password file or the URL can have the password.
+#[doc(hidden)]
+pub fn running_settings_with(
+    address: &str,
+    password_file: Option<&Path>,
+    tls: &client::TlsOptions,
+) -> Result<BTreeMap<String, String>, String> {
     let read = || -> Result<Answer, ToolError> {
-        let (address, tls) = Address::parse_with_tls("--running", address, tls)?;
-        let password = Password::find(None, "COREWHEEL_PASSWORD")?;
+        let (address, url_password, tls) = parse_server(address, tls)?;
+        let password = match (password_file, url_password) {
+            (None, Some(password)) => Some(password),
+            _ => Password::find(password_file, "COREWHEEL_PASSWORD")?,
+        };
         Ok(
             Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[
                 &b"CONFIG"[..],
@@ -161,6 +175,29 @@ pub fn running_settings(
         .chunks_exact(2)
         .map(|pair| (text(&pair[0]), text(&pair[1])))
         .collect())
+}
+
+/// Parses `host:port`, or a URL that may have a password.
+fn parse_server(
+    text: &str,
+    tls: &client::TlsOptions,
+) -> Result<(Address, Option<Password>, Option<client::TlsConfig>), ToolError> {
+    let Ok(client::Url {
+        host,
+        port,
+        user,
+        password: Some(password),
+        tls: has_tls_scheme,
+        ..
+    }) = text.parse()
+    else {
+        let (address, tls) = Address::parse_with_tls("--running", text, tls)?;
+        return Ok((address, None, tls));
+    };
+    let tls = tls
+        .resolve(has_tls_scheme)
+        .map_err(|error| ToolError::usage(error.to_string()))?;
+    Ok((Address { host, port, user }, Some(Password(password)), tls))
 }
 
 /// Runs a tool and maps its result to an exit code.

@@ -9,8 +9,9 @@ use config::protection::Protection;
 use config::settings::{HIDDEN, Settings};
 use gateway::config::SettingInfo;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tools::running_settings;
+use tools::running_settings_with;
 
 /// `corewheel config`
 #[derive(Args)]
@@ -39,10 +40,19 @@ enum Action {
     },
     /// Compare a running server's settings with a configuration.
     Diff {
-        /// The running server: host:port, or redis://user@host:port. Its password is read from
-        /// COREWHEEL_PASSWORD.
-        #[arg(long, default_value = "127.0.0.1:6379", value_name = "ADDRESS")]
+        /// The running server: host:port, redis://user:password@host:port, or rediss:// for TLS.
+        #[arg(
+            long,
+            short = 'u',
+            visible_alias = "url",
+            default_value = "127.0.0.1:6379",
+            value_name = "URL"
+        )]
         running: String,
+        /// File whose first line is the running server's password [default: the URL's, or
+        /// $COREWHEEL_PASSWORD]
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
         #[command(flatten)]
         tls: Box<client::TlsOptions>,
         #[command(flatten)]
@@ -60,11 +70,17 @@ pub(crate) fn run(options: ConfigOptions) -> ExitCode {
         Action::Describe { names } => Ok(describe(&names)),
         Action::Diff {
             running,
+            password_file,
             tls,
             options,
-        } => options
-            .load()
-            .map(|loaded| diff(&loaded.config.settings, &running, &tls)),
+        } => options.load().map(|loaded| {
+            diff(
+                &loaded.config.settings,
+                &running,
+                password_file.as_deref(),
+                &tls,
+            )
+        }),
     };
     result.unwrap_or_else(|error| complain(EXIT_USAGE, &error))
 }
@@ -193,8 +209,13 @@ pub(crate) fn annotated(
     descriptions().into_iter().filter_map(annotate).collect()
 }
 
-fn diff(settings: &Settings, address: &str, tls: &client::TlsOptions) -> ExitCode {
-    let running = match running_settings(address, tls) {
+fn diff(
+    settings: &Settings,
+    address: &str,
+    password_file: Option<&Path>,
+    tls: &client::TlsOptions,
+) -> ExitCode {
+    let running = match running_settings_with(address, password_file, tls) {
         Ok(running) => running,
         Err(why) => return complain(EXIT_USAGE, &why),
     };
