@@ -130,9 +130,9 @@ def case_reloaded(program):
         words = [program, "config", "diff", "--running", f"127.0.0.1:{at.server.port}", *at.server.words[2:]]
         told = subprocess.run(words, capture_output=True, text=True, env=environment, timeout=60, check=False)
         assert told.returncode == 1 and "audit-log" in told.stdout and "timeout" not in told.stdout, told
-        for login in (["-u", f"redis://:second@{words[4]}"], ["--url", words[4], "--password-file", at.path("password")]):
-            again = subprocess.run([*words[:3], *login, *words[5:]], capture_output=True, text=True, timeout=60, check=False)
-            assert (again.returncode, again.stdout) == (1, told.stdout), again
+        by_url = [*words[:3], "-u", f"redis://:second@{words[4]}", *words[5:]]
+        again = subprocess.run(by_url, capture_output=True, text=True, timeout=60, check=False)
+        assert (again.returncode, again.stdout) == (1, told.stdout), again
 
 
 def case_moved(program):

@@ -25,7 +25,6 @@ mod value;
 
 use client::target::TargetError;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -131,27 +130,14 @@ impl Stop {
     }
 }
 
-/// The settings of a running server, by name. Its password is in the environment.
+/// The settings of a running server, by name. Its password is in the URL or the environment.
 pub fn running_settings(
     address: &str,
     tls: &client::TlsOptions,
 ) -> Result<BTreeMap<String, String>, String> {
-    running_settings_with(address, None, tls)
-}
-
-/// Like [`running_settings`], but a password file or the URL can have the password.
-#[doc(hidden)]
-pub fn running_settings_with(
-    address: &str,
-    password_file: Option<&Path>,
-    tls: &client::TlsOptions,
-) -> Result<BTreeMap<String, String>, String> {
     let read = || -> Result<Answer, ToolError> {
         let (address, url_password, tls) = parse_server(address, tls)?;
-        let password = match (password_file, url_password) {
-            (None, Some(password)) => Some(password),
-            _ => Password::find(password_file, "COREWHEEL_PASSWORD")?,
-        };
+        let password = url_password.or(Password::find(None, "COREWHEEL_PASSWORD")?);
         Ok(
             Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[
                 &b"CONFIG"[..],

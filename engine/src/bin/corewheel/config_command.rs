@@ -9,9 +9,8 @@ use config::protection::Protection;
 use config::settings::{HIDDEN, Settings};
 use gateway::config::SettingInfo;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tools::running_settings_with;
+use tools::running_settings;
 
 /// `corewheel config`
 #[derive(Args)]
@@ -41,6 +40,7 @@ enum Action {
     /// Compare a running server's settings with a configuration.
     Diff {
         /// The running server: host:port, redis://user:password@host:port, or rediss:// for TLS.
+        /// The default password is COREWHEEL_PASSWORD.
         #[arg(
             long,
             short = 'u',
@@ -49,10 +49,6 @@ enum Action {
             value_name = "URL"
         )]
         running: String,
-        /// File whose first line is the running server's password [default: the URL's, or
-        /// $COREWHEEL_PASSWORD]
-        #[arg(long, value_name = "FILE")]
-        password_file: Option<PathBuf>,
         #[command(flatten)]
         tls: Box<client::TlsOptions>,
         #[command(flatten)]
@@ -70,17 +66,11 @@ pub(crate) fn run(options: ConfigOptions) -> ExitCode {
         Action::Describe { names } => Ok(describe(&names)),
         Action::Diff {
             running,
-            password_file,
             tls,
             options,
-        } => options.load().map(|loaded| {
-            diff(
-                &loaded.config.settings,
-                &running,
-                password_file.as_deref(),
-                &tls,
-            )
-        }),
+        } => options
+            .load()
+            .map(|loaded| diff(&loaded.config.settings, &running, &tls)),
     };
     result.unwrap_or_else(|error| complain(EXIT_USAGE, &error))
 }
@@ -209,13 +199,8 @@ pub(crate) fn annotated(
     descriptions().into_iter().filter_map(annotate).collect()
 }
 
-fn diff(
-    settings: &Settings,
-    address: &str,
-    password_file: Option<&Path>,
-    tls: &client::TlsOptions,
-) -> ExitCode {
-    let running = match running_settings_with(address, password_file, tls) {
+fn diff(settings: &Settings, address: &str, tls: &client::TlsOptions) -> ExitCode {
+    let running = match running_settings(address, tls) {
         Ok(running) => running,
         Err(why) => return complain(EXIT_USAGE, &why),
     };
