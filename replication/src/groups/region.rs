@@ -5,7 +5,7 @@
 
 use super::Network;
 use crate::node::Node;
-use crate::peer::frame::{Reader, Writer};
+use crate::peer::connection::{Reader, Writer};
 use crate::peer::handshake::dial;
 use crate::peer::message::Purpose;
 use crate::peer::{Connection, PeerError};

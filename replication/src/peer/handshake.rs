@@ -5,11 +5,12 @@
 //! configured, then a [`Hello`] and its answer, each with the sender's [`Levels`], its offer of
 //! [`compression`] and its [`Evidence`].
 
+use super::connection::{Cipher, Connection};
 use super::evidence::Evidence;
-use super::frame::{Cipher, Connection};
+use super::layers::compression;
 use super::levels::Levels;
 use super::message::{FoundingPriority, Hello, Purpose, Welcome};
-use super::{PeerError, compression, within};
+use super::{PeerError, within};
 use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
 use crate::node::Node;

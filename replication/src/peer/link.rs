@@ -2,7 +2,7 @@
 //! waiting call.
 
 use super::PeerError;
-use super::frame::Connection;
+use super::connection::Connection;
 use super::handshake::dial_member;
 use super::message::{Appended, Call, Purpose, Reply};
 use crate::MemberId;

@@ -1,10 +1,10 @@
 //! The peer protocol: authenticated connections that carry framed messages.
 
 mod broadcast;
-mod compression;
+pub(crate) mod connection;
 pub(crate) mod evidence;
-pub(crate) mod frame;
 pub(crate) mod handshake;
+mod layers;
 pub(crate) mod levels;
 mod link;
 pub(crate) mod message;
@@ -16,7 +16,7 @@ mod tests;
 pub(crate) mod tunnel;
 
 pub(crate) use broadcast::BroadcastQueue;
-pub(crate) use frame::Connection;
+pub(crate) use connection::Connection;
 pub(crate) use link::{CALLS_MAX, Link};
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Accepts peer connections and answers their calls.
 
-use super::frame::Connection;
+use super::connection::Connection;
 use super::link::CALLS_MAX;
 use super::message::{Appended, Call, Hello, Purpose, Reply};
 use super::{PeerError, handshake, snapshot, tunnel, within};

@@ -3,7 +3,7 @@
 //! Both sides verify the checksums, so a node never installs a snapshot that it cannot load. A
 //! sender that finds damage abandons the transfer and takes a new snapshot.
 
-use super::frame::{Connection, Reader};
+use super::connection::{Connection, Reader};
 use super::handshake::dial_member;
 use super::message::{Purpose, SnapshotOffer};
 use super::snapshot_check::{FileCheck, check_listing};

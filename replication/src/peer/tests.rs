@@ -1,9 +1,10 @@
 //! Seeded fuzzing of the frame, message and peer list parsers.
 
+use super::PeerError;
+use super::connection::{Cipher, Connection};
 use super::evidence::{Evidence, Location, Observation};
-use super::frame::{Cipher, Connection};
+use super::layers::compression;
 use super::message::{Append, Call, Hello, Reply, SnapshotOffer};
-use super::{PeerError, compression};
 use crate::encoding::Encoding;
 use crate::log::record::{
     Body, Command, Entry, Fragment, Membership, Position, Record, StoredSnapshot, Vote,

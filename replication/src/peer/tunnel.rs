@@ -5,7 +5,7 @@
 //! received the gateway socket's greeting, and then waits for the worker's.
 
 use super::PeerError;
-use super::frame::Connection;
+use super::connection::Connection;
 use super::handshake::dial_member;
 use super::message::Purpose;
 use crate::MemberId;

@@ -4,7 +4,8 @@
 //! AES-256-GCM, the trailer is the tag, and the nonce counts the frames in that direction. Between
 //! regions, [`compression`] comes first.
 
-use super::{PeerError, compression};
+use super::PeerError;
+use super::layers::compression;
 use crate::encoding::Encoding;
 use crate::log::record::ClusterId;
 use crate::platform::Socket;

@@ -4,7 +4,7 @@
 //! ignore it. If both nodes offer different regions, every later frame's body ends with a byte that
 //! names its encoding. Frames are independent, so a connection holds no compressor.
 
-use super::PeerError;
+use crate::peer::PeerError;
 use std::cell::RefCell;
 use zstd::bulk::{Compressor, Decompressor};
 
@@ -24,14 +24,14 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
-pub(super) fn offer(region: Option<&str>) -> Vec<u8> {
+pub(in crate::peer) fn offer(region: Option<&str>) -> Vec<u8> {
     region
         .map(|name| [MAGIC, &[name.len() as u8], name.as_bytes()].concat())
         .unwrap_or_default()
 }
 
 /// What follows the offer in `received`, or all of it if there is none.
-pub(super) fn after_offer(received: &[u8]) -> &[u8] {
+pub(in crate::peer) fn after_offer(received: &[u8]) -> &[u8] {
     match received.strip_prefix(MAGIC) {
         Some([length, rest @ ..]) => rest.get(usize::from(*length)..).unwrap_or_default(),
         _ => received,
@@ -40,12 +40,12 @@ pub(super) fn after_offer(received: &[u8]) -> &[u8] {
 
 /// Whether `received` starts with the offer of a node in another region. Both nodes get the same
 /// result.
-pub(super) fn is_agreed(region: Option<&str>, received: &[u8]) -> bool {
+pub(in crate::peer) fn is_agreed(region: Option<&str>, received: &[u8]) -> bool {
     region.is_some() && received.starts_with(MAGIC) && !received.starts_with(&offer(region))
 }
 
 /// Encodes the body, which begins at `start`.
-pub(super) fn encode(frame: &mut Vec<u8>, start: usize, may_compress: bool) {
+pub(in crate::peer) fn encode(frame: &mut Vec<u8>, start: usize, may_compress: bool) {
     let body = &frame[start..];
     if may_compress
         && (BODY_BYTES_MIN..=BODY_BYTES_MAX).contains(&body.len())
@@ -60,7 +60,7 @@ pub(super) fn encode(frame: &mut Vec<u8>, start: usize, may_compress: bool) {
     }
 }
 
-pub(super) fn decode(mut body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
+pub(in crate::peer) fn decode(mut body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
     let decompress = |body: &[u8]| {
         let length = zstd::zstd_safe::get_frame_content_size(body)
             .ok()?

@@ -1,0 +1,3 @@
+//! The layers of a peer connection. Each wraps the one below it.
+
+pub(super) mod compression;
