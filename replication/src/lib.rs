@@ -38,6 +38,8 @@ pub use api::groups::{
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 #[doc(hidden)]
+pub use api::links::PeerSecrets;
+#[doc(hidden)]
 pub use api::message::BarrierScope;
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 #[doc(hidden)]

@@ -8,12 +8,14 @@ use config::settings::Settings;
 use netio::{Facts, Wake};
 use persistence::data_dir::DataDir;
 use persistence::recovery::RecoveryError;
-use replication::Shard;
+use replication::{PeerSecrets, Shard};
 use shards::wal::{segment_of, snapshot_id, snapshot_name};
 use std::fmt::Display;
 use std::net::TcpListener;
+use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 pub(super) type ShardThread = JoinHandle<Result<(), replication::Error>>;
@@ -28,6 +30,8 @@ pub(super) struct MemberSetup {
     initial_snapshot: Option<u64>,
     listener: OwnedFd,
     supervision: replication::Supervision,
+    secrets: Option<Arc<dyn PeerSecrets>>,
+    sync_rate: Option<NonZeroU64>,
 }
 
 impl MemberSetup {
@@ -50,6 +54,11 @@ impl MemberSetup {
                  first"
             )));
         }
+        let secrets = config
+            .secret
+            .as_ref()
+            .map(|read| settings.peer_secrets(read));
+        let secrets = secrets.transpose().map_err(refused)?;
         let listener = match replication::socket_path(&config.node.peer_address) {
             Some(path) => replication::listen_on_socket(path)
                 .map_err(|error| format!("{}: {error}", path.display())),
@@ -90,6 +99,8 @@ impl MemberSetup {
             initial_snapshot,
             listener,
             supervision: settings.supervision(),
+            secrets,
+            sync_rate: settings.sync_rate(),
         }))
     }
 
@@ -101,6 +112,12 @@ impl MemberSetup {
         })
         .map_err(refused)?;
         handle.supervise(self.supervision);
+        if let Some(secrets) = self.secrets {
+            handle.use_secrets(secrets);
+        }
+        if let Some(bytes_per_second) = self.sync_rate {
+            handle.limit_sync_rate(bytes_per_second);
+        }
         shared.replica_set.attach(handle, Some(netio::boottime_ns));
         if let Some(id) = self.initial_snapshot {
             shared

@@ -107,6 +107,7 @@ pub(crate) struct Shared {
     pub(crate) retain_files: AtomicBool,
     pub(crate) has_damaged_snapshot: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
+    pub(crate) links: super::links::LinkSettings,
     pub(crate) providers: super::providers::Providers,
     pub(crate) health_signals: super::supervision::HealthSignals,
 }

@@ -6,6 +6,7 @@ pub(crate) mod codec;
 pub(crate) mod config;
 pub(crate) mod groups;
 pub(crate) mod handle;
+pub(crate) mod links;
 pub(crate) mod message;
 pub(crate) mod profile;
 pub(crate) mod providers;

@@ -44,8 +44,7 @@ pub struct RegionReader(Reader, Option<Decoder<'static>>);
 /// The sending half of a connection between regions.
 pub struct RegionWriter(Writer, Option<Encoder<'static, Vec<u8>>>);
 
-fn split(mut connection: Connection) -> (RegionReader, RegionWriter) {
-    connection.set_between_regions(false);
+fn split(connection: Connection) -> (RegionReader, RegionWriter) {
     (
         RegionReader(connection.reader, None),
         RegionWriter(connection.writer, None),

@@ -6,7 +6,7 @@ use glommio::timer::Timer;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use socket2::{Domain, Type};
 use std::future::poll_fn;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, IoSlice, Read};
 use std::net::{Shutdown, SocketAddr};
 use std::path::Path;
 use std::pin::{Pin, pin};
@@ -217,19 +217,34 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let Stream { write, socket, .. } = self.get_mut();
         loop {
             if let Some(wait) = write {
                 ready!(socket.poll_writable(cx, wait.state()))?;
                 *write = None;
             }
-            match socket.get_ref().send_with_flags(bytes, libc::MSG_NOSIGNAL) {
+            let sent = socket
+                .get_ref()
+                .send_vectored_with_flags(slices, libc::MSG_NOSIGNAL);
+            match sent {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     *write = Some(Wait::default())
                 }
                 result => return Poll::Ready(result),
             }
         }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -25,6 +25,7 @@ mod watermarks;
 use crate::api::handle::Shared;
 use crate::log::Log;
 use crate::log::record::{ClusterId, Membership, StoredSnapshot, Vote};
+use crate::peer::greeting::Credentials;
 use crate::platform::Platform;
 use crate::raft::Raft;
 use crate::runtime::Signal;
@@ -38,6 +39,7 @@ use tokio::sync::Semaphore;
 pub(crate) struct Node {
     pub(crate) id: MemberId,
     pub(crate) config: Config,
+    pub(crate) credentials: Credentials,
     pub(crate) platform: Rc<dyn Platform>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Log,

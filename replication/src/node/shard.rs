@@ -109,6 +109,7 @@ impl Shard {
             joining: Joining::new(initial_snapshot),
             identity: Identity::new(),
             tunnels: Semaphore::new(tunnel::TUNNELS_MAX),
+            credentials: shared.links.credentials(&config),
             config,
             platform,
             shared,

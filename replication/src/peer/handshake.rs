@@ -1,33 +1,18 @@
-//! Connection setup.
-//!
-//! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The
-//! flags only let a mismatch be reported by name; nothing is negotiated. TLS follows if it is
-//! configured, then a [`Hello`] and its answer, each with the sender's [`Levels`], its offer of
-//! [`compression`] and its [`Evidence`].
+//! The first messages of a connection, after the [greeting](super::greeting): a [`Hello`] and its
+//! answer, each with the sender's [`Levels`], its offer of [`compression`] and its [`Evidence`].
 
-use super::connection::{Cipher, Connection};
+use super::connection::Connection;
 use super::evidence::Evidence;
+use super::greeting::{Destination, Magic};
 use super::layers::compression;
 use super::levels::Levels;
 use super::message::{FoundingPriority, Hello, Purpose, Welcome};
 use super::{PeerError, within};
+use crate::MemberId;
 use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
 use crate::node::Node;
 use crate::platform::Socket;
-use crate::runtime::{random, random_bytes};
-use crate::{Config, MemberId, socket_path};
-use futures_util::future::select_ok;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
-
-pub(super) const VERSION: u8 = 1;
-const MAGIC: &[u8; 6] = b"CWPEER";
-const FLAG_TLS: u8 = 1;
-const FLAG_SECRET: u8 = 2;
-/// The addresses of one host name that are tried.
-const ADDRESSES_MAX: usize = 8;
 
 /// A handshake message, with what preceded it in its frame.
 struct Received<T> {
@@ -36,75 +21,6 @@ struct Received<T> {
     /// Whether the frames after the handshake are compressed.
     compresses: bool,
     evidence: Evidence,
-}
-
-/// `server` is the `HOST:PORT` that the certificate must match, or `None` on the accepting side.
-async fn secure(
-    config: &Config,
-    mut socket: Box<dyn Socket>,
-    server: Option<&str>,
-) -> Result<Connection, PeerError> {
-    let flags = config.tls.as_ref().map_or(0, |_| FLAG_TLS)
-        | config.secret.as_ref().map_or(0, |_| FLAG_SECRET);
-    let ours = [&MAGIC[..], &[VERSION, flags], &random_bytes(random)].concat();
-    socket.write_all(&ours).await?;
-    let mut theirs = vec![0; ours.len()];
-    let (magic, rest) = theirs.split_at_mut(MAGIC.len());
-    socket.read_exact(magic).await?;
-    if magic != MAGIC {
-        return Err(PeerError::NotAPeer);
-    }
-    socket.read_exact(rest).await?;
-    match (rest[0], rest[1] ^ flags) {
-        (VERSION, 0) => {}
-        (VERSION, FLAG_SECRET) => return Err(PeerError::Unconfigured("a peer secret")),
-        (VERSION, _) => return Err(PeerError::Unconfigured("peer TLS")),
-        (version, _) => return Err(PeerError::Version(version)),
-    }
-    let socket: Box<dyn Socket> = match (&config.tls, server) {
-        (None, _) => socket,
-        (Some(tls), Some(address)) => {
-            let host = address
-                .rsplit_once(':')
-                .map_or(address, |(host, _)| host)
-                .trim_matches(['[', ']']);
-            let host = socket_path(address).map_or(host, |_| "localhost");
-            let name = ServerName::try_from(host.to_owned())
-                .map_err(|error| PeerError::Tls(error.to_string()))?;
-            Box::new(
-                TlsConnector::from(tls.client())
-                    .connect(name, socket)
-                    .await?,
-            )
-        }
-        (Some(tls), None) => {
-            let stream = TlsAcceptor::from(tls.server()).accept(socket).await?;
-            stream
-                .get_ref()
-                .1
-                .peer_certificates()
-                .ok_or_else(|| PeerError::Tls("the peer sent no certificate".into()))?;
-            Box::new(stream)
-        }
-    };
-    let is_client = server.is_some();
-    let greetings = if is_client {
-        [ours, theirs]
-    } else {
-        [theirs, ours]
-    }
-    .concat();
-    let cipher = |from_client| {
-        config
-            .secret
-            .as_ref()
-            .map(|secret| Cipher::new(secret, &greetings, from_client))
-    };
-    Ok(Connection::new(
-        socket,
-        cipher(!is_client),
-        cipher(is_client),
-    ))
 }
 
 /// Connects to `address`, whose certificate must match `name`.
@@ -125,7 +41,11 @@ pub(crate) async fn dial(
     node.weigh(answer.evidence);
     let welcome = answer.message.map_err(PeerError::Refused)?;
     check_levels(node, answer.levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
-    connection.set_between_regions(answer.compresses);
+    let budget = node.shared.links.sync_budget();
+    connection.add_layers(
+        budget.filter(|_| purpose == Purpose::Snapshot),
+        answer.compresses && !purpose.compresses_itself(),
+    );
     connection.writer.sends_credentials = purpose == Purpose::Tunnel;
     connection.peer = cluster.map(|cluster| (cluster, welcome.id));
     connection.is_peer_joining = welcome.founding_priority != FoundingPriority::Member;
@@ -154,40 +74,26 @@ async fn send_hello(
     to: Option<MemberId>,
     purpose: Purpose,
 ) -> Result<(Connection, Received<Result<Welcome, String>>), PeerError> {
-    let connect = async {
-        let resolved = node.platform.resolve(address).await?;
-        if resolved.is_empty() {
-            return Err(PeerError::Io("the name has no address".into()));
-        }
-        let (socket, _) = select_ok(
-            resolved
-                .iter()
-                .take(ADDRESSES_MAX)
-                .map(|address| node.platform.connect(address)),
-        )
-        .await?;
-        let mut connection = secure(&node.config, socket, Some(name)).await?;
-        let cluster_name = node.config.cluster_name.clone();
-        let address = node.config.node.peer_address.clone();
+    let hello = || {
         let hello = Hello {
-            cluster_name,
+            cluster_name: node.config.cluster_name.clone(),
             cluster: node.cluster(),
             from: node.id,
-            address,
+            address: node.config.node.peer_address.clone(),
             to,
             purpose,
         };
-        send(
-            node,
-            &mut connection,
-            &node.evidence_for(purpose, to),
-            &hello,
-        )
-        .await?;
-        let answer = receive(node, &mut connection).await?;
-        Ok((connection, answer))
+        encode(node, &node.evidence_for(purpose, to), &hello)
     };
-    within(node.call_timeout(), Box::pin(connect)).await
+    let destination = Destination {
+        address,
+        name,
+        preface: &[],
+    };
+    let dialed = node.credentials.dial(&*node.platform, destination, hello);
+    let (mut connection, answer) = within(node.call_timeout(), Box::pin(dialed)).await?;
+    let answer = decode(node, &mut connection, &answer)?;
+    Ok((connection, answer))
 }
 
 pub(crate) async fn dial_member(
@@ -201,12 +107,7 @@ pub(crate) async fn dial_member(
     dial(node, &address, &address, Some(id), purpose).await
 }
 
-async fn send(
-    node: &Node,
-    connection: &mut Connection,
-    evidence: &Evidence,
-    message: &impl Encoding,
-) -> Result<(), PeerError> {
+fn encode(node: &Node, evidence: &Evidence, message: &impl Encoding) -> Vec<u8> {
     let levels = Levels::starting_at(node.feature_level());
     let prefix = [
         levels.prefix(),
@@ -214,21 +115,21 @@ async fn send(
         evidence.prefix(),
     ]
     .concat();
-    connection.writer.send_bytes(&message.encode(prefix)).await
+    message.encode(prefix)
 }
 
-async fn receive<T: Encoding>(
+fn decode<T: Encoding>(
     node: &Node,
     connection: &mut Connection,
+    frame: &[u8],
 ) -> Result<Received<T>, PeerError> {
-    let frame = connection.reader.receive_bytes().await?;
-    let levels = Levels::of_frame(&frame);
+    let levels = Levels::of_frame(frame);
     connection.level = levels.highest;
     Ok(Received {
-        message: T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?,
+        message: T::decode(frame).ok_or(PeerError::Malformed("invalid message"))?,
         levels,
-        compresses: compression::is_agreed(node.config.node.region(), Levels::rest(&frame)),
-        evidence: Evidence::parse(compression::after_offer(Levels::rest(&frame)))
+        compresses: compression::is_agreed(node.config.node.region(), Levels::rest(frame)),
+        evidence: Evidence::parse(compression::after_offer(Levels::rest(frame)))
             .unwrap_or_default(),
     })
 }
@@ -295,18 +196,16 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
 pub(super) async fn accept(
     node: &Node,
     socket: Box<dyn Socket>,
+    magic: Magic,
 ) -> Result<(Connection, Hello), PeerError> {
-    let mut connection = secure(&node.config, socket, None).await?;
-    let hello = receive::<Hello>(node, &mut connection).await;
-    if matches!(hello, Err(PeerError::Authentication)) {
-        connection.writer.reject().await;
-    }
+    let mut connection = node.credentials.accept(socket, magic).await?;
+    let first = connection.reader.receive_bytes().await?;
     let Received {
         message: hello,
         levels,
         compresses,
         evidence,
-    } = hello?;
+    } = decode::<Hello>(node, &mut connection, &first)?;
     // This must have the caller's previous address.
     let own_evidence = node.evidence_for(hello.purpose, hello.to.map(|_| hello.from));
     let mut admitted =
@@ -321,14 +220,13 @@ pub(super) async fn accept(
     if admitted.is_ok() && (hello.to.is_some() || node.may_be_other_group(&hello.address)) {
         node.weigh(evidence);
     }
-    send(
+    let answer = encode(
         node,
-        &mut connection,
         &own_evidence,
         &admitted.clone().map(|()| node.welcome()),
-    )
-    .await?;
-    connection.set_between_regions(compresses);
+    );
+    connection.writer.send_bytes(&answer).await?;
+    connection.add_layers(None, compresses && !hello.purpose.compresses_itself());
     admitted
         .map(|()| (connection, hello))
         .map_err(PeerError::Refused)

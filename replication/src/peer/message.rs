@@ -28,6 +28,13 @@ pub(crate) enum Purpose {
     Region,
 }
 
+impl Purpose {
+    /// A link between clusters compresses its messages as one stream.
+    pub(super) fn compresses_itself(self) -> bool {
+        self == Purpose::Region
+    }
+}
+
 /// The first message of a connection. The answer is a `Result<Welcome, String>`.
 #[derive(Debug, Archive, Serialize, Deserialize)]
 pub(crate) struct Hello {

@@ -3,8 +3,9 @@
 mod broadcast;
 pub(crate) mod connection;
 pub(crate) mod evidence;
+pub(crate) mod greeting;
 pub(crate) mod handshake;
-mod layers;
+pub(crate) mod layers;
 pub(crate) mod levels;
 mod link;
 pub(crate) mod message;
@@ -37,7 +38,7 @@ pub(crate) enum PeerError {
     NotAPeer,
     #[error(
         "unsupported peer protocol version {0} (supported: {supported})",
-        supported = handshake::VERSION
+        supported = greeting::VERSION
     )]
     Version(u8),
     #[error("the other node runs an older release")]

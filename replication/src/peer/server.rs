@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use super::link::CALLS_MAX;
 use super::message::{Appended, Call, Hello, Purpose, Reply};
-use super::{PeerError, handshake, snapshot, tunnel, within};
+use super::{PeerError, greeting, handshake, snapshot, tunnel, within};
 use crate::node::Node;
 use crate::runtime::{Instant, now, race, sleep, spawn};
 use crate::{AdminError, AdminReply, AdminRequest};
@@ -37,7 +37,7 @@ pub(crate) async fn listen(node: Rc<Node>) {
     });
     let mut handshakes = VecDeque::<oneshot::Sender<()>>::new();
     loop {
-        let (socket, address) = match node.platform.accept().await {
+        let (mut socket, address) = match node.platform.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 server.report("an unknown address", error.into());
@@ -53,7 +53,10 @@ pub(crate) async fn listen(node: Rc<Node>) {
         spawn(async move {
             let accept = within(
                 server.node.call_timeout(),
-                Box::pin(handshake::accept(&server.node, socket)),
+                Box::pin(async {
+                    let magic = greeting::read_magic(&mut socket).await?;
+                    handshake::accept(&server.node, socket, magic).await
+                }),
             );
             let accepted = race(accept, cancelled.map(|_| Err(PeerError::Overloaded))).await;
             let served = match accepted {

@@ -1,14 +1,15 @@
 //! Seeded fuzzing of the frame, message and peer list parsers.
 
 use super::PeerError;
-use super::connection::{Cipher, Connection};
+use super::connection::Connection;
 use super::evidence::{Evidence, Location, Observation};
-use super::layers::compression;
+use super::layers::{authentication, checksum, compression, transport};
 use super::message::{Append, Call, Hello, Reply, SnapshotOffer};
 use crate::encoding::Encoding;
 use crate::log::record::{
     Body, Command, Entry, Fragment, Membership, Position, Record, StoredSnapshot, Vote,
 };
+use crate::platform::Socket;
 use crate::{MemberId, NodeInfo, Payload, parse_peers};
 use futures_util::FutureExt;
 use std::io::Cursor;
@@ -77,13 +78,49 @@ fn mutations(original: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     (0..4000).map(mutate).filter(move |bytes| bytes != original)
 }
 
+fn dialing(socket: impl Socket + 'static, secret: Option<&[u8]>) -> Connection {
+    let below = transport::over(Box::new(socket));
+    Connection::new(match secret {
+        Some(secret) => authentication::dialing(below, secret, b"greetings"),
+        None => checksum::over(below),
+    })
+}
+
+fn accepting(socket: impl Socket + 'static, secrets: &[Vec<u8>]) -> Connection {
+    let below = transport::over(Box::new(socket));
+    Connection::new(match secrets {
+        [] => checksum::over(below),
+        _ => authentication::accepting(below, secrets, b"greetings"),
+    })
+}
+
+#[test]
+fn either_secret_is_accepted_and_a_third_is_rejected() {
+    let secrets = [b"first".to_vec(), b"second".to_vec()];
+    for (secret, is_known) in [("first", true), ("second", true), ("third", false)] {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let mut dialer = dialing(near, Some(secret.as_bytes()));
+        let mut acceptor = accepting(far, &secrets);
+        let exchange = async {
+            dialer.writer.send_parts(b"a", b"b".into()).await.unwrap();
+            let request = acceptor.reader.receive_bytes().await;
+            if let Ok(request) = &request {
+                acceptor.writer.send_bytes(request).await.unwrap();
+            }
+            [request, dialer.reader.receive_bytes().await]
+        };
+        let expected = is_known.then(|| b"ab".to_vec());
+        let expected = expected.ok_or(PeerError::Authentication);
+        assert_eq!(exchange.now_or_never(), Some([expected.clone(), expected]));
+    }
+}
+
 #[test]
 fn altered_and_replayed_frames_are_refused() {
-    for secret in [None, Some(b"secret")] {
-        let cipher = || secret.map(|secret| Cipher::new(secret, b"greetings", true));
+    for secret in [None, Some(&b"secret"[..])] {
         let (near, mut far) = tokio::io::duplex(1 << 16);
         let mut frame = Vec::new();
-        Connection::new(Box::new(near), None, cipher())
+        dialing(near, secret)
             .writer
             .send(&Call::Append(append()))
             .now_or_never()
@@ -95,8 +132,9 @@ fn altered_and_replayed_frames_are_refused() {
             secret.is_none()
         );
 
+        let secrets = Vec::from_iter(secret.map(<[u8]>::to_vec));
         let receive_two = |bytes: Vec<u8>| {
-            let mut reader = Connection::new(Box::new(Cursor::new(bytes)), cipher(), None).reader;
+            let mut reader = accepting(Cursor::new(bytes), &secrets).reader;
             [(); 2].map(|()| reader.receive::<Call>().now_or_never().unwrap())
         };
         let replayed = if secret.is_some() {

@@ -3,6 +3,7 @@
 pub mod group_name;
 pub(super) mod options;
 mod region;
+mod secrets;
 mod tls;
 pub mod topology;
 
@@ -11,13 +12,20 @@ use super::{ConfigError, SettingError, text_file};
 use crate::replica_set::group_name::{DEFAULT_NAME, check_name};
 use crate::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use options::OPTIONS;
-use replication::{Detector, Discovery, NodeInfo, PeerSource, Supervision, Timeouts, socket_path};
+use replication::{
+    Detector, Discovery, NodeInfo, PeerSecrets, PeerSource, Supervision, Timeouts, socket_path,
+};
+use secrets::SecretFiles;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tls::PeerCertificates;
+
+/// At a lower rate, a receiver could time out between two chunks.
+const SYNC_RATE_MIN: u64 = 1_000_000;
 
 /// The configuration of one node of a replica set.
 pub struct ReplicaSetConfig {
@@ -97,6 +105,9 @@ impl ReplicaSetConfig {
         if let Some(gateway) = settings.door.clone() {
             raft.accept_tunnel = Some(Arc::new(move || gateway.accept_tunnel()));
         }
+        if (1..SYNC_RATE_MIN).contains(&settings.peer_number("peer-sync-rate")) {
+            return Err(invalid("peer-sync-rate", "expected at least 1mb, or 0"));
+        }
         load_credentials(settings, &mut raft)?;
         if !listen.ip().is_loopback() && raft.secret.is_none() && raft.tls.is_none() {
             return Err(conflict(
@@ -136,6 +147,23 @@ impl Settings {
         supervision
     }
 
+    /// `peer-sync-rate`, in bytes per second.
+    #[doc(hidden)]
+    pub fn sync_rate(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.peer_number("peer-sync-rate"))
+    }
+
+    /// The secrets as their files change. `secret` is the one that [`ReplicaSetConfig`] has read.
+    ///
+    /// # Errors
+    /// If the secondary file exists and is invalid.
+    #[doc(hidden)]
+    pub fn peer_secrets(&self, secret: &[u8]) -> Result<Arc<dyn PeerSecrets>, ConfigError> {
+        let primary = self.peer_option("peer-secret-file").into();
+        let secondary = self.peer_path("peer-secondary-secret-file");
+        Ok(Arc::new(SecretFiles::open(primary, secret, secondary)?))
+    }
+
     /// Whether this node asks an existing cluster for a place in a named group.
     pub fn joins_cluster(&self) -> bool {
         !self.peer_option("join").is_empty() && !self.peer_option("group").is_empty()
@@ -162,6 +190,12 @@ impl Settings {
         self.peer_option(name)
             .parse()
             .expect("validated when it was set")
+    }
+
+    fn peer_path(&self, name: &str) -> Option<PathBuf> {
+        Some(self.peer_option(name))
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
     }
 
     fn peer_list(&self, name: &str) -> impl Iterator<Item = &str> {
@@ -357,13 +391,13 @@ fn load_credentials(
     settings: &Settings,
     raft: &mut replication::Config,
 ) -> Result<(), ConfigError> {
-    let path = |name| {
-        Some(settings.peer_option(name))
-            .filter(|path| !path.is_empty())
-            .map(PathBuf::from)
-    };
+    let path = |name| settings.peer_path(name);
     if let Some(path) = path("peer-secret-file") {
         raft.secret = Some(crate::password_file::read(&path)?.bytes().to_vec());
+    } else if path("peer-secondary-secret-file").is_some() {
+        return Err(conflict(
+            "--peer-secondary-secret-file requires --peer-secret-file",
+        ));
     }
     match [
         "peer-tls-cert-file",

@@ -164,6 +164,13 @@ pub(crate) const OPTIONS: &[PeerOption] = &[
         "File whose first line is the secret that authenticates peers; at least 16 bytes",
     ),
     option(
+        "peer-secondary-secret-file",
+        "FILE",
+        PATH,
+        "",
+        "File with a second secret that peers may use, for rotation. It need not exist",
+    ),
+    option(
         "peer-tls-cert-file",
         "FILE",
         PATH,
@@ -248,6 +255,14 @@ pub(crate) const OPTIONS: &[PeerOption] = &[
         Bytes(0, u64::MAX),
         "268435456",
         "Log retained for a lagging follower. One that is further behind receives a snapshot",
+    ),
+    option(
+        "peer-sync-rate",
+        "BYTES",
+        Bytes(0, u64::MAX),
+        "0",
+        "Bytes per second of all snapshots and full syncs that this node sends. At least 1mb, or 0 \
+         for no limit",
     ),
 ];
 

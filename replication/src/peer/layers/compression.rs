@@ -4,8 +4,10 @@
 //! ignore it. If both nodes offer different regions, every later frame's body ends with a byte that
 //! names its encoding. Frames are independent, so a connection holds no compressor.
 
+use super::{Frame, Layer, Stack, Transfer};
 use crate::peer::PeerError;
 use std::cell::RefCell;
+use std::rc::Rc;
 use zstd::bulk::{Compressor, Decompressor};
 
 /// No rkyv message starts with the first byte.
@@ -44,23 +46,38 @@ pub(in crate::peer) fn is_agreed(region: Option<&str>, received: &[u8]) -> bool 
     region.is_some() && received.starts_with(MAGIC) && !received.starts_with(&offer(region))
 }
 
-/// Encodes the body, which begins at `start`.
-pub(in crate::peer) fn encode(frame: &mut Vec<u8>, start: usize, may_compress: bool) {
-    let body = &frame[start..];
-    if may_compress
-        && (BODY_BYTES_MIN..=BODY_BYTES_MAX).contains(&body.len())
-        && let Ok(compressed) = COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(body))
-        && compressed.len() < body.len()
-    {
-        frame.truncate(start);
-        frame.extend(compressed);
-        frame.push(ZSTD);
-    } else {
-        frame.push(PLAIN);
+struct Compression(Stack);
+
+pub(in crate::peer) fn over(below: Stack) -> Stack {
+    Rc::new(Compression(below))
+}
+
+impl Layer for Compression {
+    fn send<'a>(&'a self, frame: Frame<'a>) -> Transfer<'a, ()> {
+        let may_compress = !frame.has_credentials;
+        self.0
+            .send(Frame::of(encode(frame.into_bytes(), may_compress)))
+    }
+
+    fn receive(&self, bytes_max: usize) -> Transfer<'_, Vec<u8>> {
+        Box::pin(async move { decode(self.0.receive(bytes_max).await?) })
     }
 }
 
-pub(in crate::peer) fn decode(mut body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
+fn encode(mut body: Vec<u8>, may_compress: bool) -> Vec<u8> {
+    if may_compress
+        && (BODY_BYTES_MIN..=BODY_BYTES_MAX).contains(&body.len())
+        && let Ok(mut compressed) = COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(&body))
+        && compressed.len() < body.len()
+    {
+        compressed.push(ZSTD);
+        return compressed;
+    }
+    body.push(PLAIN);
+    body
+}
+
+fn decode(mut body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
     let decompress = |body: &[u8]| {
         let length = zstd::zstd_safe::get_frame_content_size(body)
             .ok()?
@@ -106,10 +123,9 @@ mod tests {
             (BODY_BYTES_MAX, true, true),
             (BODY_BYTES_MAX + 1, true, false),
         ] {
-            let mut frame = vec![7; 4 + length];
-            encode(&mut frame, 4, may_compress);
+            let frame = encode(vec![7; length], may_compress);
             assert_eq!(frame.len() < length, shrinks);
-            assert!(decode(frame.split_off(4)) == Ok(vec![7; length]));
+            assert!(decode(frame) == Ok(vec![7; length]));
         }
     }
 
