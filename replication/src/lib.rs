@@ -11,6 +11,7 @@
 mod api;
 pub mod carrier;
 mod compat;
+mod cutter;
 mod encoding;
 mod error;
 mod groups;

@@ -2,14 +2,15 @@
 //! committed.
 
 use super::Node;
+use crate::cutter::Cutter;
 use crate::log::batch::Splitter;
 use crate::log::record::{Command, payload_bytes};
 use crate::raft::Proposal;
 use crate::runtime::{Instant, Sleep, now, sleep};
-use crate::{BarrierScope, Election, Event, InjectedBug, Payload};
+use crate::{Election, Event, InjectedBug, Payload};
 use futures_util::FutureExt;
 use shards::wal::Lsn;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -31,26 +32,12 @@ const PACE_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct CoreQueue {
-    /// Payloads, each with the barrier that it waits for.
-    payloads: VecDeque<(u64, Payload)>,
-    /// The last barrier of all cores that this one has reached.
-    barrier: u64,
-    /// This core's last barrier of some cores that they have all reached.
-    released: u64,
     batched: Lsn,
     committed: Lsn,
     /// The newest ReadIndex request that waits for the next round, and the one in the current
     /// round.
     waiting_read: Option<u64>,
     current_read: Option<u64>,
-}
-
-/// A barrier that some of its cores have yet to reach.
-#[derive(Default)]
-struct OpenBarrier {
-    /// The cores that have reached it, each with its own number for it.
-    reached: Vec<(u16, u64)>,
-    splits_write: bool,
 }
 
 struct InFlight {
@@ -67,9 +54,7 @@ struct InFlight {
 pub(super) struct Proposer {
     term: u64,
     queues: Vec<CoreQueue>,
-    /// By [`BarrierScope::number`].
-    open_barriers: BTreeMap<u64, OpenBarrier>,
-    queued_bytes: usize,
+    pub(super) cutter: Cutter,
     splitter: Splitter,
     in_flight: VecDeque<InFlight>,
     read_round: Option<u64>,
@@ -84,67 +69,21 @@ enum Step {
 }
 
 impl Proposer {
-    pub(super) fn append(&mut self, core: u16, payload: Payload, barrier: u64) {
-        self.queued_bytes += payload_bytes(std::slice::from_ref(&payload));
-        self.queues[usize::from(core)]
-            .payloads
-            .push_back((barrier, payload));
-    }
-
-    pub(super) fn reach_barrier(&mut self, core: u16, barrier: u64) {
-        self.queues[usize::from(core)].barrier = barrier;
-    }
-
-    pub(super) fn reach_scoped_barrier(&mut self, core: u16, barrier: u64, scope: BarrierScope) {
-        let open = self.open_barriers.entry(scope.number).or_default();
-        open.reached.push((core, barrier));
-        open.splits_write |= !scope.has_all_peers;
-        if open.reached.len() < usize::from(scope.core_count) {
-            return;
-        }
-        // Otherwise a wider barrier follows, which releases the same payloads.
-        if !open.splits_write {
-            for &(core, barrier) in &open.reached {
-                self.queues[usize::from(core)].released = barrier;
-            }
-        }
-        self.open_barriers.remove(&scope.number);
-    }
-
     pub(super) fn request_read(&mut self, core: u16, id: u64) {
         self.queues[usize::from(core)].waiting_read = Some(id);
     }
 
     fn is_idle(&self) -> bool {
-        self.queued_bytes == 0
+        self.cutter.queued_bytes() == 0
             && self
                 .queues
                 .iter()
                 .all(|queue| queue.committed == queue.batched)
     }
 
-    /// Takes each core's payloads up to the first one whose barrier another core has yet to reach.
     fn cut_batch(&mut self) -> Vec<Payload> {
-        let reached = self
-            .queues
-            .iter()
-            .map(|queue| queue.barrier)
-            .min()
-            .unwrap_or(0);
-        let mut batch = Vec::new();
-        for queue in &mut self.queues {
-            let ready = queue
-                .payloads
-                .iter()
-                .take_while(|(barrier, _)| *barrier <= reached.max(queue.released))
-                .count();
-            for (_, payload) in queue.payloads.drain(..ready) {
-                queue.batched = payload.last_lsn;
-                batch.push(payload);
-            }
-        }
-        self.queued_bytes -= payload_bytes(&batch);
-        batch
+        self.cutter
+            .cut(|core, payload| self.queues[core].batched = payload.last_lsn)
     }
 
     fn report_commit(&mut self, node: &Node, index: u64, lsns: &[Lsn]) {
@@ -190,11 +129,13 @@ impl Proposer {
 
     fn next_fragment(&mut self, node: &Node, cx: &mut Context<'_>) -> Option<Step> {
         let fragment_bytes = node.config.limits.fragment_bytes;
-        let is_small = self.splitter.is_idle() && self.queued_bytes < fragment_bytes;
+        let is_small = self.splitter.is_idle() && self.cutter.queued_bytes() < fragment_bytes;
         // Followers alone can commit, so the leader's own disk needs a separate limit.
         let is_backlogged = self.in_flight.len() >= FRAGMENTS_IN_FLIGHT
             || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
-        if is_backlogged || self.splitter.is_idle() && self.queued_bytes == 0 || !node.can_propose()
+        if is_backlogged
+            || self.splitter.is_idle() && self.cutter.queued_bytes() == 0
+            || !node.can_propose()
         {
             return None;
         }
@@ -300,8 +241,7 @@ impl Node {
         let proposer = Proposer {
             term,
             queues,
-            open_barriers: BTreeMap::new(),
-            queued_bytes: 0,
+            cutter: Cutter::new(self.config.cores),
             splitter: Default::default(),
             in_flight: Default::default(),
             read_round: None,

@@ -215,7 +215,7 @@ impl Node {
                         barrier,
                         scope,
                     } => self.with_proposer(term, |proposer| {
-                        proposer.reach_scoped_barrier(core, barrier, scope)
+                        proposer.cutter.reach_scoped_barrier(core, barrier, scope)
                     }),
                     Input::Admin(request, done) => {
                         spawn(async move { done(node.admin(request, 0).await) })
@@ -258,10 +258,12 @@ impl Node {
                 term,
                 payload,
                 barrier,
-            } => self.with_proposer(term, |proposer| proposer.append(core, payload, barrier)),
-            Request::Barrier { term, barrier } => {
-                self.with_proposer(term, |proposer| proposer.reach_barrier(core, barrier))
-            }
+            } => self.with_proposer(term, |proposer| {
+                proposer.cutter.append(core, payload, barrier)
+            }),
+            Request::Barrier { term, barrier } => self.with_proposer(term, |proposer| {
+                proposer.cutter.reach_barrier(core, barrier)
+            }),
             Request::ReadIndex { term, id } => {
                 self.with_proposer(term, |proposer| proposer.request_read(core, id))
             }
