@@ -19,6 +19,7 @@ mod small;
 mod source;
 pub(crate) mod stream;
 mod structure;
+mod usage;
 mod writer;
 pub(crate) mod ziplist;
 pub(crate) mod zipmap;
@@ -44,6 +45,9 @@ pub use source::ReadError;
 pub use stream::without_active_times;
 pub(crate) use structure::Family;
 pub use structure::OtherKind;
+pub(crate) use usage::COUNTER_START;
+#[doc(hidden)]
+pub use usage::KeyUsage;
 pub use writer::Writer;
 
 /// A decoded `DUMP` payload.
@@ -204,6 +208,16 @@ fn format_of(dialect: Dialect, value_type: Type) -> (u8, u16) {
 /// Appends the `DUMP` payload of a string.
 pub fn encode_string(value: &[u8], out: &mut Vec<u8>) {
     encode(Type::String, value, out);
+}
+
+/// Like [`encode_string`], but faster, because it does not compress.
+#[doc(hidden)]
+pub fn encode_string_plain(value: &[u8], out: &mut Vec<u8>) {
+    let from = out.len();
+    let (number, version) = format_of(Dialect::default(), Type::String);
+    out.push(number);
+    encode_text_plain(value, out);
+    append_footer(version, from, out);
 }
 
 /// Appends the `DUMP` payload of a packed value: the encoded value, the version and the checksum.

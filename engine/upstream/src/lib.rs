@@ -17,7 +17,7 @@ pub use classify::{CommandClass, replay_arguments};
 pub use handshake::{announce_capabilities, stream_database};
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
-pub use restore::{put_restore, put_store};
+pub use restore::{Storing, put_store};
 
 use std::fmt;
 use std::io;

@@ -1,10 +1,27 @@
 //! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
-use shards::rdb::Value;
+use crate::{Answer, Peer, UpstreamError};
+use shards::rdb::{self, KeyUsage, Value};
+use std::io::{Read, Write};
 use wire::put_request;
 
+/// The payload of a longer string could exceed the limit on an argument, so it is stored without
+/// its eviction state.
+const RESTORED_STRING_BYTES_MAX: usize = 256 << 20;
+
+/// How a key is stored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Storing {
+    /// Unix time in milliseconds.
+    pub expires_at_ms: Option<u64>,
+    /// An existing key is overwritten.
+    pub replaces: bool,
+    /// If it has a use count, the server must [accept that](Peer::accepts_use_counts).
+    pub usage: KeyUsage,
+}
+
 /// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an
-/// unsupported type.
+/// unsupported value.
 pub fn put_store(
     out: &mut Vec<u8>,
     key: &[u8],
@@ -12,59 +29,82 @@ pub fn put_store(
     expires_at_ms: Option<u64>,
     replaces: bool,
 ) {
-    match value {
-        Value::String(value) => put_set(
-            out,
-            key,
-            value,
-            expiry_time(expires_at_ms).as_deref(),
-            replaces,
-        ),
-        Value::Collection(value) => {
-            let mut payload = Vec::new();
-            value.encode(&mut payload);
-            put_restore(out, key, &payload, expires_at_ms, replaces);
+    let storing = Storing {
+        expires_at_ms,
+        replaces,
+        usage: KeyUsage::default(),
+    };
+    storing.put_value(out, key, value);
+}
+
+impl Storing {
+    /// Appends a request that stores a value. Appends nothing for an unsupported one.
+    pub fn put_value(self, out: &mut Vec<u8>, key: &[u8], value: &Value<'_>) {
+        let mut payload = Vec::new();
+        match value {
+            Value::String(value)
+                if self.usage == KeyUsage::default() || value.len() > RESTORED_STRING_BYTES_MAX =>
+            {
+                return self.put_set(out, key, value);
+            }
+            Value::String(value) => rdb::encode_string_plain(value, &mut payload),
+            Value::Collection(value) => value.encode(&mut payload),
+            Value::Other(_) => return,
         }
-        Value::Other(_) => {}
+        self.put_payload(out, key, &payload);
+    }
+
+    /// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an
+    /// interrupted transfer leaves no partial value.
+    pub fn put_payload(self, out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
+        let expiry_time = self.expiry_time();
+        let expiry_time = expiry_time.as_deref().unwrap_or("0").as_bytes();
+        // `IDLETIME` and `FREQ` exclude each other.
+        let recency_or_frequency = match (self.usage.idle_seconds, self.usage.frequency) {
+            (Some(seconds), _) => Some(("IDLETIME", seconds.min(u32::MAX.into()).to_string())),
+            (None, frequency) => frequency.map(|frequency| ("FREQ", frequency.to_string())),
+        };
+        let use_count = self
+            .usage
+            .use_count()
+            .map(|uses| ("USES", uses.to_string()));
+
+        let mut args: Vec<&[u8]> = vec![b"RESTORE", key, expiry_time, payload, b"ABSTTL"];
+        if self.replaces {
+            args.push(b"REPLACE");
+        }
+        for (option, value) in recency_or_frequency.iter().chain(&use_count) {
+            args.extend([option.as_bytes(), value.as_bytes()]);
+        }
+        put_request(out, &args);
+    }
+
+    /// `RESTORE` reads 0 as "never expires".
+    fn expiry_time(self) -> Option<String> {
+        self.expires_at_ms.map(|at_ms| at_ms.max(1).to_string())
+    }
+
+    fn put_set(self, out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+        let expiry_time = self.expiry_time();
+        let mut args = [&b"SET"[..], key, value, b"", b"", b""];
+        let mut count = 3;
+        if let Some(expiry_time) = &expiry_time {
+            args[3..5].copy_from_slice(&[b"PXAT", expiry_time.as_bytes()]);
+            count = 5;
+        }
+        if !self.replaces {
+            args[count] = b"NX";
+            count += 1;
+        }
+        put_request(out, &args[..count]);
     }
 }
 
-/// `RESTORE` reads 0 as "never expires".
-fn expiry_time(expires_at_ms: Option<u64>) -> Option<String> {
-    expires_at_ms.map(|at_ms| at_ms.max(1).to_string())
-}
-
-fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], expiry_time: Option<&str>, replaces: bool) {
-    let mut args = [&b"SET"[..], key, value, b"", b"", b""];
-    let mut count = 3;
-    if let Some(expiry_time) = expiry_time {
-        args[3..5].copy_from_slice(&[b"PXAT", expiry_time.as_bytes()]);
-        count = 5;
+impl<S: Read + Write> Peer<S> {
+    /// Whether the server's `RESTORE` has the option `USES`. No reply may be outstanding.
+    pub fn accepts_use_counts(&mut self) -> Result<bool, UpstreamError> {
+        // A server that has understood the options goes on to refuse the TTL.
+        let answer = self.probe(&[b"RESTORE", b"probe", b"-1", b"", b"REPLACE", b"USES", b"0"])?;
+        Ok(matches!(answer, Answer::Error(text) if text.contains("Invalid TTL")))
     }
-    if !replaces {
-        args[count] = b"NX";
-        count += 1;
-    }
-    put_request(out, &args[..count]);
-}
-
-/// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an
-/// interrupted transfer leaves no partial value.
-pub fn put_restore(
-    out: &mut Vec<u8>,
-    key: &[u8],
-    payload: &[u8],
-    expires_at_ms: Option<u64>,
-    replaces: bool,
-) {
-    let expiry_time = expiry_time(expires_at_ms);
-    let args: [&[u8]; 6] = [
-        b"RESTORE",
-        key,
-        expiry_time.as_deref().unwrap_or("0").as_bytes(),
-        payload,
-        b"ABSTTL",
-        b"REPLACE",
-    ];
-    put_request(out, if replaces { &args } else { &args[..5] });
 }

@@ -6,6 +6,7 @@ use crate::key::{Db, Key};
 use crate::rdb::{self, Restored};
 use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
 use crate::value::{Type, ValueType, with_type};
+use store::FeatureLevel;
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -25,11 +26,18 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.bulk(&payload);
 }
 
-/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] [USES count]`
 pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = RestoreOptions::parse(call) else {
         return;
     };
+    if options.use_count.is_some()
+        && let Err(error) = shard.feature_level().require(FeatureLevel::V6, "USES")
+    {
+        return call
+            .reply
+            .error(&format!("{} {}", error.code, error.message));
+    }
     if !options.replace && shard.peek_metadata(call.db, &call.key, call.now).is_some() {
         return call.reply.error("BUSYKEY Target key name already exists.");
     }
@@ -67,6 +75,9 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             shard.put_restored(call.db, &call.key, value, expiry, call.now);
             if let Some(usage) = options.usage {
                 shard.set_usage(call.db, &call.key, usage, call.now);
+            }
+            if let Some(uses) = options.use_count {
+                shard.set_use_count(call.db, &call.key, uses, call.now);
             }
         }
     }
@@ -123,6 +134,8 @@ struct RestoreOptions {
     /// `ABSTTL`: the TTL argument is a Unix timestamp.
     absolute: bool,
     usage: Option<Usage>,
+    /// `USES`: the adaptive policy's count.
+    use_count: Option<u64>,
 }
 
 impl RestoreOptions {
@@ -160,6 +173,13 @@ impl RestoreOptions {
                     return None;
                 };
                 options.usage = Some(Usage::Frequency(frequency));
+            } else if has_value && call.arg_is(index, "USES") {
+                index += 1;
+                let Ok(uses) = u64::try_from(call.integer_at(index)?) else {
+                    call.reply.error("ERR Invalid USES value, must be >= 0");
+                    return None;
+                };
+                options.use_count = Some(uses);
             } else {
                 call.reply.error(errors::SYNTAX);
                 return None;

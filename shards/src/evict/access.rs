@@ -18,12 +18,11 @@ use super::pace::EVICTIONS_PER_ITERATION;
 use super::{Lfu, Victim};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::keyspace::Keyspace;
+use crate::rdb::{COUNTER_START, KeyUsage};
 use crate::rng::Rng;
 use crate::storage::heap::Heap;
 use crate::storage::record;
 
-/// A new key's LFU counter, high enough for the key to survive until its second access.
-const COUNTER_START: u8 = 5;
 const COARSE_MASK: u32 = (1 << 24) - 1;
 const FINE_BITS: u32 = 21;
 const FINE_MASK: u32 = (1 << FINE_BITS) - 1;
@@ -312,6 +311,32 @@ impl AccessTracker {
         match self.tracking {
             Tracking::Frequency => Usage::Frequency(self.decayed_counter(access, now)),
             _ => Usage::IdleMs(self.clock(now).idle_ms(access)),
+        }
+    }
+
+    /// The whole meaning of the access bits, in the form of an RDB file.
+    pub(crate) fn key_usage(&self, access: u32, now: u64) -> KeyUsage {
+        // A stamp that is later than the time would count as months old.
+        let now = now.max(self.stamp_ms);
+        let uses = (access & USES_MASK) as u8;
+        let has_uses = self.tracking == Tracking::Adaptive && uses > 0;
+        match self.usage(access, now) {
+            Usage::Frequency(counter) => KeyUsage {
+                idle_seconds: None,
+                frequency: Some(counter),
+            },
+            Usage::IdleMs(idle_ms) => KeyUsage {
+                idle_seconds: Some(idle_ms / 1000),
+                frequency: has_uses.then_some(COUNTER_START + uses),
+            },
+        }
+    }
+
+    /// The access bits with another use count. Only the adaptive policy has one.
+    pub(crate) fn with_use_count(&self, access: u32, uses: u64) -> u32 {
+        match self.tracking {
+            Tracking::Adaptive => access & !USES_MASK | uses.min(USES_MASK.into()) as u32,
+            _ => access,
         }
     }
 

@@ -10,8 +10,8 @@ use super::functions::OPCODE_FUNCTION;
 use super::listpack::BackLength;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
 use super::{
-    Dialect, Encoder, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain, format_of,
-    stream,
+    Dialect, Encoder, KeyUsage, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain,
+    format_of, stream,
 };
 use crate::collection::field_ttl;
 use crate::collection::hash::TimedHashType;
@@ -72,15 +72,31 @@ impl Leaf {
     ///
     /// # Errors
     /// If `items` is malformed.
-    pub fn add(&mut self, mut items: &[u8]) -> Result<(), LogError> {
+    pub fn add(&mut self, items: &[u8]) -> Result<(), LogError> {
+        self.add_with_usage(items, &|_| KeyUsage::default())
+    }
+
+    /// Like [`Leaf::add`], but includes each key's eviction state. `usage_of` decodes a record's
+    /// access bits.
+    ///
+    /// # Errors
+    /// If `items` is malformed.
+    #[doc(hidden)]
+    pub fn add_with_usage(
+        &mut self,
+        mut items: &[u8],
+        usage_of: &impl Fn(u32) -> KeyUsage,
+    ) -> Result<(), LogError> {
         while let Some(item) = SnapshotItem::take(&mut items)? {
             match item {
                 SnapshotItem::Record { .. } if self.is_open() => item.encode(&mut self.held_back),
                 // A complete record must not disturb a partly assembled one.
-                SnapshotItem::Record { .. } => self.add_item(&mut Assembly::default(), &item)?,
+                SnapshotItem::Record { .. } => {
+                    self.add_item(&mut Assembly::default(), &item, usage_of)?
+                }
                 _ => {
                     let mut assembly = std::mem::take(&mut self.assembly);
-                    self.add_item(&mut assembly, &item)?;
+                    self.add_item(&mut assembly, &item, usage_of)?;
                     self.assembly = if assembly.is_open() {
                         assembly
                     } else {
@@ -90,7 +106,7 @@ impl Leaf {
             }
             if !self.held_back.is_empty() && !self.is_open() {
                 let held_back = std::mem::take(&mut self.held_back);
-                self.add(&held_back)?;
+                self.add_with_usage(&held_back, usage_of)?;
             }
         }
         Ok(())
@@ -100,6 +116,7 @@ impl Leaf {
         &mut self,
         assembly: &mut Assembly,
         item: &SnapshotItem<'_>,
+        usage_of: &impl Fn(u32) -> KeyUsage,
     ) -> Result<(), LogError> {
         let Some((db, record, extent)) = assembly.add(item)? else {
             return Ok(());
@@ -145,6 +162,7 @@ impl Leaf {
             out.push(OPCODE_EXPIRE_MS);
             out.extend_from_slice(&deadline.0.to_le_bytes());
         }
+        usage_of(record.access()).encode(out);
         out.push(format_of(Dialect::default(), value_type).0);
         encode_text_plain(record.key(), out);
         if let SnapshotItem::StreamPart { rest, .. } = *item {

@@ -10,6 +10,7 @@ use super::structure::{
     Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata,
     skip_module_data, skip_value,
 };
+use super::usage::{KeyUsage, OPCODE_FREQUENCY, OPCODE_IDLE};
 use super::{MODULE_VERSIONS, TYPE_MODULE, TYPE_STRING, type_of_module};
 use crate::value::{ValueType, with_type};
 use std::io::BufRead;
@@ -88,8 +89,6 @@ const OPCODE_SLOT_IMPORT: u8 = 243;
 const OPCODE_SLOT_INFO: u8 = 244;
 const OPCODE_FUNCTION_EARLY: u8 = 246;
 const OPCODE_MODULE_AUX: u8 = 247;
-const OPCODE_IDLE: u8 = 248;
-const OPCODE_FREQUENCY: u8 = 249;
 const OPCODE_AUX: u8 = 250;
 const OPCODE_RESIZE_DB: u8 = 251;
 const OPCODE_EXPIRE_MS: u8 = 252;
@@ -236,6 +235,18 @@ impl<R: BufRead> Reader<R> {
         reason = "an item borrows from the reader"
     )]
     pub fn next(&mut self) -> Result<Item<'_>, ReadError> {
+        self.read_item(&mut KeyUsage::default())
+    }
+
+    /// Like [`Reader::next`]. For a key, it also returns the eviction state.
+    #[doc(hidden)]
+    pub fn next_with_usage(&mut self) -> Result<(Item<'_>, KeyUsage), ReadError> {
+        let mut usage = KeyUsage::default();
+        let item = self.read_item(&mut usage)?;
+        Ok((item, usage))
+    }
+
+    fn read_item(&mut self, usage: &mut KeyUsage) -> Result<Item<'_>, ReadError> {
         if self.ended {
             return Ok(Item::End);
         }
@@ -254,9 +265,8 @@ impl<R: BufRead> Reader<R> {
                     let at = i32::from_le_bytes(self.source.array()?);
                     self.expires_at_ms = Some(u64::try_from(at).unwrap_or(0) * 1000);
                 }
-                // LFU and LRU metadata are discarded.
-                OPCODE_FREQUENCY => self.source.skip(1)?,
-                OPCODE_IDLE => self.source.length().map(drop)?,
+                OPCODE_FREQUENCY => usage.frequency = Some(self.source.byte()?),
+                OPCODE_IDLE => usage.idle_seconds = Some(self.source.length()?),
                 OPCODE_SLOT_INFO => self.skip_lengths(3)?,
                 OPCODE_SLOT_IMPORT if self.family == Family::Valkey => {
                     self.source.skip_string()?;

@@ -6,8 +6,8 @@
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
 use super::{
-    Dialect, Encoder, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text,
-    format_of,
+    Dialect, Encoder, KeyUsage, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length,
+    encode_text, format_of,
 };
 use crate::value::Type;
 use std::io::{self, Write};
@@ -28,6 +28,7 @@ pub struct Writer<W> {
     dialect: Dialect,
     crc: u64,
     buffer: Vec<u8>,
+    next_usage: KeyUsage,
 }
 
 impl<W: Write> Writer<W> {
@@ -50,6 +51,7 @@ impl<W: Write> Writer<W> {
             dialect,
             crc: 0,
             buffer,
+            next_usage: KeyUsage::default(),
         }
     }
 
@@ -78,6 +80,12 @@ impl<W: Write> Writer<W> {
         encode_length(keys as usize, &mut self.buffer);
         encode_length(expires as usize, &mut self.buffer);
         self.flush_if_full()
+    }
+
+    /// Sets the eviction state of the next key.
+    #[doc(hidden)]
+    pub fn set_usage(&mut self, usage: KeyUsage) {
+        self.next_usage = usage;
     }
 
     /// Writes a string key, with an optional expiry time in Unix milliseconds.
@@ -111,6 +119,7 @@ impl<W: Write> Writer<W> {
             self.buffer.push(OPCODE_EXPIRE_MS);
             self.buffer.extend_from_slice(&at_ms.to_le_bytes());
         }
+        std::mem::take(&mut self.next_usage).encode(&mut self.buffer);
         self.buffer.push(format_of(self.dialect, value_type).0);
         encode_text(key, &mut self.buffer);
         Encoder::new(self.dialect, &mut self.buffer).value(value_type, value);

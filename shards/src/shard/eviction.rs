@@ -6,6 +6,7 @@ use crate::evict::{self, Context, Eviction, Evictor, Lfu, MemoryLedger, Tracking
 use crate::key::Db;
 use crate::key_queue::KeyQueue;
 use crate::modified_keys::Fate;
+use crate::rdb::KeyUsage;
 use std::sync::Arc;
 
 impl Shard {
@@ -45,6 +46,18 @@ impl Shard {
     /// The current policy.
     pub fn eviction(&self) -> Eviction {
         self.evictor.policies().of_shard()
+    }
+
+    /// Decodes the access bits of this shard's records for an RDB file. As in Redis, the file gets
+    /// nothing unless a policy uses them.
+    #[doc(hidden)]
+    pub fn usage_decoder(&self, now: u64) -> impl Fn(u32) -> KeyUsage {
+        let is_used =
+            self.evictor.policies().any_is_lru() || self.access.tracking() == Tracking::Frequency;
+        move |access| match is_used {
+            true => self.access.key_usage(access, now),
+            false => KeyUsage::default(),
+        }
     }
 
     /// Call about ten times per second. An LRU policy then tracks access times to 2 ms; without

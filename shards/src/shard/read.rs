@@ -272,6 +272,16 @@ impl Shard {
         true
     }
 
+    /// Sets a live key's use count, for `RESTORE`. Ignored unless the policy is adaptive.
+    pub(crate) fn set_use_count(&mut self, db: Db, key: &Key<'_>, uses: u64, now: u64) {
+        if let Some((_, handle)) = self.locate_live(db, key, now) {
+            let access = self
+                .access
+                .with_use_count(self.raw_record(handle).access(), uses);
+            record::set_access(self.heap.head_mut(handle), access);
+        }
+    }
+
     /// Sets the access bits of an existing key.
     pub(crate) fn set_access(&mut self, db: Db, key: &Key<'_>, access: u32) {
         let (_, handle) = self.locate(db, key).expect("the key was just stored");

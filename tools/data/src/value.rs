@@ -4,7 +4,7 @@
 use shards::json::Document;
 use shards::rdb::{self, Collection, OtherKind, Reader};
 use std::io::BufRead;
-use upstream::{put_restore, put_store};
+use upstream::Storing;
 
 /// A key and its value.
 pub(crate) struct Entry<'a> {
@@ -57,29 +57,14 @@ impl<'a> From<rdb::Value<'a>> for Value<'a> {
 }
 
 impl Value<'_> {
-    /// Appends a request that stores the value, overwriting only if `replaces`. Appends nothing for
-    /// a value that is skipped.
-    pub(crate) fn put_store(
-        self,
-        out: &mut Vec<u8>,
-        key: &[u8],
-        expires_at_ms: Option<u64>,
-        replaces: bool,
-    ) {
+    /// Appends a request that stores the value. Appends nothing for a value that is skipped.
+    pub(crate) fn put_store(self, out: &mut Vec<u8>, key: &[u8], storing: Storing) {
         match self {
-            Value::String(text) => {
-                put_store(out, key, &rdb::Value::String(text), expires_at_ms, replaces)
+            Value::String(text) => storing.put_value(out, key, &rdb::Value::String(text)),
+            Value::Collection(collection) => {
+                storing.put_value(out, key, &rdb::Value::Collection(collection))
             }
-            Value::Collection(collection) => put_store(
-                out,
-                key,
-                &rdb::Value::Collection(collection),
-                expires_at_ms,
-                replaces,
-            ),
-            Value::Json(document) => {
-                put_restore(out, key, &document.dump(), expires_at_ms, replaces)
-            }
+            Value::Json(document) => storing.put_payload(out, key, &document.dump()),
             Value::Other(_) => {}
         }
     }

@@ -123,11 +123,11 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             let step = self
                 .shard
                 .snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
+            let now = self.now.wall.0;
             full_sync
                 .leaf
-                .add(&items)
+                .add_with_usage(&items, &self.shard.usage_decoder(now))
                 .expect("a scan yields complete records");
-            let now = self.now.wall.0;
             for (db, key) in full_sync.leaf.take_timed() {
                 // Changes since the snapshot have been propagated, so the current expiry times are
                 // correct.

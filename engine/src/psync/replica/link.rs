@@ -16,8 +16,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 use telemetry::logging::{UserData, hides_user_data};
 use upstream::{
-    Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_restore,
-    put_store, stream_database,
+    Address, Next, Password, Peer, Requests, Storing, UpstreamError, announce_capabilities,
+    stream_database,
 };
 use wire::put_request;
 
@@ -377,8 +377,8 @@ impl Link {
                     return Ok(false);
                 }
             }
-            let item = match reader.next() {
-                Ok(item) => item,
+            let (item, usage) = match reader.next_with_usage() {
+                Ok(found) => found,
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             };
             match item {
@@ -397,7 +397,13 @@ impl Link {
                     expires_at_ms,
                 }) => {
                     let mut raw = Vec::new();
-                    put_store(&mut raw, key, &value, expires_at_ms, true);
+                    // A server that replicates is standalone, so it accepts use counts.
+                    let storing = Storing {
+                        expires_at_ms,
+                        replaces: true,
+                        usage,
+                    };
+                    storing.put_value(&mut raw, key, &value);
                     if let Value::Other(kind) = value {
                         let Some((key, payload)) = reader.extension_value() else {
                             applier.report_skipped(
@@ -407,7 +413,7 @@ impl Link {
                             );
                             continue;
                         };
-                        put_restore(&mut raw, key, payload, expires_at_ms, true);
+                        storing.put_payload(&mut raw, key, payload);
                     }
                     if of != db {
                         // Every retry would fail the same way, so avoid repeated full syncs.

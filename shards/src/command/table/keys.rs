@@ -232,7 +232,8 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
         .ignores_old_value(|_| true)
         .docs(
-            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \
+             [USES count]",
             "Creates a key from a DUMP payload.",
         ),
     Row::new("scan", -2, Shard(scan::scan))

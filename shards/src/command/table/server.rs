@@ -193,7 +193,8 @@ const COMMANDS: &[Row] = &[
         .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
         .docs(
-            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \
+             [USES count]",
             "RESTORE for a slot that is being imported.",
         ),
     Row::new("role", 1, Engine)

@@ -352,6 +352,13 @@ impl Sink {
         }
     }
 
+    /// Sets the eviction state of the next value. Only RDB has a place for it.
+    pub(crate) fn set_usage(&mut self, usage: shards::rdb::KeyUsage) {
+        if let Sink::Rdb(writer) = self {
+            writer.set_usage(usage);
+        }
+    }
+
     pub(crate) fn value(
         &mut self,
         db: u32,

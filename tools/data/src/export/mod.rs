@@ -7,6 +7,7 @@ pub(crate) mod formats;
 mod lua;
 mod omitted;
 mod target;
+mod usage;
 
 use super::import::probe::scan_page;
 use super::import::report::columns;
@@ -27,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use target::{Support, Target};
 use upstream::{Answer, Peer};
+use usage::UsageQuery;
 use wire::error::is_unknown_command;
 use wire::{Code, put_request};
 
@@ -167,6 +169,7 @@ pub fn run(options: ExportOptions) -> ExitCode {
             conditions: BTreeSet::new(),
             has_skipped_library: false,
             unsupported: Vec::new(),
+            usage_query: None,
             peer,
             sink,
             progress,
@@ -176,8 +179,11 @@ pub fn run(options: ExportOptions) -> ExitCode {
             bytes: 0,
             name: options.file.clone(),
         };
-        // The other formats have no place for them.
+        // Otherwise the export would make every key seem hot. Redis before 7.2 refuses this.
+        export.peer.call(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
+        // The other formats have no place for these.
         if options.format == Format::Rdb {
+            export.usage_query = UsageQuery::for_source(&mut export.peer)?;
             export.libraries()?;
         }
         if !export.databases(is_corewheel)? {
@@ -328,6 +334,7 @@ struct Export {
     has_skipped_library: bool,
     /// Skipped keys that have not been reported yet, with the reasons.
     unsupported: Vec<(Vec<u8>, &'static str)>,
+    usage_query: Option<UsageQuery>,
     peer: Peer,
     sink: Sink,
     progress: Progress,
@@ -430,12 +437,13 @@ impl Export {
     /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again
     /// with `DUMP`.
     fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
+        let requests_per_key = 2 + usize::from(self.usage_query.is_some());
         let mut rest = &keys[..];
         while !rest.is_empty() {
             let mut bytes = 0;
             let mut group = Vec::new();
             for key in rest.iter().take(GROUP_KEYS) {
-                bytes += 2 * (key.len() + REQUEST_OVERHEAD_BYTES);
+                bytes += requests_per_key * (key.len() + REQUEST_OVERHEAD_BYTES);
                 // A key that exceeds the batch size is sent alone, without pipelining.
                 if !group.is_empty() && bytes > GROUP_BYTES {
                     break;
@@ -469,6 +477,9 @@ impl Export {
     ) -> Result<Vec<&'k [u8]>, ToolError> {
         let mut requests = Vec::new();
         for key in keys {
+            if let Some(query) = self.usage_query {
+                put_request(&mut requests, &query.request(key));
+            }
             put_request(&mut requests, &[b"PEXPIRETIME", key]);
             put_request(&mut requests, &[reading.name(), key]);
         }
@@ -478,6 +489,14 @@ impl Export {
         }
         let mut others = Vec::new();
         for key in keys {
+            if let Some(query) = self.usage_query {
+                let answer = if one_by_one {
+                    self.peer.call(&query.request(key))?
+                } else {
+                    self.peer.answer()?
+                };
+                self.sink.set_usage(query.usage(&answer));
+            }
             let (expiry, value) = if one_by_one {
                 (
                     self.peer.call(&[b"PEXPIRETIME", key])?,

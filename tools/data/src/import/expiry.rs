@@ -198,7 +198,8 @@ impl Import {
             value,
             expires_at_ms,
         }: Entry<'_>,
-        replace: bool,
+        usage: shards::rdb::KeyUsage,
+        replaces: bool,
     ) -> Result<(), ToolError> {
         self.position.tally.db(db).read += 1;
         let expires_at_ms = expires_at_ms.map(|at_ms| self.suspend(db, at_ms));
@@ -208,14 +209,13 @@ impl Import {
         }
         let suspended = self.suspend_fields(db, &value);
         let value = suspended.as_ref().map_or(value, |hash| hash.value().into());
-        self.pipeline.store(
-            db,
-            key,
-            &value,
+        let storing = upstream::Storing {
             expires_at_ms,
-            replace,
-            &mut self.position.tally,
-        )
+            replaces,
+            usage,
+        };
+        self.pipeline
+            .store(db, key, &value, storing, &mut self.position.tally)
     }
 
     /// Sends a write of the command stream.

@@ -411,7 +411,7 @@ impl Import {
         let whole = is_valid
             && self.records(format, path, |import, entry, number| {
                 if number > import.position.at {
-                    import.store(entry, import.replace)?;
+                    import.store(entry, rdb::KeyUsage::default(), import.replace)?;
                     import.position.at = number;
                 }
                 Ok(())
@@ -572,8 +572,8 @@ impl Import {
     /// Imports the next RDB item. Returns false at the end.
     fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
-        let item = match reader.next() {
-            Ok(item) => item,
+        let (item, usage) = match reader.next_with_usage() {
+            Ok(found) => found,
             Err(error) if self.is_startup => return Err(ToolError::new(error.to_string())),
             Err(error) => return Err(ToolError::new(reader.describe(&error))),
         };
@@ -611,6 +611,7 @@ impl Import {
                                 value: Value::Json(&document),
                                 expires_at_ms,
                             },
+                            usage,
                             self.replace,
                         )
                         .map(|()| true);
@@ -624,7 +625,7 @@ impl Import {
                     tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
                 }
             }
-            Item::Key(entry) => self.store(entry.into(), self.replace)?,
+            Item::Key(entry) => self.store(entry.into(), usage, self.replace)?,
             Item::End => return Ok(false),
         }
         Ok(true)

@@ -5,7 +5,7 @@ use super::report::Tally;
 use crate::ToolError;
 use crate::value::Value;
 use std::collections::{HashSet, VecDeque};
-use upstream::{Answer, Peer};
+use upstream::{Answer, Peer, Storing};
 use wire::error::is_unknown_command;
 use wire::{Code, ServerError, put_request};
 
@@ -43,6 +43,8 @@ pub(crate) struct Pipeline {
     db: Option<u32>,
     /// The databases for which the target has accepted `SELECT`.
     confirmed: HashSet<u32>,
+    /// `None` until a key has had a use count.
+    accepts_use_counts: Option<bool>,
 }
 
 impl Pipeline {
@@ -54,25 +56,36 @@ impl Pipeline {
             in_flight: VecDeque::new(),
             db: None,
             confirmed: HashSet::new(),
+            accepts_use_counts: None,
         }
     }
 
-    /// Stores a value. Overwrites an existing key only if `replace` is set.
+    /// Stores a value.
     pub(crate) fn store(
         &mut self,
         db: u32,
         key: &[u8],
         value: &Value<'_>,
-        expires_at_ms: Option<u64>,
-        replace: bool,
+        mut storing: Storing,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
         self.select(db, tally)?;
         if let Value::Other(_) = value {
             return Ok(());
         }
-        value.put_store(&mut self.buffer, key, expires_at_ms, replace);
+        if storing.usage.use_count().is_some() && !self.accepts_use_counts(tally)? {
+            storing.usage.frequency = None;
+        }
+        value.put_store(&mut self.buffer, key, storing);
         self.sent(Sent::Key(db), tally)
+    }
+
+    fn accepts_use_counts(&mut self, tally: &mut Tally) -> Result<bool, ToolError> {
+        if self.accepts_use_counts.is_none() {
+            self.drain(tally)?;
+            self.accepts_use_counts = Some(self.peer.accepts_use_counts()?);
+        }
+        Ok(self.accepts_use_counts == Some(true))
     }
 
     /// Loads a function library. Overwrites one of the same name only if `replace` is set.

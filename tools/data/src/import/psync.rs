@@ -439,6 +439,7 @@ impl Live<'_> {
                     value: value.value(),
                     expires_at_ms: at_ms.try_into().ok(),
                 },
+                shards::rdb::KeyUsage::default(),
                 true,
             )?;
         }

@@ -56,9 +56,15 @@ impl Reference {
     pub(super) fn store(&mut self, entry: &Entry<'_>) -> Result<(), ToolError> {
         if self.samples(entry.key) {
             let mut raw = Vec::new();
-            entry
-                .value
-                .put_store(&mut raw, entry.key, entry.expires_at_ms, true);
+            entry.value.put_store(
+                &mut raw,
+                entry.key,
+                upstream::Storing {
+                    expires_at_ms: entry.expires_at_ms,
+                    replaces: true,
+                    ..Default::default()
+                },
+            );
             self.call(entry.db, &raw)?;
         }
         Ok(())

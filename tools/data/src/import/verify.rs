@@ -305,7 +305,11 @@ impl Import {
         }
         let db = self.verification.queued_db;
         let (keys, expected): (Vec<_>, Vec<_>) = self.verification.queued.drain(..).unzip();
-        let found = KeyState::fetch(self.pipeline.peer(&mut self.position.tally)?, db, &keys)?;
+        let target = self.pipeline.peer(&mut self.position.tally)?;
+        // Otherwise the comparison would make these keys seem hot. A refusal does no other harm.
+        target.call(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
+        let found = KeyState::fetch(target, db, &keys)?;
+        target.call(&[b"CLIENT", b"NO-TOUCH", b"OFF"])?;
         for ((key, expected), found) in keys.iter().zip(expected).zip(found) {
             let exists = found != KeyState::Absent;
             let verdict = match expected.compare(found, !self.rules.affects(db)) {
