@@ -23,6 +23,7 @@ mod peer;
 pub mod platform;
 mod raft;
 mod runtime;
+mod stream;
 
 pub use api::address::parse_peers;
 #[doc(hidden)]
@@ -33,6 +34,8 @@ pub use api::config::{
     Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls,
     SECRET_BYTES_MIN, Timeouts,
 };
+#[doc(hidden)]
+pub use api::definitions::{DefinitionChange, DefinitionKey, DefinitionUpdate, Definitions};
 pub use api::groups::{
     Admission, CALL_BYTES_MAX, CallError, Directory, DirectoryEntry, GroupId, GroupRequest,
     REGISTRATION_SERVICE, Registration, Responder, Topology,
@@ -51,6 +54,11 @@ pub use api::providers::{FoundPeers, PeerProvider};
 pub use api::region::{REGION_TAG, STALENESS_KEY, check_name, check_region};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
 #[doc(hidden)]
+pub use api::stream::{
+    ASYNC_MODE, CopyState, CopyStatus, CoreInput, MODE_KEY, SectionRequest, StreamBug, StreamInput,
+    StreamPayload, StreamPosition, StreamSettings, WITNESS_KEY,
+};
+#[doc(hidden)]
 pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};
 pub use encoding::{Bytes, Encoding};
 pub use error::Error;
@@ -64,3 +72,5 @@ pub use log::LOG_DIR;
 #[doc(hidden)]
 pub use node::detector::Detector;
 pub use node::shard::Shard;
+#[doc(hidden)]
+pub use stream::Stream;

@@ -124,6 +124,13 @@ impl Log {
         Ok(Log { recovered, codec })
     }
 
+    /// Whether it is the log of an asynchronous group, whose batches have no WAL entries.
+    #[doc(hidden)]
+    pub fn is_async(&self) -> bool {
+        let membership = &self.recovered.state.tail.membership;
+        membership.nodes.values().any(NodeInfo::is_async)
+    }
+
     /// What it holds.
     pub fn summary(&self) -> Summary {
         let Recovered {

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::pin::Pin;
@@ -17,6 +18,10 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + 'a>>;
 pub trait Socket: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
+
+/// A socket, its peer's address and a duplicate of its descriptor.
+#[doc(hidden)]
+pub type MovableSocket = (Box<dyn Socket>, String, Option<OwnedFd>);
 
 /// Time, randomness and the network.
 pub trait Platform {
@@ -34,6 +39,15 @@ pub trait Platform {
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, Box<dyn Socket>>;
     /// Accepts a peer's connection, and returns its address too.
     fn accept(&self) -> Pending<'_, (Box<dyn Socket>, String)>;
+    /// Like [`Platform::accept`], with a duplicate of the socket that another thread can
+    /// [adopt](Platform::adopt), if the platform has threads.
+    #[doc(hidden)]
+    fn accept_movable(&self) -> Pending<'_, MovableSocket> {
+        Box::pin(async {
+            let (socket, address) = self.accept().await?;
+            Ok((socket, address, None))
+        })
+    }
     /// Registers the local end of a tunnel.
     fn adopt(&self, socket: UnixStream) -> io::Result<Box<dyn Socket>>;
     /// The file system.

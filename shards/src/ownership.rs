@@ -21,7 +21,8 @@ pub enum State {
 }
 
 impl Ownership {
-    pub(crate) fn to_bytes(self) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn to_bytes(self) -> Vec<u8> {
         let (state, group) = match self.state {
             State::Owned => (0, 0),
             State::Frozen(group) => (1, group),
@@ -35,7 +36,8 @@ impl Ownership {
         .concat()
     }
 
-    pub(crate) fn from_bytes([state, low, high, epoch @ ..]: [u8; 11]) -> Option<Ownership> {
+    #[doc(hidden)]
+    pub fn from_bytes([state, low, high, epoch @ ..]: [u8; 11]) -> Option<Ownership> {
         let group = u16::from_le_bytes([low, high]);
         let state =
             *[State::Owned, State::Frozen(group), State::Moved(group)].get(usize::from(state))?;

@@ -164,6 +164,8 @@ pub struct Shard {
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
+    /// See [`Shard::refuse_services`].
+    refuses_services: bool,
 
     // The data.
     heap: Heap,
@@ -231,6 +233,7 @@ impl Shard {
             no_touch: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
+            refuses_services: false,
             heap: Heap::new(),
             dbs: (0..config.db_count).map(|_| Keyspace::default()).collect(),
             pending_free: Vec::new(),

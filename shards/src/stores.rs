@@ -53,10 +53,22 @@ impl ServiceCommand {
     }
 }
 
+/// The error for a command or feature that promises more than an asynchronous group gives.
+#[doc(hidden)]
+pub fn needs_sync_replication(what: &str) -> String {
+    format!(
+        "ERR {what} is not available with --replication async, where a failover can lose writes"
+    )
+}
+
 /// The handler of every service command.
 pub(crate) fn execute(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let declared =
         ServiceCommand::named(call.args.get(0)).expect("only service commands have this handler");
+    if shard.refuses_services() {
+        let name = declared.command.name.to_ascii_uppercase();
+        return call.reply.error(&needs_sync_replication(&name));
+    }
     let args: Vec<&[u8]> = call.args.iter_from(1).collect();
     let attempt = shard.take_attempt();
     let id = shard

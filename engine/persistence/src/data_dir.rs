@@ -178,6 +178,12 @@ impl DataDir {
             || self.snapshot_ids().any(has_segments)
     }
 
+    /// The folder of the newest complete snapshot.
+    pub(crate) fn newest_snapshot(&self) -> Option<PathBuf> {
+        let complete = self.snapshot_ids().filter(|id| self.manifest(*id).exists());
+        Some(self.snapshot(complete.max()?))
+    }
+
     fn snapshot_ids(&self) -> impl Iterator<Item = u64> {
         names_in(&self.snapshots()).filter_map(|name| snapshot_id(&name))
     }

@@ -5,6 +5,7 @@
 #![doc(hidden)]
 
 pub mod archive;
+pub mod asynchronous;
 pub mod codec;
 pub mod commit;
 mod compat;

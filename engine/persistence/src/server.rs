@@ -81,4 +81,9 @@ pub trait Server: Send + Sync + 'static {
     fn is_member(&self) -> bool {
         self.raft().is_some()
     }
+
+    /// The replication shard, if its log holds the data. That of an asynchronous group does not.
+    fn data_log(&self) -> Option<&replication::Handle> {
+        self.raft().filter(|raft| raft.stream().is_none())
+    }
 }

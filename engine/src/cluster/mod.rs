@@ -19,7 +19,7 @@ use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use persistence::records::cluster_map::View;
 use persistence::timeline::Counters;
-use replication::{Diagnosis, GroupId, Member, Problem, Role, Status};
+use replication::{CopyState, Diagnosis, GroupId, Member, Problem, Role, Status};
 use shards::PartitionId;
 use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
@@ -105,6 +105,8 @@ pub(crate) struct ClusterView {
     status: Arc<Status>,
     pub(crate) diagnosis: Arc<Diagnosis>,
     feature_level: FeatureLevel,
+    /// In an asynchronous group, the bytes of the stream that this node has.
+    stream_offset: Option<u64>,
 }
 
 impl ClusterView {
@@ -118,7 +120,39 @@ impl ClusterView {
             status,
             diagnosis: set.diagnosis()?,
             feature_level: set.raft().feature_level().get(),
+            stream_offset: set.stream().map(|stream| stream.position().offset),
         })
+    }
+
+    fn is_async(&self) -> bool {
+        self.stream_offset.is_some()
+    }
+
+    /// The value of `--replication`.
+    fn mode(&self) -> &'static str {
+        if self.is_async() { "async" } else { "sync" }
+    }
+
+    /// This node's replication offset, as Redis clients see it: a log index, or in an asynchronous
+    /// group a byte count.
+    pub(crate) fn offset(&self) -> u64 {
+        self.stream_offset.unwrap_or(self.commit_index)
+    }
+
+    /// Like [`ClusterView::offset`], for what this follower has applied.
+    pub(crate) fn applied_offset(&self) -> u64 {
+        self.stream_offset.unwrap_or(self.applied_index)
+    }
+
+    /// Like [`ClusterView::offset`], for a follower. `None` until it has a whole copy.
+    pub(crate) fn offset_of(&self, follower: &Member) -> Option<u64> {
+        let offset = if self.is_async() {
+            let copy = self.diagnosis.copies.get(&follower.id);
+            copy.filter(|copy| copy.state == CopyState::Whole)?.offset
+        } else {
+            Some(follower.synced_index).filter(|index| *index > 0)?
+        };
+        Some(offset.min(self.offset()))
     }
 
     /// Whether this node leads and answers requests. With a full disk, it stays only if it has no

@@ -4,7 +4,7 @@ use super::{ClusterView, Node, differences};
 use config::replica_set::topology;
 use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use persistence::timeline::Counters;
-use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
+use replication::{CopyState, Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
@@ -28,6 +28,7 @@ pub(crate) fn status(node: &impl Node, status: &ClusterView) -> Value {
         .iter()
         .map(|each| member(each, &status.diagnosis))
         .collect();
+    report["replication"] = status.mode().into();
     report["serving"] = (status.is_serving() && !node.is_removed()).into();
     report["not_ready"] = not_ready(node, status).into();
     report["feature_level"] = status.feature_level.0.into();
@@ -56,6 +57,8 @@ fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
         .copied()
         .map(Problem::description)
         .into();
+    report["witness"] = member.info.is_witness().into();
+    report["copy"] = json!(diagnosis.copies.get(&member.id));
     report["undersized"] = diagnosis.undersized.contains(&member.id).into();
     report["clock_offset_ms"] = diagnosis.clock_offsets_ms.get(&member.id).copied().into();
     report["cores"] = json!(
@@ -181,7 +184,7 @@ fn fork_warnings(counters: Counters, level: FeatureLevel) -> Vec<&'static str> {
     warnings
 }
 
-/// A member's part of `INFO replication`. Offsets are log indexes.
+/// A member's part of `INFO replication`.
 pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
     if status.role == Role::Leader {
         text.extend(b"role:master\r\n");
@@ -198,12 +201,10 @@ pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
     node.sharding_info(text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
         let Address { host, port } = Address::of_member(follower, false);
-        let state = if follower.synced_index == 0 {
-            "send_bulk"
-        } else {
-            "online"
+        let (state, offset) = match status.offset_of(follower) {
+            Some(offset) => ("online", offset),
+            None => ("send_bulk", 0),
         };
-        let offset = follower.synced_index.min(status.commit_index);
         let lag = follower.silent_ms / 1000;
         let _ = write!(
             text,
@@ -212,7 +213,7 @@ pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
     }
 }
 
-fn follower_info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
+fn follower_info(status: &ClusterView, is_loading: bool, text: &mut Vec<u8>) {
     let leader = topology::followed(status);
     let Address { host, port } = topology::last_leader(status)
         .map(|leader| Address::of_member(leader, false))
@@ -227,8 +228,8 @@ fn follower_info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
         if leader.is_some() { "up" } else { "down" },
         leader.map_or(-1, |leader| (leader.silent_ms / 1000) as i64),
         u8::from(is_loading),
-        status.last_index,
-        status.applied_index,
+        status.stream_offset.unwrap_or(status.last_index),
+        status.applied_offset(),
         status
             .members
             .iter()
@@ -243,6 +244,7 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
         ("id", status.cluster_id.clone()),
         ("node_id", status.id.to_string()),
         ("role", name(status.role)),
+        ("replication", status.mode().to_owned()),
         ("term", status.term.to_string()),
         (
             "leader",
@@ -288,7 +290,21 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
             "id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},\
              problem={problem}"
         );
-        let _ = write!(text, "replica_set_member{index}:{fields}\r\n");
+        let copy = copy_fields(status, *id, info.is_witness());
+        let _ = write!(text, "replica_set_member{index}:{fields}{copy}\r\n");
+    }
+}
+
+/// What a member's row adds in an asynchronous group.
+fn copy_fields(status: &ClusterView, id: MemberId, is_witness: bool) -> String {
+    match status.diagnosis.copies.get(&id) {
+        _ if !status.is_async() => String::new(),
+        _ if is_witness => ",copy=witness".to_owned(),
+        None => ",copy=unknown".to_owned(),
+        Some(copy) => {
+            let lag = copy.lag_bytes.map(|bytes| format!(",lag_bytes={bytes}"));
+            format!(",copy={}{}", name(copy.state), lag.unwrap_or_default())
+        }
     }
 }
 
@@ -405,16 +421,25 @@ pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
     });
     let mut problems = Vec::new();
     let mut offsets = Vec::new();
+    let mut copies = Vec::new();
+    let mut lags = Vec::new();
     for member in &status.members {
         let labels = vec![member.id.to_string(), member.info.peer_address.clone()];
         let offset_ms = status.diagnosis.clock_offsets_ms.get(&member.id);
         offsets.extend(offset_ms.map(|&ms| (labels.clone(), Sample::Float(ms as f64 / 1000.0))));
+        if let Some(copy) = status.diagnosis.copies.get(&member.id) {
+            let is_current = copy.state == CopyState::Whole && copy.is_connected;
+            copies.push((labels.clone(), Sample::from(is_current)));
+            lags.extend(copy.lag_bytes.map(|bytes| (labels.clone(), bytes.into())));
+        }
         let has_problem = status.diagnosis.problems.contains_key(&member.id);
         problems.push((
             [labels, vec![problem_name(status, member.id)]].concat(),
             Sample::from(has_problem),
         ));
     }
+    out.add_series(catalog::RAFT_MEMBER_HAS_COPY, copies);
+    out.add_series(catalog::RAFT_MEMBER_LAG_BYTES, lags);
     out.add_series(catalog::RAFT_MEMBER_PROBLEM, problems);
     out.add_series(catalog::RAFT_MEMBER_CLOCK_OFFSET_SECONDS, offsets);
 }

@@ -35,6 +35,12 @@ fn run<K: Kernel>(
     let db = request.db;
     match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
         "region|status" => report(ctx, request, &args, out),
+        name @ ("region|link" | "region|probe" | "region|counter" | "sink|create")
+            if ctx.shared().replica_set.stream().is_some() =>
+        {
+            let command = name.replace('|', " ").to_ascii_uppercase();
+            Err(shards::stores::needs_sync_replication(&command))
+        }
         "region|link" | "region|probe" | "region|counter"
             if ctx.shared().replica_set.handle().is_none() =>
         {

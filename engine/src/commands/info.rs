@@ -615,7 +615,7 @@ impl View {
         let members = status
             .as_deref()
             .map_or(0, |status| connected_followers(status).count());
-        let offset = status.map_or(primary_status.offset, |status| status.commit_index);
+        let offset = status.map_or(primary_status.offset, |status| status.offset());
         fields!(text, "connected_slaves": members + primary_status.followers.len());
         for (index, follower) in (members..).zip(&primary_status.followers) {
             let state = match follower.stage {

@@ -1,12 +1,13 @@
 //! `REPLICASET`, and the replica set versions of `ROLE` and `FAILOVER`.
 
-use crate::cluster::report;
+use crate::cluster::{ClusterView, report};
 use crate::commands::CommandContext;
 use base::clock::NEVER;
 use base::request::Request;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
 use netio::Kernel;
+use persistence::snapshot::AfterSave;
 use persistence::timeline::Counters;
 use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;
@@ -184,6 +185,9 @@ fn force_recover<K: Kernel>(
         return reply
             .error("ERR this node has not joined a replica set, so it has no data to recover");
     }
+    if ctx.settings().is_witness() {
+        return reply.error("ERR a witness cannot lead; recover a member that holds data");
+    }
     // Members that all run on older copies of their directories answer each other, but elect no
     // leader.
     let can_elect = alive > voters / 2
@@ -205,7 +209,13 @@ fn force_recover<K: Kernel>(
     });
     if confirmation.is_some() {
         counters = ctx.shared().cluster.request_recovery(counters);
-        ctx.shared().stop();
+        let set = &ctx.shared().replica_set;
+        if set.stream().is_some() && !set.is_loading() {
+            // The recovery restarts the process, and the data is only in memory.
+            ctx.shared().final_save.request(AfterSave::ForceStop);
+        } else {
+            ctx.shared().stop();
+        }
     }
     reply.bulk(
         report::recovery(status, counters, level, confirmation.is_some())
@@ -214,24 +224,24 @@ fn force_recover<K: Kernel>(
     );
 }
 
-/// `ROLE`. Offsets are log indexes.
+/// `ROLE`.
 pub(super) fn role<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
-    status: &Status,
+    status: &ClusterView,
     reply: &mut Reply<'_>,
 ) {
     let is_tls = ctx.is_tls();
     if status.role == Role::Leader {
         reply.array(3);
         reply.bulk(b"master");
-        reply.integer(status.commit_index as i64);
+        reply.integer(status.offset() as i64);
         reply.array(topology::connected_followers(status).count());
         for follower in topology::connected_followers(status) {
             let Address { host, port } = Address::of_member(follower, is_tls);
             reply.array(3);
             reply.bulk(host.as_bytes());
             reply.bulk_integer(port.into());
-            reply.bulk_integer(follower.synced_index.min(status.commit_index) as i64);
+            reply.bulk_integer(status.offset_of(follower).unwrap_or(0) as i64);
         }
         return;
     }
@@ -247,7 +257,7 @@ pub(super) fn role<K: Kernel>(
         Some(_) if ctx.shared().replica_set.is_loading() => b"sync",
         Some(_) => b"connected",
     });
-    reply.integer(status.applied_index as i64);
+    reply.integer(status.applied_offset() as i64);
 }
 
 impl<K: Kernel> CommandContext<'_, K> {

@@ -78,6 +78,9 @@ pub(super) fn waitaof<K: Kernel>(
     }
     let until = timeout_of(ctx, timeout);
     let proto = request.proto;
+    if ctx.shared().replica_set.stream().is_some() {
+        return Reply::new(out, proto).error(&shards::stores::needs_sync_replication("WAITAOF"));
+    }
     if ctx.shared().replica_set.is_member() {
         return ctx.wait_for_members(
             WaitTarget {

@@ -130,6 +130,13 @@ pub(crate) async fn create(
 ) -> Result<Value, CallError> {
     // A replica set that is the only group fails here.
     read_map(network).await?;
+    if node.replica_set().stream().is_some() {
+        return Err(CallError::Refused(
+            "a cluster backup is not available with --replication async; run SAVE and back up each \
+             group"
+                .into(),
+        ));
+    }
     Control::AwaitCopies
         .send::<()>(network, GroupId::FIRST)
         .await?;

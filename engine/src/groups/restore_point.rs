@@ -108,6 +108,7 @@ pub(super) async fn create_periodically(
         waited_s += 1;
         let is_backed_up = node.groups().backups.is_enabled() || node.is_archiving();
         if !is_backed_up
+            || settings.is_async_group()
             || !(1..=waited_s).contains(&u64::from(settings.extended().restore_point_every_s))
             || node.feature_level() < FeatureLevel::V4
         {

@@ -94,23 +94,23 @@ impl Moves {
 impl<K: Kernel> Context<'_, K> {
     /// The logged ownership, or the initial one.
     pub(super) fn ownership(&self, partition: PartitionId) -> Ownership {
-        self.shard
-            .partitions()
-            .ownership(partition)
-            .unwrap_or_else(|| {
-                let is_first = self
-                    .groups
-                    .view()
-                    .is_none_or(|view| view.own == GroupId::FIRST);
-                Ownership {
-                    epoch: 0,
-                    state: if is_first {
-                        State::Owned
-                    } else {
-                        State::Moved(GroupId::FIRST.0)
-                    },
-                }
-            })
+        let logged = self.shard.partitions().ownership(partition);
+        logged.unwrap_or_else(|| self.initial_ownership())
+    }
+
+    pub(super) fn initial_ownership(&self) -> Ownership {
+        let is_first = self
+            .groups
+            .view()
+            .is_none_or(|view| view.own == GroupId::FIRST);
+        Ownership {
+            epoch: 0,
+            state: if is_first {
+                State::Owned
+            } else {
+                State::Moved(GroupId::FIRST.0)
+            },
+        }
     }
 
     pub(super) fn start_move(

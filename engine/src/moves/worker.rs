@@ -11,11 +11,12 @@ use super::{MoveMessage, SharedMoves, Status};
 use crate::groups::Groups;
 use base::slot_map::{CoreId, SlotMap};
 use netio::{Kernel, Now};
+use persistence::asynchronous::definitions;
 use persistence::commit::CommitLog;
 use persistence::scan_lock::ScanLock;
 use persistence::wal::Wal;
 use persistence::wal::buffer::WalBuffer;
-use replication::{CallError, Responder};
+use replication::{CallError, Definitions, Responder};
 use shards::partitions::Change;
 use shards::wal::Lsn;
 use shards::{PartitionId, Shard};
@@ -130,6 +131,18 @@ impl<K: Kernel> Context<'_, K> {
         self.state.adopting = None;
         self.state.needs_recovery = is_promoted;
         self.publish_ownership();
+    }
+
+    /// On the new leader of an asynchronous group, makes the shard agree with the ownership that
+    /// Raft has committed. Its data may be from before or after that, or it may have none.
+    pub(crate) fn restore_ownership(&mut self, committed: &Definitions) {
+        for partition in self.placement.partitions_of(self.id).map(PartitionId) {
+            let ownership = definitions::ownership(committed, partition);
+            if ownership != self.shard.partitions().ownership(partition) {
+                let ownership = ownership.unwrap_or_else(|| self.initial_ownership());
+                self.log_step(partition, Change::Set(ownership));
+            }
+        }
     }
 
     /// Handles a call, or returns it if it needs memory first.

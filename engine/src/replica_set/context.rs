@@ -9,7 +9,7 @@ use persistence::recovery::RecoveryState;
 use persistence::server::ShardState;
 use persistence::snapshot::Snapshots;
 use persistence::wal::Wal;
-use replication::{Event, Request};
+use replication::{CoreInput, Event, Request};
 use std::sync::atomic::Ordering::SeqCst;
 
 /// What the event loop lends to a member for one call. No such call runs another subsystem.
@@ -31,16 +31,18 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     /// Handles an event that cannot wait behind a transition, or queues an ordered one.
-    pub(crate) fn receive(&mut self, event: Event) {
-        match event {
-            Event::Commit { index, lsn } => {
+    pub(crate) fn receive(&mut self, input: CoreInput) {
+        match input {
+            CoreInput::Event(Event::Commit { index, lsn }) => {
                 self.wal
                     .replicated_mut()
                     .commit(index, lsn, self.state.wal_buffer)
             }
-            Event::SnapshotWanted => self.snapshots.request_compaction(),
-            Event::SnapshotRecorded(_) => self.snapshots.set_recorded(),
-            Event::Failed(why) => self.wal.fail(why),
+            CoreInput::Event(Event::SnapshotWanted) => self.snapshots.request_compaction(),
+            CoreInput::Event(Event::SnapshotRecorded(_)) => self.snapshots.set_recorded(),
+            CoreInput::Event(Event::Failed(why)) => self.wal.fail(why),
+            CoreInput::DefinitionsChanged => self.member.has_new_definitions = true,
+            CoreInput::Scan(request) => self.member.sections.push(request),
             ordered => self.member.events.push_back(ordered),
         }
     }
@@ -51,6 +53,9 @@ impl Context<'_> {
             return;
         }
         self.state.shard.set_passive(self.member.is_following());
+        if self.member.is_async {
+            self.state.shard.refuse_services();
+        }
         if self.id == CoreId(0) {
             self.set
                 .codec

@@ -7,14 +7,15 @@ use super::member::{Role, Transition};
 use super::{Context, Member, ReplicaSet};
 use base::slot_map::CoreId;
 use netio::Kernel;
+use persistence::asynchronous::SectionLoader;
 use persistence::data_dir::DataDir;
-use persistence::raft_log::{ApplyError, Changed, apply, prefetch};
+use persistence::raft_log::{Changed, apply, prefetch};
 use persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
 use persistence::server::{Server, ShardState};
 use persistence::task::Task;
 use persistence::wal::FileOwner;
 use persistence::wal::replicated::Position;
-use replication::{Batch, Event, Request};
+use replication::{Batch, CoreInput, Event, Request, StreamInput};
 use shards::Shard;
 use shards::wal::Manifest;
 use std::ops::Range;
@@ -39,12 +40,60 @@ pub(crate) enum Replay {
     Consistent,
 }
 
+/// One replay in the request order.
+pub(crate) struct ReplayProgress {
+    /// It ends when this many batches have been applied since startup.
+    total: u64,
+    inputs: usize,
+    bytes: usize,
+}
+
+/// Whether a queued input is data, rather than a change of role.
+pub(super) fn is_replayed(input: &CoreInput) -> bool {
+    matches!(
+        input,
+        CoreInput::Event(Event::Apply(_)) | CoreInput::Stream(_)
+    )
+}
+
+/// Whether it is a batch: all cores get it, and replay it at one place in the request order.
+fn is_ordered(input: &CoreInput) -> bool {
+    match input {
+        CoreInput::Stream(StreamInput::Cut { is_shared, .. }) => *is_shared,
+        CoreInput::Stream(_) => false,
+        _ => true,
+    }
+}
+
+fn input_bytes(input: &CoreInput) -> usize {
+    match input {
+        CoreInput::Event(Event::Apply(batch)) => {
+            let payloads = batch.payloads.iter();
+            payloads.map(|payload| payload.bytes.len()).sum()
+        }
+        CoreInput::Stream(input) => input.bytes(),
+        _ => 0,
+    }
+}
+
+/// Starts to read the cold values that an input needs. Returns whether they are all there.
+fn prefetch_input(input: &CoreInput, shard: &Shard, partitions: &Range<u16>) -> bool {
+    match input {
+        CoreInput::Event(Event::Apply(batch)) => prefetch(&batch.payloads, shard, partitions),
+        CoreInput::Stream(StreamInput::Cut { payloads, .. }) => {
+            prefetch(payloads.iter().map(|each| &each.payload), shard, partitions)
+        }
+        _ => true,
+    }
+}
+
 impl Context<'_> {
     /// Turns an unload into the load of its snapshot.
     pub(crate) fn begin_load(&mut self, server: Arc<impl Server>) {
         let Some(Transition::Unload(snapshot)) = self.member.transition.take() else {
             unreachable!("a load follows an unload")
         };
+        self.member.sections.cancel(&mut self.state);
         self.wal.replicated_mut().index =
             snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
         let directory = DataDir::new(
@@ -100,10 +149,17 @@ impl Context<'_> {
             Ok(manifest) => {
                 let log = self.wal.replicated_mut();
                 log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
-                self.snapshots.note_loaded(
-                    log.index,
-                    manifest.map_or(0, |manifest| manifest.created_ms),
-                );
+                if !self.member.is_async || manifest.is_some() {
+                    self.snapshots.note_loaded(
+                        log.index,
+                        manifest.map_or(0, |manifest| manifest.created_ms),
+                    );
+                }
+                if self.member.is_async {
+                    let first = self.placement.partitions_of(self.id).start;
+                    self.member.full_sync = Some(SectionLoader::starting_at(first));
+                    self.member.has_new_definitions = true;
+                }
                 self.member.changed = Changed {
                     system_records: true,
                     cluster_map: true,
@@ -139,22 +195,16 @@ impl Context<'_> {
         }
         let mut offered = self.member.batches_applied;
         let mut bytes = 0;
-        let mut events = self.member.events.iter();
-        let shard = &*self.state.shard;
-        let partitions = self.placement.partitions_of(self.id);
         let mut is_ready = true;
-        while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
-            bytes += batch
-                .payloads
-                .iter()
-                .map(|payload| payload.bytes.len())
-                .sum::<usize>();
+        for input in self.member.replayable() {
+            if bytes >= APPLY_BYTES {
+                break;
+            }
+            bytes += input_bytes(input);
             // An offer is never withdrawn. A batch that needs the disk holds up those after it,
             // whose reads start too.
-            is_ready &= offered < self.member.batches_offered
-                || !shard.spills()
-                || (prefetch(batch, shard, &partitions) && !shard.is_spill_behind());
-            offered += u64::from(is_ready);
+            is_ready &= offered < self.member.batches_offered || self.is_ready_for(input);
+            offered += u64::from(is_ready && is_ordered(input));
         }
         self.member.awaits_disk = !is_ready;
         if std::mem::replace(&mut self.member.batches_offered, offered) == offered
@@ -176,51 +226,89 @@ impl Context<'_> {
         (self.set.batches_ordered.fetch_max(total, SeqCst) < total).then_some(total)
     }
 
-    /// Whether fewer than `total` batches have been applied, and the shard is here to apply more.
-    pub(crate) fn has_batches_to_apply(&self, total: u64) -> bool {
-        self.member.batches_applied < total && self.has_shard
+    /// Whether replaying an input needs no wait for the disk. Starts the reads that it needs.
+    fn is_ready_for(&self, input: &CoreInput) -> bool {
+        let shard = &*self.state.shard;
+        let partitions = self.placement.partitions_of(self.id);
+        !shard.spills() || (prefetch_input(input, shard, &partitions) && !shard.is_spill_behind())
     }
 
-    /// Applies the next offered batch, unless `total` have been applied.
-    pub(crate) fn apply_batch(&mut self, total: u64) -> Option<Result<Arc<Batch>, ApplyError>> {
-        let Event::Apply(batch) = self
-            .member
-            .events
-            .front()
-            .filter(|_| self.member.batches_applied < total)?
-        else {
-            return None;
+    /// If the next input concerns only this core and is ready, returns the total with which the
+    /// caller must schedule a replay here. No other core takes part.
+    pub(crate) fn claim_own_replay(&mut self) -> Option<u64> {
+        let next = self.member.replayable().next()?;
+        let may_replay = !is_ordered(next)
+            && !self.member.is_replay_scheduled
+            && self.member.transition.is_none()
+            && !self.is_stopping
+            && self.is_ready_for(next);
+        self.member.is_replay_scheduled |= may_replay;
+        may_replay.then_some(self.member.batches_applied)
+    }
+
+    /// Starts a replay of the inputs up to the batch number `total`.
+    pub(crate) fn begin_replay(&mut self, total: u64) -> ReplayProgress {
+        self.member.is_replay_scheduled = false;
+        ReplayProgress {
+            total,
+            inputs: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Applies the next input, if it belongs to this replay. Returns whether it did; the event loop
+    /// must then run the key hooks.
+    pub(crate) fn apply_next(&mut self, progress: &mut ReplayProgress) -> bool {
+        let Some(next) = self.member.replayable().next() else {
+            return false;
         };
+        // Inputs of this core alone may follow the last batch, within the budget.
+        let is_included = self.member.batches_applied < progress.total
+            || !is_ordered(next) && progress.bytes < APPLY_BYTES && self.is_ready_for(next);
+        if !is_included || !self.has_shard || self.member.transition.is_some() {
+            return false;
+        }
+        let input = self.member.events.pop_front().expect("it was inspected");
+        let applied = match &input {
+            CoreInput::Event(Event::Apply(batch)) => self.apply_batch(batch),
+            CoreInput::Stream(input) => self
+                .apply_stream(input)
+                .map_err(|why| format!("cannot replay the leader's stream: {why}")),
+            _ => unreachable!("it is not replayed"),
+        };
+        if let Err(error) = applied {
+            self.set_role(Role::Unloaded);
+            self.member.events.clear();
+            let advice = match self.member.is_async {
+                true => "start it again for a full sync",
+                false => REPLACE_ADVICE,
+            };
+            self.wal.fail(format!(
+                "{error}; upgrade this node if the leader is newer; otherwise, {advice}"
+            ));
+            progress.inputs = 0;
+            return false;
+        }
+        self.member.batches_applied += u64::from(is_ordered(&input));
+        progress.inputs += 1;
+        progress.bytes += input_bytes(&input);
+        true
+    }
+
+    fn apply_batch(&mut self, batch: &Batch) -> Result<(), String> {
         let partitions = self.placement.partitions_of(self.id);
-        let positions = &mut self.wal.replicated_mut().positions.borrow_mut().applied;
+        let log = self.wal.replicated_mut();
         let applied = as_leader(&mut self.state, |state| {
             apply(
                 batch,
                 state.shard,
                 state.settings.pack_limits,
                 &partitions,
-                positions,
+                &mut log.positions.borrow_mut().applied,
                 &mut self.member.changed,
             )
         });
-        Some(applied.map(|()| batch.clone()))
-    }
-
-    /// Takes the result of [`Context::apply_batch`]. Returns whether replay may continue.
-    pub(crate) fn finish_batch(&mut self, applied: Result<Arc<Batch>, ApplyError>) -> bool {
-        let batch = match applied {
-            Ok(batch) => batch,
-            Err(error) => {
-                self.set_role(Role::Unloaded);
-                self.wal.fail(format!(
-                    "{error}; upgrade this node if the leader is newer; otherwise, {REPLACE_ADVICE}"
-                ));
-                return false;
-            }
-        };
-        self.member.events.pop_front();
-        self.member.batches_applied += 1;
-        let log = self.wal.replicated_mut();
+        applied.map_err(|error| error.to_string())?;
         let slots = self.placement.slots_of(self.id);
         log.index = batch.index;
         for payload in batch
@@ -236,18 +324,24 @@ impl Context<'_> {
                 );
             }
         }
-        true
+        Ok(())
     }
 
-    /// Reports the applied batches to the replication shard.
-    pub(crate) fn report_applied(&mut self) {
+    /// Reports what a replay has applied to the replication shard or the stream.
+    pub(crate) fn finish_replay(&mut self, progress: ReplayProgress) {
+        if progress.inputs == 0 {
+            return;
+        }
         if self.member.role == Role::Unloaded {
             self.set_role(Role::CatchingUp);
         }
         self.member.progress_at = self.now.monotonic;
         self.member.has_expiry_work = true;
         let index = self.wal.replicated_mut().index;
-        self.send(Request::Applied(index));
+        match self.set.stream() {
+            Some(stream) => stream.note_applied(self.id.0, progress.inputs),
+            None => self.send(Request::Applied(index)),
+        }
     }
 
     /// Drops what this follower has logged. Returns false if that included a write, which is fatal.
@@ -325,6 +419,11 @@ impl ReplicaSet {
 }
 
 impl Member {
+    /// The queued inputs before the next change of role.
+    fn replayable(&self) -> impl Iterator<Item = &CoreInput> {
+        self.events.iter().take_while(|input| is_replayed(input))
+    }
+
     /// Whether replay up to `total` batches must wait for cold values. Starts their reads.
     ///
     /// The values were in memory when this core offered the batches, but some may have been spilled
@@ -335,11 +434,14 @@ impl Member {
         shard: &Shard,
         partitions: &Range<u16>,
     ) -> bool {
-        let unapplied = total.saturating_sub(self.batches_applied) as usize;
+        let mut unapplied = total.saturating_sub(self.batches_applied);
         let mut is_ready = true;
-        for event in self.events.iter().take(unapplied) {
-            let Event::Apply(batch) = event else { break };
-            is_ready &= prefetch(batch, shard, partitions);
+        for input in self.replayable() {
+            if unapplied == 0 {
+                break;
+            }
+            is_ready &= prefetch_input(input, shard, partitions);
+            unapplied -= u64::from(is_ordered(input));
         }
         !is_ready
     }
@@ -354,7 +456,10 @@ impl Member {
 
 /// Runs `change` with the shard behaving as the leader's did. The event loop must run the key hooks
 /// next.
-fn as_leader<R>(state: &mut ShardState<'_>, change: impl FnOnce(&mut ShardState<'_>) -> R) -> R {
+pub(super) fn as_leader<R>(
+    state: &mut ShardState<'_>,
+    change: impl FnOnce(&mut ShardState<'_>) -> R,
+) -> R {
     state.shard.set_passive(false);
     state.shard.record_propagation(false);
     let result = change(state);

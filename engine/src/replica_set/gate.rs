@@ -24,6 +24,10 @@ const CONFIRMED_NS: u64 = 200_000_000;
 
 const NO_LEADER: &str = "CLUSTERDOWN no leader: an election is in progress, or this node cannot \
     reach a majority of the replica set";
+const FOLLOWER: &str =
+    "READONLY this node is a follower: use the leader, or send READONLY to accept stale reads";
+const WITNESS: &str = "READONLY this node is a witness and holds no data: use the leader";
+const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 const LOADING: &str = "LOADING Corewheel is loading the dataset in memory";
 const STALE: &str = "MASTERDOWN this follower may be further behind than follower-staleness-ms \
     allows; read from the leader";
@@ -63,10 +67,8 @@ pub(crate) enum Refusal {
     Error(Cow<'static, str>),
     /// No leader is known, so this node may be isolated.
     NoLeader(&'static str),
-    /// Another node leads. A sharded cluster redirects the client to it.
-    NotLeader {
-        is_read: bool,
-    },
+    /// Another node leads. A sharded cluster redirects the client to it, instead of this error.
+    NotLeader(&'static str),
 }
 
 impl Member {
@@ -224,8 +226,9 @@ impl Member {
         }
         let client = client()?;
         let access = Some(client.access(request)).filter(|access| *access != Access::Local)?;
-        let accepts_stale = client.is_read_only
-            || (self.follower_reads && !client.is_gateway && !client.uses_cluster_port);
+        let accepts_stale = !self.is_witness
+            && (client.is_read_only
+                || (self.follower_reads && !client.is_gateway && !client.uses_cluster_port));
         // A cluster client sends only read-only scripts to replicas on purpose.
         if accepts_stale
             && access
@@ -264,9 +267,11 @@ impl Member {
                 Redirect::moved(slot, &host, port).to_string().into(),
             ));
         }
-        Some(Refusal::NotLeader {
-            is_read: access == Access::Read,
-        })
+        Some(Refusal::NotLeader(match access {
+            _ if self.is_witness => WITNESS,
+            Access::Read => FOLLOWER,
+            _ => READ_ONLY,
+        }))
     }
 }
 

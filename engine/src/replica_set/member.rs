@@ -5,10 +5,11 @@ use super::wait::WaitTarget;
 use base::request::ReplyHandle;
 use config::settings::Settings;
 use netio::MonotonicNs;
+use persistence::asynchronous::{Pending, SectionLoader, SectionScanner};
 use persistence::raft_log::Changed;
 use persistence::recovery::RecoveryError;
 use persistence::task::{Outcome, Rest, Task};
-use replication::{Event, Snapshot};
+use replication::{CoreInput, Definitions, Snapshot};
 use shards::wal::Manifest;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -79,16 +80,18 @@ pub(crate) struct Member {
     /// The term of the last promotion.
     pub(super) term: u64,
     /// Events that must be handled in order. The replication shard bounds the batches among them.
-    pub(super) events: VecDeque<Event>,
+    pub(super) events: VecDeque<CoreInput>,
     pub(super) transition: Option<Transition>,
     /// Counts transitions. All cores get the same events, so they agree on it.
     pub(super) transitions: u64,
     /// How many rendezvous of the transition this core has reached.
     pub(super) round: u8,
     /// How many batches this core has replayed since it started, and how many it has reported as
-    /// ready.
+    /// ready. Of a stream's cuts, only those that all cores get count.
     pub(super) batches_applied: u64,
     pub(super) batches_offered: u64,
+    /// A replay of inputs that concern only this core waits for its turn.
+    pub(super) is_replay_scheduled: bool,
     /// The next batch waits for cold values or for spilling.
     pub(super) awaits_disk: bool,
     /// The log index at which the loaded data is consistent.
@@ -116,6 +119,17 @@ pub(crate) struct Member {
     pub(super) startup_settings: Option<Arc<Settings>>,
     pub(super) follower_reads: bool,
     pub(super) uses_read_index: bool,
+
+    // The rest is for asynchronous groups.
+    pub(super) is_async: bool,
+    pub(super) is_witness: bool,
+    /// Present from a load until the copy is whole.
+    pub(super) full_sync: Option<SectionLoader>,
+    pub(super) sections: SectionScanner,
+    /// The shard's definitions may differ from the committed ones.
+    pub(super) has_new_definitions: bool,
+    /// During a promotion, the committed definitions.
+    pub(super) term_definitions: Option<Arc<Definitions>>,
 }
 
 impl Member {
@@ -129,6 +143,8 @@ impl Member {
             startup_settings: Some(settings.clone()),
             follower_reads: settings.follower_reads(),
             uses_read_index: settings.uses_read_index(),
+            is_async: settings.is_async_group(),
+            is_witness: settings.is_witness(),
             ..Member::default()
         }
     }
@@ -136,6 +152,10 @@ impl Member {
     #[inline]
     pub(crate) fn is_member(&self) -> bool {
         self.role != Role::Standalone
+    }
+
+    pub(crate) fn is_async(&self) -> bool {
+        self.is_async
     }
 
     /// Whether background work may change data: on a standalone server, or on a leader that is not
@@ -219,11 +239,23 @@ impl Member {
 
     /// How long the event loop may sleep.
     pub(crate) fn wait_ns(&self, has_shard: bool) -> u64 {
+        let sections_ns = match self.sections.pending() {
+            Pending::Nothing => u64::MAX,
+            Pending::Work if has_shard => 0,
+            Pending::Work | Pending::Others => POLL_NS,
+        };
+        self.role_wait_ns(has_shard).min(sections_ns)
+    }
+
+    fn role_wait_ns(&self, has_shard: bool) -> u64 {
+        let has_unoffered_input = !self.events.is_empty()
+            && self.batches_offered == self.batches_applied
+            && !self.is_replay_scheduled;
         match &self.transition {
             Some(Transition::Load(task)) if task.rest() == Rest::Turn => 0,
             _ if has_shard && self.has_digest_work => 0,
             Some(_) => POLL_NS,
-            None if !self.events.is_empty() && self.batches_offered == self.batches_applied => {
+            None if has_unoffered_input => {
                 if self.awaits_disk {
                     POLL_NS
                 } else {

@@ -17,6 +17,7 @@ mod gate;
 mod health;
 mod member;
 mod roles;
+mod stream;
 mod wait;
 
 pub(crate) use access::{Access, sets_replicated_setting};
@@ -30,7 +31,7 @@ pub(crate) use roles::{Clients, Step};
 pub(crate) use wait::WaitTarget;
 
 use base::slot_map::CoreId;
-use replication::{Diagnosis, Handle};
+use replication::{Diagnosis, Handle, Stream};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -117,6 +118,11 @@ impl ReplicaSet {
         self.link.get().is_some()
     }
 
+    /// The stream, if this server is a member of an asynchronous group.
+    pub(crate) fn stream(&self) -> Option<&Stream> {
+        self.handle()?.stream().map(|stream| &**stream)
+    }
+
     /// The codec for the Raft log. It follows the server's keys and compression setting.
     pub fn codec(&self) -> Arc<LogCodec> {
         self.codec.clone()
@@ -178,8 +184,12 @@ impl ReplicaSet {
             .unwrap_or(0)
     }
 
-    /// The highest log index that any core knows to be committed.
+    /// The highest log index that any core knows to be committed. In an asynchronous group, the end
+    /// of the stream.
     pub(crate) fn commit_index(&self) -> u64 {
+        if let Some(stream) = self.stream() {
+            return stream.position().sequence;
+        }
         self.cores
             .iter()
             .map(|core| core.next_index.load(SeqCst))

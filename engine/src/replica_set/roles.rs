@@ -4,11 +4,12 @@
 //! previous one. A round is a list of [`Step`]s, which the event loop runs in order. If one must
 //! wait, the round starts over in a later iteration.
 
+use super::follower::is_replayed;
 use super::member::{Role, Transition};
 use super::{Context, Member, ReplicaSet};
 use netio::MonotonicNs;
 use persistence::commit::CommitLog;
-use replication::{Event, Request};
+use replication::{CoreInput, Event, Request};
 use std::sync::atomic::Ordering::SeqCst;
 
 /// After this many rounds in which every core was idle, no command is in progress. Each round
@@ -80,11 +81,11 @@ impl Context<'_> {
     #[inline]
     pub(crate) fn next_round(&mut self) -> Option<&'static [Step]> {
         while self.member.transition.is_none() {
-            self.member
-                .events
-                .front()
-                .filter(|event| !matches!(event, Event::Apply(_)))?;
-            let event = self.member.events.pop_front()?;
+            let events = &mut self.member.events;
+            events.front().filter(|input| !is_replayed(input))?;
+            let Some(CoreInput::Event(event)) = events.pop_front() else {
+                unreachable!("only events and the stream are queued")
+            };
             self.begin_transition(event);
         }
         self.member
@@ -150,12 +151,15 @@ impl Context<'_> {
     fn steps(&self, transition: &Transition) -> &'static [Step] {
         use Step::*;
         use Transition::{Demote, Digest, Drain, Promote, Unload};
-        let events = &self.member.events;
         let round = self.member.round;
         let may_start = round == 0 || self.set.all_reached(self.rendezvous());
         match (transition, round) {
-            (Drain, _) if matches!(events.front(), Some(Event::Demote)) => &[End],
-            (Digest(..), 1..) if events.iter().any(|event| matches!(event, Event::Demote)) => {
+            (Drain, _) if matches!(self.queued_events().next(), Some(Event::Demote)) => &[End],
+            (Digest(..), 1..)
+                if self
+                    .queued_events()
+                    .any(|event| matches!(event, Event::Demote)) =>
+            {
                 &[End]
             }
             (Demote | Unload(_), 2..) if !may_start => &[AbandonUncommitted, Wait],
@@ -194,7 +198,23 @@ impl Context<'_> {
     }
 
     fn is_drain_cancelled(&self) -> bool {
-        matches!(self.member.events.front(), Some(Event::Resume))
+        matches!(self.queued_events().next(), Some(Event::Resume))
+    }
+
+    fn queued_events(&self) -> impl Iterator<Item = &Event> {
+        self.member.events.iter().filter_map(|input| match input {
+            CoreInput::Event(event) => Some(event),
+            _ => None,
+        })
+    }
+
+    /// Whether a demotion or load kills the scripts in progress. In an asynchronous group, half of
+    /// a script would stay in the data, unless a load is about to discard that.
+    pub(crate) fn aborts_scripts(&self) -> bool {
+        let is_load = |event: &Event| matches!(event, Event::Load { .. });
+        !self.member.is_async
+            || self.member.role == Role::Unloaded
+            || self.queued_events().any(is_load)
     }
 
     /// Whether no reply waits for a confirmation, and no snapshot reads data that is being
@@ -255,6 +275,7 @@ impl Context<'_> {
         });
         // A change of users may have been made in memory and never logged.
         self.member.changed.system_records = true;
+        self.member.has_new_definitions = self.member.is_async;
         self.send(Request::Demoted { dirty });
     }
 }

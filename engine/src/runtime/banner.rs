@@ -34,6 +34,13 @@ fn protection(
 
 /// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
+    if settings.is_witness() {
+        return "none: this witness votes and holds no data".to_owned();
+    }
+    if settings.is_async_group() {
+        return "none: followers copy values in memory, and a failover can lose the last writes"
+            .to_owned();
+    }
     let policy = settings.durability_policy();
     let Some(dir) = &settings.dir else {
         return "none: all data is lost on restart".to_owned();

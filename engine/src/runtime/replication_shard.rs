@@ -144,9 +144,9 @@ impl IdleShard {
         facts: &Facts,
         wakers: Vec<impl Wake>,
     ) -> Result<ShardThread, ServerError> {
-        let wake = Box::new(move |core: u16| wakers[usize::from(core)].wake());
+        let wake = Arc::new(move |core: u16| wakers[usize::from(core)].wake());
         self.shard
-            .spawn_on(
+            .spawn_with_lanes(
                 self.listener,
                 facts.backend == "io_uring",
                 netio::boottime_ns,

@@ -208,7 +208,7 @@ impl<K: Kernel> Core<K> {
         barriers.placed = scope.number;
         barriers.unsynced = Some(lsn);
         barriers.has_requested = false;
-        self.wal.note_barrier(scope);
+        self.wal.note_barrier(scope, &mut self.executor.journal);
         if let Some(wider) = wider {
             self.draw_barrier(wider);
         }

@@ -98,6 +98,12 @@ impl Config {
             "the fragment size must be between 1 byte and 1 MiB".into()
         } else if self.node.permanent_learner && self.discovery.sources.is_empty() {
             "a permanent learner cannot be the first node of a replica set".into()
+        } else if self.node.is_witness() && !self.node.is_async() {
+            "--witness requires --replication async".into()
+        } else if self.node.is_witness() && self.node.permanent_learner {
+            "a witness exists to vote, so it cannot be a learner".into()
+        } else if self.node.is_witness() && self.discovery.sources.is_empty() {
+            "a witness cannot be the first node of a group; give it --peers or --join".into()
         } else {
             return self.node.validate().map_err(Error::Config);
         };

@@ -1,8 +1,8 @@
 //! The engine's ends of the channels to the replication shard.
 
 use crate::{
-    AdminError, AdminReply, AdminRequest, BarrierScope, Directory, Event, GroupId, Intervention,
-    MemberId, Network, Request, Status, Topology,
+    AdminError, AdminReply, AdminRequest, BarrierScope, CoreInput, DefinitionUpdate, Directory,
+    Event, GroupId, Intervention, MemberId, Network, Request, Status, Stream, Topology,
 };
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
@@ -27,6 +27,8 @@ pub(crate) enum Input {
         barrier: u64,
         scope: BarrierScope,
     },
+    /// See [`Handle::define`].
+    Define(u16, DefinitionUpdate),
     Admin(AdminRequest, AdminCallback),
     Intervene(Intervention, AdminCallback),
     Broadcast(Vec<u8>),
@@ -107,6 +109,9 @@ pub(crate) struct Shared {
     pub(crate) retain_files: AtomicBool,
     pub(crate) has_damaged_snapshot: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
+    /// Present in an asynchronous group.
+    pub(crate) stream: Option<Arc<Stream>>,
+    pub(crate) stored: super::definitions::Stored,
     pub(crate) links: super::links::LinkSettings,
     pub(crate) providers: super::providers::Providers,
     pub(crate) health_signals: super::supervision::HealthSignals,
@@ -130,7 +135,7 @@ pub struct Synced {
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inbox: flume::Sender<Input>,
-    pub(crate) events: Arc<[flume::Receiver<Event>]>,
+    pub(crate) events: Arc<[flume::Receiver<CoreInput>]>,
 }
 
 impl Handle {
@@ -195,11 +200,20 @@ impl Handle {
 
     /// Takes the next event for `core`.
     pub fn next_event(&self, core: u16) -> Option<Event> {
-        let event = self.events[usize::from(core)].try_recv().ok()?;
-        if let Event::Broadcast(message) = &event {
+        match self.next_input(core)? {
+            CoreInput::Event(event) => Some(event),
+            _ => panic!("the cores of an asynchronous group must call `next_input`"),
+        }
+    }
+
+    /// Like [`Handle::next_event`], including the messages of an asynchronous group.
+    #[doc(hidden)]
+    pub fn next_input(&self, core: u16) -> Option<CoreInput> {
+        let input = self.events[usize::from(core)].try_recv().ok()?;
+        if let CoreInput::Event(Event::Broadcast(message)) = &input {
             self.shared.incoming.release(message);
         }
-        Some(event)
+        Some(input)
     }
 
     /// Whether an event is waiting for `core`.

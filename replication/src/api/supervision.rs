@@ -2,7 +2,7 @@
 
 use super::handle::{Input, lock};
 use super::profile::{Profile, Voter};
-use crate::{AdminError, AdminReply, Detector, Handle, MemberId};
+use crate::{AdminError, AdminReply, CopyStatus, Detector, Handle, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -149,6 +149,8 @@ pub struct Diagnosis {
     pub profiles: BTreeMap<MemberId, Arc<Profile>>,
     /// The voters that cannot hold the data, although another can.
     pub undersized: BTreeSet<MemberId>,
+    /// In an asynchronous group, the copy of each member that has reported one.
+    pub copies: BTreeMap<MemberId, CopyStatus>,
     /// The other voters, except those of a release without profiles.
     pub(crate) other_voters: Vec<Voter>,
     /// When this is out of date, on the shard's clock.
@@ -166,6 +168,7 @@ impl Default for Diagnosis {
             lacks_disk_space: false,
             profiles: BTreeMap::new(),
             undersized: BTreeSet::new(),
+            copies: BTreeMap::new(),
             other_voters: Vec::new(),
             expires_ns: None,
         }

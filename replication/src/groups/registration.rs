@@ -21,14 +21,16 @@ impl Node {
         address: &str,
         name: &str,
     ) -> Result<(Admission, String), PeerError> {
+        let own = &self.config.node;
         let registration = Registration {
             group: group.to_owned(),
             member: self.id,
-            address: self.config.node.peer_address.clone(),
-            can_found: self.cluster().is_none() && !self.config.node.permanent_learner,
+            address: own.peer_address.clone(),
+            can_found: self.cluster().is_none() && !own.permanent_learner && !own.is_witness(),
             has_data: self.founding_priority() == FoundingPriority::HasData,
         };
         let (mut connection, welcome) = dial(self, address, name, None, Purpose::Groups).await?;
+        own.check_mode(&welcome.info).map_err(PeerError::Refused)?;
         let answer: Answer = within(
             self.bulk_timeout(),
             connection.call(&Envelope::Register(registration)),

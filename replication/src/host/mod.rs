@@ -2,21 +2,25 @@
 //! refused.
 
 pub(crate) mod disk;
+mod lanes;
 pub(crate) mod unix;
 mod uring;
 
-use crate::platform::{Disk, Pending, Platform, Socket};
+use crate::api::handle::lock;
+use crate::platform::{Disk, MovableSocket, Pending, Platform, Socket};
+use crate::stream::lanes::lane_count;
 use crate::{Error, Shard, socket_path};
 use disk::HostDisk;
+use lanes::LaneHost;
 use ring::rand::SystemRandom;
 use socket2::{SockAddr, SockRef, TcpKeepalive};
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
@@ -58,6 +62,20 @@ impl Shard {
         now_ns: fn() -> u64,
         wake: Box<dyn Fn(u16) + Send>,
     ) -> Result<JoinHandle<Result<(), Error>>, Error> {
+        let wake = Mutex::new(wake);
+        let wake = Arc::new(move |core| lock(&wake)(core));
+        self.spawn_with_lanes(listener, io_uring, now_ns, wake)
+    }
+
+    /// Like [`Shard::spawn_on`], with a `wake` that the lanes can call at the same time.
+    #[doc(hidden)]
+    pub fn spawn_with_lanes(
+        mut self,
+        listener: OwnedFd,
+        io_uring: bool,
+        now_ns: fn() -> u64,
+        wake: Arc<dyn Fn(u16) + Send + Sync>,
+    ) -> Result<JoinHandle<Result<(), Error>>, Error> {
         let listener = socket2::Socket::from(listener);
         let address = listener.local_addr().map_err(Error::runtime)?;
         let is_unix = address.is_unix();
@@ -78,6 +96,19 @@ impl Shard {
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("replication-io");
         let tokio = tokio.build().map_err(Error::runtime)?;
+        let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
+        if self.config.node.is_async() && !self.config.node.is_witness() {
+            let host = LaneHost {
+                io_uring,
+                now_ns,
+                wake: wake.clone(),
+                pool: tokio.handle().clone(),
+                lookups: lookups.clone(),
+            };
+            self.lane_threads = (0..lane_count(self.config.cores))
+                .map(|number| host.clone().spawn(number))
+                .collect::<Result<_, _>>()?;
+        }
         let (started, startup) = flume::bounded(1);
         let thread = thread::Builder::new()
             .name("replication".into())
@@ -97,15 +128,16 @@ impl Shard {
                         pool: Some(tokio.handle().clone()),
                         direct: executor.is_some(),
                     });
-                    let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
                     let platform = HostPlatform {
-                        listener: listener.map_err(Error::runtime)?,
+                        listener: Some(listener.map_err(Error::runtime)?),
+                        is_glommio: executor.is_some(),
                         disk,
                         now_ns,
                         lookups,
                     };
                     let _ = started.send(());
-                    self.run(Rc::new(platform), wake).await
+                    self.run(Rc::new(platform), Box::new(move |core| wake(core)))
+                        .await
                 };
                 let result = match &executor {
                     Some(executor) => uring::run(executor, main).map_err(Error::runtime)?,
@@ -133,15 +165,46 @@ enum Listener {
 }
 
 struct HostPlatform {
-    listener: Listener,
+    /// A lane has none.
+    listener: Option<Listener>,
+    is_glommio: bool,
     disk: Rc<HostDisk>,
     now_ns: fn() -> u64,
     lookups: Arc<Semaphore>,
 }
 
 impl HostPlatform {
-    fn is_glommio(&self) -> bool {
-        matches!(self.listener, Listener::Glommio(_))
+    async fn accept_peer(&self, duplicates: bool) -> io::Result<MovableSocket> {
+        let duplicate = |socket: BorrowedFd<'_>| {
+            let duplicate = duplicates.then(|| socket.try_clone_to_owned());
+            duplicate.transpose()
+        };
+        // A peer on a Unix socket has no address.
+        let (descriptor, socket, address): (_, Box<dyn Socket>, _) = match &self.listener {
+            None => return Err(io::ErrorKind::Unsupported.into()),
+            Some(Listener::Glommio(listener)) => {
+                let (socket, address) = listener.accept().await?;
+                if !address.is_unix() {
+                    configure(&socket)?;
+                }
+                let descriptor = duplicate(socket.as_fd())?;
+                (descriptor, uring::adopt(socket)?, address.as_socket())
+            }
+            Some(Listener::TokioUnix(listener)) => {
+                let (socket, _) = listener.accept().await?;
+                (duplicate(socket.as_fd())?, Box::new(socket), None)
+            }
+            Some(Listener::Tokio(listener)) => {
+                let (socket, address) = listener.accept().await?;
+                configure(&SockRef::from(&socket))?;
+                (duplicate(socket.as_fd())?, Box::new(socket), Some(address))
+            }
+        };
+        let address = address.map_or_else(
+            || "the Unix socket".to_owned(),
+            |address| address.to_string(),
+        );
+        Ok((socket, address, descriptor))
     }
 }
 
@@ -183,7 +246,7 @@ impl Platform for HostPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
-        if self.is_glommio() {
+        if self.is_glommio {
             Box::pin(uring::sleep(duration))
         } else {
             Box::pin(tokio::time::sleep(duration))
@@ -222,7 +285,7 @@ impl Platform for HostPlatform {
                     .and_then(|()| self.adopt(socket.into()));
             }
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
-            if self.is_glommio() {
+            if self.is_glommio {
                 return uring::connect(address).await;
             }
             let socket = tokio::net::TcpStream::connect(address).await?;
@@ -233,27 +296,17 @@ impl Platform for HostPlatform {
 
     fn accept(&self) -> Pending<'_, (Box<dyn Socket>, String)> {
         Box::pin(async move {
-            let (socket, address): (Box<dyn Socket>, _) = match &self.listener {
-                Listener::Glommio(listener) => listener.accept().await?,
-                Listener::TokioUnix(listener) => (Box::new(listener.accept().await?.0), None),
-                Listener::Tokio(listener) => {
-                    let (socket, address) = listener.accept().await?;
-                    configure(&SockRef::from(&socket))?;
-                    (Box::new(socket), Some(address))
-                }
-            };
-            Ok((
-                socket,
-                address.map_or_else(
-                    || "the Unix socket".to_owned(),
-                    |address| address.to_string(),
-                ),
-            ))
+            let (socket, address, _) = self.accept_peer(false).await?;
+            Ok((socket, address))
         })
     }
 
+    fn accept_movable(&self) -> Pending<'_, MovableSocket> {
+        Box::pin(self.accept_peer(true))
+    }
+
     fn adopt(&self, socket: UnixStream) -> io::Result<Box<dyn Socket>> {
-        if self.is_glommio() {
+        if self.is_glommio {
             return uring::adopt(socket.into());
         }
         socket.set_nonblocking(true)?;

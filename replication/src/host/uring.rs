@@ -4,7 +4,7 @@ use crate::platform::{AsyncRead, AsyncWrite, File, Pending, ReadBuf, Socket};
 use glommio::io::{DmaFile, OpenOptions, PollState, PollableFd};
 use glommio::timer::Timer;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
-use socket2::{Domain, Type};
+use socket2::{Domain, SockAddr, Type};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::net::{Shutdown, SocketAddr};
@@ -121,19 +121,12 @@ impl Listener {
         Ok(Listener(PollableFd::new(listener)?))
     }
 
-    /// A peer on a Unix socket has no address.
-    pub(super) async fn accept(&self) -> io::Result<(Box<dyn Socket>, Option<SocketAddr>)> {
+    pub(super) async fn accept(&self) -> io::Result<(socket2::Socket, SockAddr)> {
         loop {
             self.0.readable().await?;
             match self.0.get_ref().accept() {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                accepted => {
-                    let (socket, address) = accepted?;
-                    if !address.is_unix() {
-                        super::configure(&socket)?;
-                    }
-                    return Ok((adopt(socket)?, address.as_socket()));
-                }
+                accepted => return accepted,
             }
         }
     }

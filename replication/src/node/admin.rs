@@ -247,17 +247,20 @@ impl Leader<'_> {
                 .await
             }
             AdminRequest::Verify => {
-                let index = self.request_digests().await?;
+                let (index, behind) = self.request_digests().await?;
                 drop(running);
                 let membership = self.node.membership();
-                let digests = membership.nodes.keys().map(|&id| async move {
-                    (
-                        id,
-                        timeout(DIGEST_TIMEOUT, self.digest(id, index))
-                            .await
-                            .flatten(),
-                    )
-                });
+                let ids = membership.nodes.keys().copied();
+                let behind = &behind;
+                let digests = ids
+                    .filter(|&id| !self.node.is_witness(id))
+                    .map(|id| async move {
+                        if behind.contains(&id) {
+                            return (id, None);
+                        }
+                        let digest = timeout(DIGEST_TIMEOUT, self.digest(id, index)).await;
+                        (id, digest.flatten())
+                    });
                 return Ok(AdminReply::Digests {
                     index,
                     members: join_all(digests).await,
@@ -318,6 +321,8 @@ impl Leader<'_> {
 
     async fn join(&self, id: MemberId, info: &NodeInfo) -> Outcome<MemberId> {
         info.validate().map_err(AdminError::Refused)?;
+        let own = &self.node.config.node;
+        own.check_mode(info).map_err(AdminError::Refused)?;
         let membership = self.node.membership();
         match membership.nodes.get(&id) {
             Some(known) if known == info => return Ok(id),
@@ -399,6 +404,9 @@ impl Leader<'_> {
         if voters.is_empty() {
             return refuse("the last voter cannot be removed");
         }
+        if voters.iter().all(|&voter| self.node.is_witness(voter)) {
+            return refuse("the last voter that holds data cannot be removed");
+        }
         if voters
             .iter()
             .filter(|&&voter| self.node.is_reachable(voter))
@@ -458,10 +466,9 @@ impl Leader<'_> {
                 .and_then(|seen| seen.condition)
                 .is_some_and(|condition| condition.is_recovering)
         };
-        let reliable = self
-            .voters()
-            .into_iter()
-            .filter(|&id| self.is_current(id, stable) && !is_recovering(id));
+        let reliable = self.voters().into_iter().filter(|&id| {
+            self.is_current(id, stable) && !is_recovering(id) && !node.is_witness(id)
+        });
         match reliable.max_by_key(|&id| node.priority(id)).filter(|&id| {
             node.priority(id) > node.config.node.priority && node.leadership.term_age() >= stable
         }) {
@@ -501,6 +508,7 @@ impl Leader<'_> {
         }
         let candidates = node.successors(wanted).await?;
         let hand_over = async {
+            let candidates = self.keep_those_with_all_writes(&candidates).await?;
             timeout(
                 node.config.timeouts.heartbeat / 2,
                 node.changed
@@ -519,6 +527,23 @@ impl Leader<'_> {
         };
         self.while_drained(hand_over).await?;
         node.await_successor(self.term, &candidates).await
+    }
+
+    /// The successors to which a drained leader loses nothing. In an asynchronous group, having the
+    /// log does not show that.
+    async fn keep_those_with_all_writes(&self, candidates: &[MemberId]) -> Outcome<Vec<MemberId>> {
+        let node = self.node;
+        if node.asynchronous.is_none() {
+            return Ok(candidates.to_vec());
+        }
+        let grace = node.config.timeouts.heartbeat / 2;
+        let current = node
+            .followers_with_all_writes(candidates, grace, node.call_timeout())
+            .await;
+        if current.is_empty() {
+            return refuse("no successor has all the data yet");
+        }
+        Ok(current)
     }
 
     /// The cores reset their clocks at the end of a drain, when no message carries the old time.
@@ -547,10 +572,18 @@ impl Leader<'_> {
         }
     }
 
-    /// Logs a digest request while the cores' data equals the committed log, and returns its index.
-    async fn request_digests(&self) -> Outcome<u64> {
+    /// Logs a digest request while the cores' data equals the committed log. Returns its index, and
+    /// the members of an asynchronous group that did not see it at the same point in the stream.
+    async fn request_digests(&self) -> Outcome<(u64, Vec<MemberId>)> {
         let node = self.node;
         let request = async {
+            let mut behind = Vec::new();
+            let mut current = Vec::new();
+            if node.asynchronous.is_some() {
+                let limit = node.config.timeouts.election;
+                behind = node.other_data_members();
+                current = node.followers_with_all_writes(&behind, limit, limit).await;
+            }
             let time_ms = node
                 .platform
                 .wall_ms()
@@ -564,7 +597,9 @@ impl Leader<'_> {
                 .await?
                 .ok_or(AdminError::NoLeader)?;
             node.cores.request_digest(index, time_ms);
-            Ok(index)
+            let in_step = node.followers_that_replay(&current, index).await;
+            behind.retain(|id| !in_step.contains(id));
+            Ok((index, behind))
         };
         self.while_drained(request).await
     }

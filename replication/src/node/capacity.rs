@@ -93,7 +93,7 @@ impl Node {
             .into_iter()
             .flatten()
             .copied()
-            .filter(|&other| other != id && !is_older(other));
+            .filter(|&other| other != id && !is_older(other) && !self.is_witness(other));
         others
             .map(|other| {
                 (
@@ -119,6 +119,10 @@ impl Node {
     }
 
     pub(crate) fn profile_of(&self, id: MemberId) -> Option<Arc<Profile>> {
+        // The limits of a witness concern no data.
+        if self.is_witness(id) {
+            return None;
+        }
         if id == self.id {
             return lock(&self.shared.health_signals.profile).clone();
         }

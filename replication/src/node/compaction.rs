@@ -235,6 +235,8 @@ impl Node {
                     > self.log.obsolete_bytes(snapshot.index());
             if (is_due || frees_space || self.has_damaged_snapshot())
                 && now() >= next_request
+                // An asynchronous group compacts its log without the cores.
+                && self.asynchronous.is_none()
                 && self.cores.are_ready()
             {
                 self.cores.send(0, Event::SnapshotWanted);

@@ -1,8 +1,9 @@
 //! Sends events to the cores and tracks their answers.
 
-use crate::{Digest, Event, WakeCore};
+use crate::{CoreInput, Digest, Event};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// Events that need no action wake a core once this many are waiting.
 const QUIET_EVENTS_MAX: usize = 256;
@@ -19,8 +20,8 @@ pub(super) struct CoreState {
 }
 
 pub(crate) struct Cores {
-    events: Vec<flume::Sender<Event>>,
-    wake: WakeCore,
+    events: Vec<flume::Sender<CoreInput>>,
+    wake: Rc<dyn Fn(u16)>,
     states: RefCell<Vec<CoreState>>,
     /// The index at which the data is consistent, and as new as before the last load.
     pub(super) ready_index: Cell<u64>,
@@ -29,7 +30,7 @@ pub(crate) struct Cores {
 }
 
 impl Cores {
-    pub(super) fn new(events: Vec<flume::Sender<Event>>, wake: WakeCore) -> Cores {
+    pub(super) fn new(events: Vec<flume::Sender<CoreInput>>, wake: Rc<dyn Fn(u16)>) -> Cores {
         let states = RefCell::new(vec![
             CoreState {
                 loading: true,
@@ -51,13 +52,21 @@ impl Cores {
     }
 
     pub(crate) fn send(&self, core: u16, event: Event) {
-        let _ = self.events[usize::from(core)].send(event);
+        self.send_input(core, CoreInput::Event(event));
+    }
+
+    pub(super) fn send_input(&self, core: u16, input: CoreInput) {
+        let _ = self.events[usize::from(core)].send(input);
+        self.wake(core);
+    }
+
+    pub(super) fn wake(&self, core: u16) {
         (self.wake)(core);
     }
 
     pub(super) fn send_quietly(&self, core: u16, event: Event) {
         match &self.events[usize::from(core)] {
-            queue if queue.len() < QUIET_EVENTS_MAX => drop(queue.send(event)),
+            queue if queue.len() < QUIET_EVENTS_MAX => drop(queue.send(CoreInput::Event(event))),
             _ => self.send(core, event),
         }
     }

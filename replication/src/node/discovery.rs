@@ -102,7 +102,8 @@ impl Node {
     }
 
     fn joins_only(&self) -> bool {
-        self.config.discovery.join_only || self.config.node.permanent_learner
+        let own = &self.config.node;
+        self.config.discovery.join_only || own.permanent_learner || own.is_witness()
     }
 
     pub(crate) fn welcome(&self) -> Welcome {
@@ -213,6 +214,8 @@ impl Node {
     async fn contact(&self, address: &str, name: &str) -> Result<Welcome, PeerError> {
         let (mut connection, welcome) = dial(self, address, name, None, Purpose::Calls).await?;
         welcome.info.validate().map_err(PeerError::Refused)?;
+        let own = &self.config.node;
+        own.check_mode(&welcome.info).map_err(PeerError::Refused)?;
         if welcome.founding_priority != FoundingPriority::Member
             || welcome.id == self.id
             || self.founding_priority() == FoundingPriority::HasData
@@ -422,6 +425,9 @@ impl Node {
             membership_position: position,
             ..Checkpoint::default()
         };
+        // An asynchronous group loads that data like any other snapshot of a member.
+        let initial_snapshot = self.joining.initial_snapshot.clone();
+        let dir = initial_snapshot.filter(|_| self.asynchronous.is_none());
         self.log.update(|hard| {
             hard.cluster = Some(random_bytes(random));
             hard.vote = Vote {
@@ -432,7 +438,7 @@ impl Node {
             hard.snapshot = StoredSnapshot {
                 checkpoint,
                 end_index: position.index,
-                dir: self.joining.initial_snapshot.clone(),
+                dir,
             };
         });
         self.changed.notify();

@@ -134,6 +134,8 @@ impl Node {
         self.serving_term()
             .map(|_| self.id)
             .or(contact.map(|(vote, _)| vote.candidate))
+            // A witness that has won only passes leadership on.
+            .filter(|&id| !self.is_witness(id))
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
@@ -192,7 +194,7 @@ impl Node {
     }
 
     pub(crate) fn heard_from_leader(&self, vote: Vote) {
-        let is_new = self.leader() != Some(vote.candidate);
+        let is_new = self.leader() != Some(vote.candidate) && !self.is_witness(vote.candidate);
         if vote != self.vote() {
             return;
         }

@@ -2,6 +2,7 @@
 //! private.
 
 mod admin;
+pub(crate) mod asynchronous;
 mod capacity;
 mod clocks;
 pub(crate) mod compaction;
@@ -44,6 +45,8 @@ pub(crate) struct Node {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Log,
     pub(crate) cores: Rc<cores::Cores>,
+    /// Present in an asynchronous group.
+    pub(crate) asynchronous: Option<asynchronous::Asynchronous>,
     pub(crate) peers: peers::Peers,
     pub(crate) watermarks: watermarks::Watermarks,
     pub(crate) groups: crate::groups::Groups,

@@ -8,6 +8,7 @@ use crate::peer::message::{Call, Condition, Progress, Reply, Silences};
 use crate::peer::{BroadcastQueue, Link, PeerError};
 use crate::runtime::{Instant, now, race, sleep, spawn};
 use crate::{Detector, Event, Health, MEMBERS_MAX, MemberId};
+use futures_util::future::join;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -133,7 +134,7 @@ impl Peer {
             let is_steady = {
                 let observed = &mut *self.observed.borrow_mut();
                 let is_current = observed.error.is_none()
-                    && observed.progress.can_lead
+                    && (observed.progress.can_lead || node.is_witness(id))
                     && observed.progress.applied_index >= expected;
                 observed.current_since =
                     is_current.then(|| observed.current_since.unwrap_or_else(now));
@@ -163,10 +164,19 @@ impl Peer {
         self.awaited_since
             .set(self.awaited_since.get().or(Some(sent)));
         let profile = self.link.call(Call::Profile);
-        let reply = match self.link.call(Call::Examine).await {
-            Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
-            reply => reply,
+        let copy = async {
+            if node.asynchronous.is_some() {
+                let report = self.link.call(Call::Copy { elected_term: None });
+                node.learn_copy(id, report).await;
+            }
         };
+        let examined = async {
+            match self.link.call(Call::Examine).await {
+                Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
+                reply => reply,
+            }
+        };
+        let ((), reply) = join(copy, examined).await;
         node.raise_member_watermark(id, node.leadership.matched(id).min(node.log.state().commit));
         node.learn_profile(id, profile.await);
         let (progress, condition, was_removed) = match reply {

@@ -225,10 +225,8 @@ impl Node {
     }
 
     pub(super) fn has_committed_everything(&self) -> bool {
-        self.proposer
-            .borrow()
-            .as_ref()
-            .is_none_or(Proposer::is_idle)
+        let proposer = self.proposer.borrow();
+        proposer.as_ref().is_none_or(Proposer::is_idle) && !self.has_queued_updates()
     }
 
     /// Promotes the cores, and demotes them when the term ends. Returns whether they hold writes

@@ -1,6 +1,7 @@
 //! Startup, shutdown and the inbox.
 
 use super::Node;
+use super::asynchronous::Asynchronous;
 use super::cores::Cores;
 use super::discovery::Joining;
 use super::identity::Identity;
@@ -14,7 +15,10 @@ use crate::peer::{server, tunnel};
 use crate::platform::Platform;
 use crate::raft::Raft;
 use crate::runtime::{self, spawn, timeout};
-use crate::{AdminError, Config, Error, Event, Handle, Network, Request, WakeCore};
+use crate::stream::lanes::{Job, Lane, Lanes};
+use crate::{
+    AdminError, Config, CoreInput, Error, Event, Handle, Network, Request, Stream, WakeCore,
+};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::rc::Rc;
@@ -26,7 +30,9 @@ pub struct Shard {
     pub(crate) config: Config,
     shared: Arc<Shared>,
     inbox: flume::Receiver<Input>,
-    events: Vec<flume::Sender<Event>>,
+    events: Vec<flume::Sender<CoreInput>>,
+    /// The queues of the lanes' threads, if the host has started any.
+    pub(crate) lane_threads: Vec<flume::Sender<Job>>,
 }
 
 impl Shard {
@@ -41,6 +47,10 @@ impl Shard {
         let shared = Arc::new(Shared {
             health_signals: HealthSignals::new(config.cores),
             fresh_until_ns,
+            stream: config
+                .node
+                .is_async()
+                .then(|| Arc::new(Stream::new(events.clone()))),
             ..Shared::default()
         });
         Ok((
@@ -54,6 +64,7 @@ impl Shard {
                 shared,
                 inbox,
                 events,
+                lane_threads: Vec::new(),
             },
         ))
     }
@@ -67,22 +78,28 @@ impl Shard {
     ) -> LocalBoxFuture<'static, Result<(), Error>> {
         let shared = self.shared.clone();
         let inbox = self.inbox.clone();
-        let cores = Rc::new(Cores::new(self.events.clone(), wake));
+        let own = Lane {
+            platform: platform.clone(),
+            wake: wake.into(),
+        };
+        let cores = Rc::new(Cores::new(self.events.clone(), own.wake.clone()));
         Box::pin(async move {
-            let result = runtime::run(platform.clone(), self.main(platform, cores.clone())).await;
+            let result = runtime::run(platform, self.main(own, cores.clone())).await;
             shared.lease.revoke();
             inbox.drain();
             result.inspect_err(|error| cores.send_all(&Event::Failed(error.to_string())))
         })
     }
 
-    async fn main(self, platform: Rc<dyn Platform>, cores: Rc<Cores>) -> Result<(), Error> {
+    async fn main(self, own: Lane, cores: Rc<Cores>) -> Result<(), Error> {
         let Shard {
             config,
             shared,
             inbox,
+            lane_threads,
             ..
         } = self;
+        let platform = own.platform.clone();
         let initial_snapshot = loop {
             match inbox.recv_async().await {
                 Ok(Input::Start(initial_snapshot)) => break initial_snapshot,
@@ -94,6 +111,7 @@ impl Shard {
                 Ok(
                     Input::Core(..)
                     | Input::Barrier { .. }
+                    | Input::Define(..)
                     | Input::Tunnel(..)
                     | Input::GroupTunnel(..)
                     | Input::Directory(..)
@@ -103,7 +121,10 @@ impl Shard {
         };
         let (log, next_segment) = Log::open(platform.clone(), &config).await?;
         let hard = log.state().hard.clone();
+        let lanes = Lanes::new(lane_threads, own);
+        let stream = shared.stream.clone();
         let node = Rc::new(Node {
+            asynchronous: stream.map(|stream| Asynchronous::new(stream, lanes)),
             id: hard.id,
             leadership: Leadership::new(&hard, config.timeouts.election),
             joining: Joining::new(initial_snapshot),
@@ -129,6 +150,7 @@ impl Shard {
             proposer: Default::default(),
             admin: Default::default(),
         });
+        node.check_stored_mode()?;
         node.discard_stale_snapshots().await?;
         node.load_watermarks().await;
         if let Some(listed) = node.location_of(node.id) {
@@ -151,7 +173,10 @@ impl Shard {
             Box::pin(async {
                 may_write().await;
                 node.log.sync().await;
-                node.drive_cores().await
+                match node.asynchronous {
+                    Some(_) => Box::pin(node.drive_async()).await,
+                    None => node.drive_cores().await,
+                }
             }),
         ];
         FuturesUnordered::from_iter(tasks)
@@ -217,6 +242,7 @@ impl Node {
                     } => self.with_proposer(term, |proposer| {
                         proposer.cutter.reach_scoped_barrier(core, barrier, scope)
                     }),
+                    Input::Define(core, update) => self.queue_update(core, update),
                     Input::Admin(request, done) => {
                         spawn(async move { done(node.admin(request, 0).await) })
                     }

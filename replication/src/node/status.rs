@@ -85,6 +85,7 @@ impl Node {
                 .copied()
                 .filter(|&id| self.is_undersized(id))
                 .collect(),
+            copies: self.copy_statuses(),
             other_voters: self.voters_except(self.id).into_values().collect(),
             expires_ns: Some((now() + self.supervision().stall.max(self.call_timeout())).0),
         }

@@ -36,6 +36,9 @@ impl Node {
         if let Some(id) = wanted.filter(|id| !voters.contains(id)) {
             return refuse(format!("{id} is a learner and cannot lead"));
         }
+        if let Some(id) = wanted.filter(|&id| self.is_witness(id)) {
+            return refuse(format!("{id} is a witness and cannot lead"));
+        }
         let others = voters.into_iter().filter(|&id| {
             id != self.id && wanted.map_or(self.health(id) == Health::Alive, |to| to == id)
         });

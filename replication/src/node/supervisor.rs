@@ -173,12 +173,13 @@ impl Node {
         let is_replaying = !is_serving
             && !self.cores.any(|core| core.loading)
             && applied < self.log.state().last_boundary();
+        let replayed = is_replaying.then_some(applied);
         watches
             .replay
-            .sample(is_replaying.then_some(applied), elapsed);
+            .sample(replayed.or_else(|| self.unfinished_replay()), elapsed);
         // Until a winner serves, nothing counts as progress. A founder or an only voter may still
-        // be loading.
-        let is_starting = is_elected && self.cores.are_ready();
+        // be loading, and the winner in an asynchronous group may have to wait for data.
+        let is_starting = is_elected && self.cores.are_ready() && self.asynchronous.is_none();
         let commits = if is_serving {
             (!self.has_committed_everything()).then_some(commit)
         } else {
@@ -189,15 +190,13 @@ impl Node {
             (!is_elected && self.leader().is_none()).then_some(0),
             elapsed,
         );
-        watches.lag.sample(
-            self.applied_index(),
-            if is_serving {
-                Some(commit)
-            } else {
-                self.leader_commit()
-            },
-            elapsed,
-        );
+        let (applied, target) = self.stream_lag().unwrap_or_else(|| {
+            let target = is_serving
+                .then_some(commit)
+                .or_else(|| self.leader_commit());
+            (self.applied_index(), target)
+        });
+        watches.lag.sample(applied, target, elapsed);
         let wall_ms = self.platform.wall_ms();
         let is_wrong = self.is_clock_wrong_at(wall_ms);
         watches.wrong_clock.sample(is_wrong.then_some(0), elapsed);
@@ -350,6 +349,7 @@ impl Node {
     pub(crate) fn can_lead(&self) -> bool {
         let watches = self.supervisor.watches.borrow();
         self.can_win()
+            && self.has_data_to_lead()
             && self.can_store()
             && watches.longest_stall() < self.busy_limit()
             && watches.wrong_clock.counter.is_none()
@@ -406,6 +406,7 @@ impl Node {
             }
             Some(problem) if !is_tolerated(problem) => Some(problem.description()),
             _ if self.leader().is_none() => Some("the replica set has no reachable leader"),
+            _ if self.lacks_stream() => Some(Problem::Lagging.description()),
             _ if self.supervisor.has_settled.get() => None,
             _ => self.unsettled(),
         }

@@ -40,6 +40,7 @@ impl Node {
             let is_leading = self.active_term().is_some();
             let is_following = self.has_heard_leader_within(self.config.timeouts.election / 2);
             self.supervise();
+            self.drop_dead_subscribers();
             if let Some(raft) = self.raft.get() {
                 raft.check()?;
                 self.peers.reconcile(self);

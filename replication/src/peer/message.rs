@@ -2,6 +2,8 @@
 //! enum's size unchanged, and [`Call::level`] keeps it from older peers.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
+use crate::node::asynchronous::CopyReport;
+use crate::stream::wire::{Subscribe, Subscribed};
 use crate::{
     AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem,
     Profile,
@@ -143,6 +145,12 @@ pub(crate) enum Call {
     ReadIndex,
     Silences,
     Profile,
+    /// Asks a member of an asynchronous group what data it has.
+    Copy {
+        /// The sender has won this term, so the member must stop receiving from earlier leaders.
+        elected_term: Option<u64>,
+    },
+    Subscribe(Box<Subscribe>),
 }
 
 impl Call {
@@ -158,7 +166,7 @@ impl Call {
             Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => {
                 FeatureLevel::V4
             }
-            Call::Profile => FeatureLevel::V6,
+            Call::Profile | Call::Copy { .. } | Call::Subscribe(_) => FeatureLevel::V6,
         }
     }
 
@@ -176,7 +184,9 @@ impl Call {
             | Call::Intervene { .. }
             | Call::ReadIndex
             | Call::Silences
-            | Call::Profile => true,
+            | Call::Profile
+            | Call::Copy { .. }
+            | Call::Subscribe(_) => true,
         }
     }
 }
@@ -232,6 +242,8 @@ pub(crate) enum Reply {
     ReadIndex(Option<u64>),
     Silences(Silences),
     Profile(Option<Box<Profile>>),
+    Copy(Box<CopyReport>),
+    Subscribed(Box<Subscribed>),
 }
 
 /// The milliseconds since each member last answered the sender.

@@ -13,7 +13,7 @@ pub(crate) mod server;
 pub(crate) mod snapshot;
 mod snapshot_check;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod tunnel;
 
 pub(crate) use broadcast::BroadcastQueue;

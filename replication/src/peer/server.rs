@@ -5,12 +5,16 @@ use super::link::CALLS_MAX;
 use super::message::{Appended, Call, Hello, Purpose, Reply};
 use super::{PeerError, greeting, handshake, snapshot, tunnel, within};
 use crate::node::Node;
+use crate::platform::Socket;
 use crate::runtime::{Instant, now, race, sleep, spawn};
+use crate::stream::wire::LANE_MAGIC;
 use crate::{AdminError, AdminReply, AdminRequest};
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, TryStreamExt};
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,6 +33,13 @@ struct Server {
     warned: Cell<Vec<(Instant, PeerError)>>,
 }
 
+/// An authenticated connection.
+enum Accepted {
+    Peer(Connection, Hello),
+    /// A lane serves it, until this future is dropped.
+    Lane(LocalBoxFuture<'static, Result<(), PeerError>>),
+}
+
 pub(crate) async fn listen(node: Rc<Node>) {
     let server = Rc::new(Server {
         node: node.clone(),
@@ -37,7 +48,15 @@ pub(crate) async fn listen(node: Rc<Node>) {
     });
     let mut handshakes = VecDeque::<oneshot::Sender<()>>::new();
     loop {
-        let (mut socket, address) = match node.platform.accept().await {
+        let accepted = match node.asynchronous {
+            Some(_) => node.platform.accept_movable().await,
+            None => node
+                .platform
+                .accept()
+                .await
+                .map(|(socket, from)| (socket, from, None)),
+        };
+        let (socket, address, descriptor) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 server.report("an unknown address", error.into());
@@ -53,14 +72,12 @@ pub(crate) async fn listen(node: Rc<Node>) {
         spawn(async move {
             let accept = within(
                 server.node.call_timeout(),
-                Box::pin(async {
-                    let magic = greeting::read_magic(&mut socket).await?;
-                    handshake::accept(&server.node, socket, magic).await
-                }),
+                Box::pin(server.authenticate(socket, descriptor)),
             );
             let accepted = race(accept, cancelled.map(|_| Err(PeerError::Overloaded))).await;
             let served = match accepted {
-                Ok((connection, hello)) => server.serve(connection, hello).await,
+                Ok(Accepted::Peer(connection, hello)) => server.serve(connection, hello).await,
+                Ok(Accepted::Lane(serving)) => serving.await,
                 Err(error) => Err(error),
             };
             served.unwrap_or_else(|error| server.report(&address, error));
@@ -69,6 +86,26 @@ pub(crate) async fn listen(node: Rc<Node>) {
 }
 
 impl Server {
+    /// `descriptor` duplicates `socket`.
+    async fn authenticate(
+        &self,
+        mut socket: Box<dyn Socket>,
+        descriptor: Option<OwnedFd>,
+    ) -> Result<Accepted, PeerError> {
+        let node = &self.node;
+        let magic = greeting::read_magic(&mut socket).await?;
+        if let Some(asynchronous) = node.asynchronous.as_ref().filter(|_| magic == LANE_MAGIC) {
+            let sender = node.stream_sender();
+            let serving = sender
+                .accept(&asynchronous.lanes, socket, descriptor)
+                .await?;
+            return Ok(Accepted::Lane(serving));
+        }
+        drop(descriptor);
+        let (connection, hello) = handshake::accept(node, socket, magic).await?;
+        Ok(Accepted::Peer(connection, hello))
+    }
+
     fn report(&self, address: &str, error: PeerError) {
         if error == PeerError::Closed {
             return;
@@ -195,6 +232,11 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             condition: Box::new(node.condition()),
         },
         Call::Profile => Reply::Profile(node.profile_of(node.id).as_deref().cloned().map(Box::new)),
+        Call::Copy { .. } if node.asynchronous.is_none() => Reply::Done,
+        Call::Copy { elected_term } => Reply::Copy(Box::new(node.report_copy(elected_term).await)),
+        Call::Subscribe(request) => {
+            Reply::Subscribed(Box::new(node.accept_subscriber(hello.from, &request)))
+        }
         Call::ReadIndex => Reply::ReadIndex(node.read_index()),
         Call::Silences => Reply::Silences(node.silences()),
         Call::Digest { index } if node.cores.expects_digest(index) => {

@@ -19,7 +19,7 @@ use std::io::{self, ErrorKind};
 const SYNC_BYTES: u64 = 16 << 20;
 /// The timeout of each step, in bulk timeouts. It is generous because a failed transfer starts
 /// over.
-const STEP_TIMEOUTS: u32 = 4;
+pub(crate) const STEP_TIMEOUTS: u32 = 4;
 
 /// Returns the receiver's vote.
 pub(crate) async fn send(

@@ -61,7 +61,7 @@ fn append() -> Append {
 }
 
 /// Copies of `original` with a few bytes changed, and sometimes cut short.
-fn mutations(original: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn mutations(original: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let mut state = 1_u64;
     let mut below = move |bound: usize| {
         state = state

@@ -55,7 +55,9 @@ impl<'a> Change<'a> {
         }
     }
 
-    pub(crate) fn decode(body: Body<'a>) -> Option<Change<'a>> {
+    /// The opposite of [`Change::encode`].
+    #[doc(hidden)]
+    pub fn decode(body: Body<'a>) -> Option<Change<'a>> {
         let Body::Store {
             key,
             record: Some(record),

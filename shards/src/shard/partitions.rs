@@ -151,6 +151,12 @@ impl Shard {
         usage
     }
 
+    /// Deletes a partition's keys and stores before they are loaded again. It is not logged.
+    #[doc(hidden)]
+    pub fn clear_partition(&mut self, partition: PartitionId) {
+        self.remove_partition(partition);
+    }
+
     /// Unlinks a partition's keys and stores, reading each key's header once. Later ticks free the
     /// memory.
     pub(crate) fn remove_partition(&mut self, partition: PartitionId) {

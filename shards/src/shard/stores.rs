@@ -25,6 +25,16 @@ impl Shard {
         self.store_host.layouts = layouts.clone();
     }
 
+    /// Makes the commands of all services fail, because writes may be lost in a failover.
+    #[doc(hidden)]
+    pub fn refuse_services(&mut self) {
+        self.refuses_services = true;
+    }
+
+    pub(crate) fn refuses_services(&self) -> bool {
+        self.refuses_services
+    }
+
     /// The newest format that commands on this shard may log.
     #[doc(hidden)]
     pub fn feature_level(&self) -> store::FeatureLevel {

@@ -272,6 +272,16 @@ impl Server {
     }
 }
 
+/// What a member of an asynchronous group holds.
+fn describe_copy(member: &Value) -> String {
+    let copy = &member["copy"];
+    match copy["lag_bytes"].as_u64() {
+        _ if member["witness"] == true => "witness".to_owned(),
+        Some(bytes) if bytes > 0 => format!("{} ({bytes} bytes behind)", cell(&copy["state"])),
+        _ => cell(&copy["state"]),
+    }
+}
+
 fn status(report: &Value) -> (String, bool) {
     let members = items(&report["members"]);
     let [name, id, role, term, index] =
@@ -279,22 +289,28 @@ fn status(report: &Value) -> (String, bool) {
     let mut text = format!(
         "Replica set {name}: term {term}, commit index {index}. This node is {id} ({role}).\n\n"
     );
+    let is_async = report["replication"] == "async";
     let row = |member: &Value| {
-        [
+        let [id, role, health, peer, client, priority, tags] = [
             "id",
             "role",
             "health",
             "peer_address",
             "client_address",
-            "lag_entries",
             "priority",
             "tags",
         ]
-        .map(|field| cell(&member[field]))
+        .map(|field| cell(&member[field]));
+        let progress = match is_async {
+            true => describe_copy(member),
+            false => cell(&member["lag_entries"]),
+        };
+        [id, role, health, peer, client, progress, priority, tags]
     };
+    let progress = if is_async { "COPY" } else { "LAG" };
     text += &table(
         [
-            "ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS",
+            "ID", "ROLE", "HEALTH", "PEER", "CLIENT", progress, "PRIORITY", "TAGS",
         ],
         members.iter().map(row),
     );

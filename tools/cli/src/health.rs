@@ -373,6 +373,11 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
             );
         } else if let Some((what, fix)) = member.get("problem").and_then(member_problem) {
             report(format!("the member at {peer} {what}"), fix);
+        } else if matches!(member.get("copy"), Some("empty" | "syncing")) {
+            report(
+                format!("the member at {peer} has no whole copy of the data yet"),
+                "wait for its full sync before you restart another member",
+            );
         } else if lag > MEMBER_LAG_ENTRIES_MAX {
             report(
                 format!("the member at {peer} is {lag} log entries behind"),

@@ -31,6 +31,9 @@ impl Request<'_> {
         if threads > 0 {
             return Request::Count(threads.into());
         }
+        if settings.is_witness() {
+            return Request::Count(1);
+        }
         let memory_bytes = match settings.memory_bytes_max {
             0 => base::host_memory::default_bytes_max(),
             bytes => bytes,

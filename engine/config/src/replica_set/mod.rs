@@ -1,5 +1,6 @@
 //! Validates the replica set options and converts them to the replication shard's configuration.
 
+mod asynchronous;
 pub mod group_name;
 pub(super) mod options;
 mod region;
@@ -93,6 +94,7 @@ impl ReplicaSetConfig {
         raft.cluster_name = settings.peer_option("replica-set-name").to_owned();
         raft.node = node_info(settings, listen)?;
         region::configure(settings, &mut raft.node)?;
+        asynchronous::configure(settings, &mut raft.node)?;
         raft.discovery = discovery(settings)?;
         raft.timeouts = Timeouts {
             heartbeat: ms("peer-heartbeat-ms"),

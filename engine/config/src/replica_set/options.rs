@@ -78,6 +78,21 @@ pub(crate) const OPTIONS: &[PeerOption] = &[
          group",
     ),
     option(
+        "replication",
+        "MODE",
+        Word(&["sync", "async"]),
+        "sync",
+        "sync: a majority stores each write on disk. async: followers copy values in memory, and \
+         a failover can lose the last writes. The same on all nodes",
+    ),
+    option(
+        "witness",
+        "yes|no",
+        Switch,
+        "no",
+        "With --replication async, vote without holding any data",
+    ),
+    option(
         "learner",
         "yes|no",
         Switch,
@@ -254,7 +269,16 @@ pub(crate) const OPTIONS: &[PeerOption] = &[
         "BYTES",
         Bytes(0, u64::MAX),
         "268435456",
-        "Log retained for a lagging follower. One that is further behind receives a snapshot",
+        "Log retained for a lagging follower. One that is further behind receives a snapshot \
+         or full sync",
+    ),
+    option(
+        "peer-backlog-bytes",
+        "BYTES",
+        Bytes(0, u64::MAX),
+        "16777216",
+        "With --replication async, recent writes retained in memory, so that a member resumes \
+         without a full sync",
     ),
     option(
         "peer-sync-rate",

@@ -109,9 +109,15 @@ pub fn followed(status: &Status) -> Option<&Member> {
     status.leader().filter(|leader| leader.id != status.id)
 }
 
+/// The members that are listed for clients. A witness serves nothing.
+#[doc(hidden)]
+pub fn data_members(members: &[Member]) -> impl Iterator<Item = &Member> {
+    members.iter().filter(|member| !member.info.is_witness())
+}
+
 /// If this node leads, the members that replicate from it.
 pub fn connected_followers(status: &Status) -> impl Iterator<Item = &Member> {
-    status.members.iter().filter(|member| {
+    data_members(&status.members).filter(|member| {
         status.role == Role::Leader && member.id != status.id && member.health == Health::Alive
     })
 }
@@ -145,7 +151,11 @@ pub fn voter_regions(members: &[Member]) -> Option<String> {
 
 /// Redis's default replica priority, or 0 for a member that cannot become leader.
 pub fn sentinel_priority(member: &Member) -> u32 {
-    if member.role == Role::Learner { 0 } else { 100 }
+    if member.role == Role::Learner || member.info.is_witness() {
+        0
+    } else {
+        100
+    }
 }
 
 /// The 40-digit ID under which Redis clients know one core of a member.

@@ -678,7 +678,7 @@ impl Settings {
     #[doc(hidden)]
     pub fn configured_durability(&self) -> DurabilityPolicy {
         let default = || {
-            DurabilityPolicy::of(if self.dir.is_some() {
+            DurabilityPolicy::of(if self.dir.is_some() && !self.is_async_group() {
                 Level::Batch
             } else {
                 Level::None
@@ -696,10 +696,21 @@ impl Settings {
                 policy.set(namespace.db, level);
             }
         }
-        if self.is_replica_set() {
+        if self.is_replica_set() && !self.is_async_group() {
             policy.replicated()
         } else {
             policy
+        }
+    }
+
+    /// The policy of the WAL buffers. In an asynchronous group they log everything for the
+    /// followers, although nothing is durable.
+    #[doc(hidden)]
+    pub fn logging_policy(&self) -> DurabilityPolicy {
+        if self.is_async_group() {
+            DurabilityPolicy::of(Level::None).replicated()
+        } else {
+            self.durability_policy()
         }
     }
 
@@ -732,6 +743,7 @@ impl Settings {
                 );
             }
         }
+        self.check_async_durability(namespaces.iter().filter_map(|each| each.durability))?;
         self.namespaces = namespaces;
         Ok(())
     }

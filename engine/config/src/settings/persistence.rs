@@ -38,6 +38,7 @@ pub(super) fn set_durability_policy(
     if settings.dir.is_none() && policy.logs() {
         return Err("persistence requires a data directory; start the server with --dir".into());
     }
+    settings.check_async_durability(policy.levels())?;
     if let Some(db) = policy.db_max().filter(|db| db.0 >= settings.db_count) {
         return Err(format!("there is no namespace {}", db.0));
     }

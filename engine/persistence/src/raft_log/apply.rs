@@ -3,7 +3,7 @@
 
 use crate::records::cluster_map;
 use crate::wal::replicated::{Position, split_payload};
-use replication::{Batch, Payload};
+use replication::{Batch, Payload, StreamPayload};
 use shards::key::PARTITION_COUNT;
 use shards::system::SYSTEM_DB;
 use shards::wal::{Body, Entry, Generation, Lsn, PARTITION_ALL, appended};
@@ -36,6 +36,69 @@ pub struct Changed {
     pub clock: bool,
 }
 
+impl Changed {
+    pub(crate) fn note_system_record(&mut self, name: &[u8]) {
+        let is_cluster_map = name.starts_with(cluster_map::RECORDS);
+        self.cluster_map |= is_cluster_map;
+        self.system_records |= !is_cluster_map;
+    }
+}
+
+/// Replays entries with the leader's `hll-sparse-max-bytes`, until it is dropped.
+pub(crate) struct Replayer<'a> {
+    shard: &'a mut Shard,
+    /// This node's own.
+    limits: PackLimits,
+    changed: &'a mut Changed,
+    /// System records and libraries arrive through Raft instead.
+    skips_definitions: bool,
+}
+
+impl<'a> Replayer<'a> {
+    pub(crate) fn for_stream(
+        shard: &'a mut Shard,
+        limits: PackLimits,
+        changed: &'a mut Changed,
+    ) -> Replayer<'a> {
+        Replayer {
+            shard,
+            limits,
+            changed,
+            skips_definitions: true,
+        }
+    }
+
+    pub(crate) fn replay(
+        &mut self,
+        entry: &Entry<'_>,
+        is_new_to: &dyn Fn(u16) -> bool,
+        hll_sparse_bytes: usize,
+    ) -> Result<(), String> {
+        let changed = &mut *self.changed;
+        match (entry.db, entry.body) {
+            (SYSTEM_DB | LIBRARIES, _) if self.skips_definitions => return Ok(()),
+            (SYSTEM_DB, Body::Store { key, .. }) => changed.note_system_record(key),
+            (LIBRARIES, _) => changed.libraries = true,
+            _ => {}
+        }
+        changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
+        changed.clock |= resets_clock(entry) && is_new_to(entry.partition);
+        self.shard.set_pack_limits(PackLimits {
+            hyperloglog: hll_sparse_bytes,
+            ..self.limits
+        });
+        self.shard
+            .replay(entry, is_new_to)
+            .map_err(|error| error.why.into_owned())
+    }
+}
+
+impl Drop for Replayer<'_> {
+    fn drop(&mut self) {
+        self.shard.set_pack_limits(self.limits);
+    }
+}
+
 /// Replays the entries of a batch that `partitions` do not contain yet. `limits` are this node's
 /// own.
 pub fn apply(
@@ -46,43 +109,54 @@ pub fn apply(
     positions: &mut [Position],
     changed: &mut Changed,
 ) -> Result<(), ApplyError> {
-    let applied = visit_new_entries(
-        batch,
-        partitions,
-        positions,
-        |NewEntry {
-             entry,
-             is_new_to,
-             hll_sparse_bytes,
-         }| {
-            let is_cluster_map = entry.db == SYSTEM_DB
-                && matches!(
-                    entry.body,
-                    Body::Store { key, .. } if key.starts_with(cluster_map::RECORDS)
-                );
-            changed.cluster_map |= is_cluster_map;
-            changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
-            changed.libraries |= entry.db == LIBRARIES;
-            changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
-            changed.clock |= resets_clock(entry) && is_new_to(entry.partition);
-            shard.set_pack_limits(PackLimits {
-                hyperloglog: hll_sparse_bytes,
-                ..limits
-            });
-            shard
-                .replay(entry, is_new_to)
-                .map_err(|error| error.why.into_owned())
-        },
-    );
-    shard.set_pack_limits(limits);
-    applied
+    let mut replayer = Replayer {
+        shard,
+        limits,
+        changed,
+        skips_definitions: false,
+    };
+    visit_new_entries(batch, partitions, positions, |new| {
+        replayer.replay(new.entry, new.is_new_to, new.hll_sparse_bytes)
+    })
 }
 
-/// Starts to read the cold values that replaying a batch's `partitions` needs. Returns whether they
-/// are all there.
-pub fn prefetch(batch: &Batch, shard: &Shard, partitions: &Range<u16>) -> bool {
+/// Like [`apply`], for a payload of an asynchronous group.
+pub fn apply_streamed(
+    streamed: &StreamPayload,
+    shard: &mut Shard,
+    limits: PackLimits,
+    partitions: &Range<u16>,
+    positions: &mut [Position],
+    changed: &mut Changed,
+) -> Result<(), String> {
+    let payload = &streamed.payload;
+    let shared = shared_partitions(payload, partitions);
+    if shared.is_empty() {
+        return Ok(());
+    }
+    let mut replayer = Replayer::for_stream(shard, limits, changed);
+    let term = Generation(streamed.term);
+    visit_payload(term, payload, &shared, positions, &mut |new| {
+        replayer.replay(new.entry, new.is_new_to, new.hll_sparse_bytes)
+    })
+}
+
+/// Those of `partitions` that the payload's core owned.
+pub(crate) fn shared_partitions(payload: &Payload, partitions: &Range<u16>) -> Range<u16> {
+    let [start, end] =
+        [payload.slots.start, payload.slots.end].map(|slot| slot / SLOTS_PER_PARTITION);
+    start.max(partitions.start)..end.min(partitions.end)
+}
+
+/// Starts to read the cold values that replaying these payloads' `partitions` needs. Returns
+/// whether they are all there.
+pub fn prefetch<'a>(
+    payloads: impl IntoIterator<Item = &'a Payload>,
+    shard: &Shard,
+    partitions: &Range<u16>,
+) -> bool {
     let mut is_ready = true;
-    for payload in &batch.payloads {
+    for payload in payloads {
         // Replay reports what is malformed.
         let (entries, _) = split_payload(payload).unwrap_or_default();
         let count = payload
@@ -98,7 +172,7 @@ pub fn prefetch(batch: &Batch, shard: &Shard, partitions: &Range<u16>) -> bool {
 }
 
 /// Whether later entries of the partition may have earlier timestamps.
-fn resets_clock(entry: &Entry<'_>) -> bool {
+pub(crate) fn resets_clock(entry: &Entry<'_>) -> bool {
     entry.body == Body::Tick && entry.partition != PARTITION_ALL
 }
 
@@ -118,9 +192,7 @@ pub(super) fn visit_new_entries(
     mut visit: impl FnMut(NewEntry<'_>) -> Result<(), String>,
 ) -> Result<(), ApplyError> {
     for payload in &batch.payloads {
-        let [start, end] =
-            [payload.slots.start, payload.slots.end].map(|slot| slot / SLOTS_PER_PARTITION);
-        let shared = start.max(partitions.start)..end.min(partitions.end);
+        let shared = shared_partitions(payload, partitions);
         if !shared.is_empty() {
             let visited = visit_payload(
                 Generation(batch.term),

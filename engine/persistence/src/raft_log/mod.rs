@@ -6,6 +6,7 @@ mod standalone_wal;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{ApplyError, Changed, apply, prefetch};
+pub use apply::{ApplyError, Changed, apply, apply_streamed, prefetch};
+pub(crate) use apply::{Replayer, resets_clock, shared_partitions};
 pub use codec::LogCodec;
 pub use standalone_wal::StandaloneWal;

@@ -71,7 +71,10 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     let root = directory.root();
     let damaged = |why: String| RecoveryError::damaged(root, root.to_owned(), 0, why);
     let snapshot = log.summary().snapshot;
-    let folder = snapshot.as_ref().map(|snapshot| root.join(&snapshot.dir));
+    let folder = match log.is_async() {
+        true => directory.newest_snapshot(),
+        false => snapshot.as_ref().map(|snapshot| root.join(&snapshot.dir)),
+    };
     let snapshot_bytes = folder.as_deref().map_or(0, folder_bytes);
     let mut runner = TaskRunner::new(Settings {
         keys: keys.clone(),
@@ -104,6 +107,9 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
         let partitions = slices.partitions_of(slice);
         let mut applied = Ok(());
         let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
+            if log.is_async() {
+                return ControlFlow::Continue(());
+            }
             applied = apply(
                 &batch,
                 shard,

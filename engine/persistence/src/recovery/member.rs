@@ -12,7 +12,7 @@ use crate::task::TaskContext;
 use netio::FileFailure;
 use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
-    Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id,
+    Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id, snapshot_name,
 };
 use std::ops::Range;
 use std::path::Path;
@@ -30,6 +30,14 @@ impl Start {
             self.restore_waiting_users().await;
             // The directory is locked now, so the replication shard may open its log.
             if let Some(raft) = self.server.raft() {
+                if let Some(stream) = raft.stream() {
+                    let settings = self.ctx.with_shard(|state| state.settings.clone()).await;
+                    stream.configure(settings.stream_settings(self.placement));
+                    if let Some(newest) = inventory.snapshots.first() {
+                        let dir = format!("snap/{}", snapshot_name(newest.id));
+                        raft.offer_snapshot(dir, newest.created_ms);
+                    }
+                }
                 raft.start(self.server.initial_snapshot().map(str::to_owned));
             }
         }

@@ -702,11 +702,11 @@ impl Recovery {
                 "serving: loaded {entries} entries ({}) in {seconds:.1} s",
                 human_bytes(done)
             );
-        } else if !cx
-            .server
-            .raft()
-            .is_some_and(|raft| raft.status().role == replication::Role::Joining && total == 0)
-        {
+        } else if !cx.server.raft().is_some_and(|raft| {
+            // Such a member waits for another, and logs that itself.
+            let is_joining = raft.status().role == replication::Role::Joining;
+            total == 0 && (is_joining || raft.stream().is_some())
+        }) {
             // The total is unknown during the WAL scan.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);
             tracing::info!(

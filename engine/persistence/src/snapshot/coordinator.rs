@@ -145,9 +145,10 @@ impl Coordinator {
             )
             .await?;
         self.ctx.sync_directory(&self.directory.snapshots()).await?;
-        if let Some(raft) = raft {
+        let dir = format!("snap/{}", snapshot_name(self.id));
+        if let Some(raft) = self.server.data_log() {
             let snapshot = replication::Snapshot {
-                dir: format!("snap/{}", snapshot_name(self.id)),
+                dir,
                 start_index: files.iter().map(|file| file.indexes.0).min().unwrap_or(0),
                 end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
             };
@@ -155,13 +156,15 @@ impl Coordinator {
             self.ctx
                 .until(|| self.server.snapshots().is_recorded().then_some(()))
                 .await;
+        } else if let Some(raft) = raft {
+            raft.offer_snapshot(dir, self.created_ms);
         }
         Ok(manifest)
     }
 
     /// Deletes the snapshots older than `floor`, and the files of generations before it.
     async fn compact(&self, floor: &RetainedSnapshot) -> Result<(), FileFailure> {
-        if self.server.is_member() {
+        if self.server.data_log().is_some() {
             // The replication shard does this, because it may still be sending an older snapshot.
             return Ok(());
         }
@@ -185,6 +188,10 @@ impl Coordinator {
                 self.ctx.sync_directory(&folder).await?;
             }
             delete_snapshot(&self.ctx, &self.directory, old).await?;
+        }
+        if self.server.is_member() {
+            // Only a directory that was standalone has a WAL. Its first load deletes that.
+            return Ok(());
         }
         let oldest = floor.generation;
         for file in self.ctx.list(&self.directory.log()).await? {

@@ -61,7 +61,10 @@ impl FinalSave {
         let relies_on_snapshots = settings.snapshot_interval_s > 0
             && !policy.logs_all()
             && (!policy.logs() || !settings.save.is_empty());
-        settings.dir.is_some() && (relies_on_snapshots || snapshots.needs_base())
+        // The other members of an asynchronous group keep the data, and must not wait for a save.
+        settings.dir.is_some()
+            && !settings.is_async_group()
+            && (relies_on_snapshots || snapshots.needs_base())
     }
 
     fn attempt(&self) -> MutexGuard<'_, Option<Attempt>> {

@@ -25,7 +25,7 @@ use crate::task::{Outcome, Rest, Task};
 use crate::wal::{FileOwner, Wal};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
-use config::durability::DurabilityPolicy;
+use config::durability::{DurabilityPolicy, Level};
 use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
@@ -298,10 +298,13 @@ impl Snapshotter {
             }
             return;
         }
-        if self.record_policy(
-            cx.state.wal_buffer.durability_policy(),
-            cx.server.snapshots(),
-        ) {
+        // The buffer of an asynchronous group logs everything, but not to the disk.
+        let unlogged = DurabilityPolicy::of(Level::None);
+        let policy = match cx.server.is_member() && cx.server.data_log().is_none() {
+            true => &unlogged,
+            false => cx.state.wal_buffer.durability_policy(),
+        };
+        if self.record_policy(policy, cx.server.snapshots()) {
             return;
         }
         let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else {
@@ -317,7 +320,10 @@ impl Snapshotter {
             node, generation, ..
         } = self.identity;
         let created_ms = cx.now.wall.0;
-        let keep = cx.state.settings.snapshot_keep as usize;
+        let keep = match cx.server.is_member() {
+            true => 1,
+            false => cx.state.settings.snapshot_keep as usize,
+        };
         self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
             Coordinator {
                 ctx,
@@ -496,12 +502,15 @@ impl Snapshotter {
         }
         let logged =
             cx.server.wal_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
-        let by_size = settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
+        // An asynchronous group has no log to compact.
+        let has_log = !settings.is_async_group();
+        let by_size =
+            has_log && settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
         let by_time = settings.snapshot_interval_s > 0
             && elapsed_s >= u64::from(settings.snapshot_interval_s);
         let snapshots = cx.server.snapshots();
-        let is_urgent = snapshots.take_compaction_request()
+        let is_urgent = (snapshots.take_compaction_request() && has_log)
             || snapshots.needs_base()
             || snapshots.blocks_writes(&settings);
         if now >= self.retry_next

@@ -6,6 +6,7 @@ mod disk_space;
 pub mod journal;
 pub mod replicated;
 pub mod scanner;
+mod streamed;
 mod worker;
 mod writer;
 

@@ -1,4 +1,4 @@
-//! One core's end of the Raft log, which replaces its WAL files in a replica set.
+//! One core's end of the Raft log, or of an asynchronous group's stream. It replaces the WAL files.
 //!
 //! In each term, a partition belongs to one core of the leader, and that core numbers its entries
 //! from 1. The pair of term and LSN therefore orders a partition's entries in the same way on every
@@ -7,6 +7,7 @@
 
 use super::LogCounts;
 use super::buffer::WalBuffer;
+use super::streamed::Streamed;
 use crate::commit::CommitLog;
 use base::fault_injection::{Bug, is_injected};
 use netio::MonotonicNs;
@@ -27,6 +28,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// on each node.
 const SEND_BYTES: usize = 64 << 10;
 const SEND_AGE_NS: u64 = 3_000_000;
+/// The same in an asynchronous group, where a failover loses what has not been sent.
+const STREAM_AGE_NS: u64 = 1_000_000;
 
 /// Splits a payload into its entries and the `hll-sparse-max-bytes` that they ran with, which
 /// determines their result.
@@ -114,10 +117,13 @@ impl Positions {
 /// Sends one core's WAL entries to the replication shard and tracks their commits.
 pub struct ReplicatedLog {
     handle: Handle,
+    /// Present in an asynchronous group.
+    streamed: Option<Streamed>,
     core: u16,
     slots: Range<u16>,
     pub positions: Rc<RefCell<Positions>>,
-    /// The shard contains every batch up to this log index.
+    /// The shard contains every batch up to this log index, or every cut up to this sequence
+    /// number.
     pub index: u64,
     /// The last LSN that a quorum has. The WAL buffer also counts discarded entries as synced.
     committed: Lsn,
@@ -138,6 +144,7 @@ pub struct ReplicatedLog {
 impl ReplicatedLog {
     pub(super) fn new(handle: Handle, core: u16, slots: Range<u16>) -> ReplicatedLog {
         ReplicatedLog {
+            streamed: handle.stream().cloned().map(Streamed::new),
             handle,
             core,
             slots,
@@ -175,9 +182,14 @@ impl ReplicatedLog {
 
     /// Stops sending and refuses further writes. Uncommitted entries stay uncommitted until
     /// [`ReplicatedLog::discard`].
+    ///
+    /// An asynchronous group may continue from this node's data, so there the commands in progress
+    /// finish and are sent.
     pub fn depose(&mut self, buffer: &mut WalBuffer) {
-        self.is_deposed = true;
-        buffer.set_follower(true);
+        if self.streamed.is_none() {
+            self.is_deposed = true;
+            buffer.set_follower(true);
+        }
     }
 
     /// Ends the term. Returns whether the shard has changes that did not commit. Expiry counts too:
@@ -186,17 +198,25 @@ impl ReplicatedLog {
         buffer.log_expiry_clock();
         self.discard(buffer);
         self.is_deposed = false;
+        buffer.set_follower(true);
         let mut positions = self.positions.borrow_mut();
         let Some(term) = positions.term.take() else {
             return false;
         };
         positions.applied.fill(term.position(buffer));
-        buffer.last() > self.committed
+        self.streamed.is_none() && buffer.last() > self.committed
     }
 
     /// Drops the uncommitted entries and marks them as synced, so that whatever waits for them
     /// ends. No client may be waiting. Returns whether any unsent entry was a write.
     pub fn discard(&mut self, buffer: &mut WalBuffer) -> bool {
+        if self.streamed.is_some() {
+            // During a term, this leaves nothing to drop.
+            self.send(buffer, buffer.last());
+        }
+        if let Some(streamed) = &mut self.streamed {
+            streamed.settle(buffer.last());
+        }
         let mut had_writes = false;
         while let Some(payload) = buffer.take_payload() {
             had_writes |= appended(&payload.bytes, payload.count, payload.clock_ms)
@@ -213,6 +233,11 @@ impl ReplicatedLog {
 
     /// Records a commit. `lsn` is relative to the term.
     pub fn commit(&mut self, index: u64, lsn: Lsn, buffer: &mut WalBuffer) {
+        let term = self.term();
+        if let Some(streamed) = &mut self.streamed {
+            streamed.settle(term.map_or(Lsn(0), |term| Lsn(term.base.0 + lsn.0)));
+            return;
+        }
         self.index = self.index.max(index);
         let Some(term) = self
             .term()
@@ -233,6 +258,13 @@ impl ReplicatedLog {
         }
     }
 
+    /// In an asynchronous group, commits what has been sent and waits for no majority.
+    pub fn commit_streamed(&mut self, buffer: &mut WalBuffer) {
+        if let Some(streamed) = &self.streamed {
+            buffer.note_synced(streamed.committed(buffer));
+        }
+    }
+
     /// Sends the buffered entries under the old value, because a payload has only one.
     pub(super) fn set_hll_sparse_bytes(&mut self, bytes: usize, buffer: &mut WalBuffer) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -243,12 +275,25 @@ impl ReplicatedLog {
     }
 
     /// Call for each barrier that is placed in the buffer.
-    pub(super) fn note_barrier(&mut self, scope: BarrierScope) {
+    pub(super) fn note_barrier(&mut self, scope: BarrierScope, buffer: &mut WalBuffer) {
         self.barrier_scopes.push(scope);
+        // The entries before the barrier may count as committed already. The cores must not
+        // complete it before the stream knows of it.
+        if self.streamed.is_some() {
+            self.send(buffer, buffer.last());
+        }
     }
 
-    /// When [`ReplicatedLog::flush`] has something to send.
+    /// When there is something to send or to commit.
     pub(super) fn due(&self, buffer: &WalBuffer) -> Option<MonotonicNs> {
+        let streamed = self.streamed.as_ref();
+        if streamed.is_some_and(|streamed| streamed.committed(buffer) > buffer.synced()) {
+            return Some(MonotonicNs(0));
+        }
+        self.send_due(buffer)
+    }
+
+    fn send_due(&self, buffer: &WalBuffer) -> Option<MonotonicNs> {
         if self.is_deposed {
             return None;
         }
@@ -259,16 +304,16 @@ impl ReplicatedLog {
             .waiting_since()
             .filter(|_| self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)?;
         let is_urgent = buffer.requested() > buffer.taken() || buffer.waiting_bytes() >= SEND_BYTES;
-        Some(MonotonicNs(if is_urgent {
-            0
-        } else {
-            since.0 + SEND_AGE_NS
-        }))
+        let age_ns = match self.streamed {
+            Some(_) => STREAM_AGE_NS,
+            None => SEND_AGE_NS,
+        };
+        Some(MonotonicNs(if is_urgent { 0 } else { since.0 + age_ns }))
     }
 
     /// Sends the entries and barriers that are due.
     pub(super) fn flush(&mut self, buffer: &mut WalBuffer, now: MonotonicNs) {
-        if self.due(buffer).is_some_and(|due| due <= now) {
+        if self.send_due(buffer).is_some_and(|due| due <= now) {
             // Payloads in flight may be waiting for the barrier, so the limit does not apply before
             // it.
             self.send(buffer, buffer.last_barrier().1);
@@ -303,23 +348,35 @@ impl ReplicatedLog {
                     }
                 }
             }
-            self.in_flight.push_back((frame.last(), frame.bytes.len()));
-            self.in_flight_bytes += frame.bytes.len();
             self.count(&payload);
-            self.handle.send(
-                self.core,
-                Request::Append {
+            let barrier = buffer.barrier_for(frame.first).unwrap_or(0);
+            if let Some(streamed) = &mut self.streamed {
+                let last_lsn = payload.last_lsn;
+                streamed.stream.append(term, payload, barrier);
+                if buffer.may_have_definitions(&frame) {
+                    streamed.define(&self.handle, self.core, term, &frame, last_lsn);
+                }
+            } else {
+                self.in_flight.push_back((frame.last(), frame.bytes.len()));
+                self.in_flight_bytes += frame.bytes.len();
+                let request = Request::Append {
                     term,
                     payload,
-                    barrier: buffer.barrier_for(frame.first).unwrap_or(0),
-                },
-            );
+                    barrier,
+                };
+                self.handle.send(self.core, request);
+            }
             buffer.recycle(frame.bytes);
         }
         let barriers = buffer.take_barriers();
         assert_eq!(barriers.len(), self.barrier_scopes.len());
         for ((barrier, _), scope) in barriers.into_iter().zip(self.barrier_scopes.drain(..)) {
-            self.handle.reach_barrier(self.core, term, barrier, scope);
+            match &self.streamed {
+                Some(streamed) => streamed
+                    .stream
+                    .reach_barrier(self.core, term, barrier, scope),
+                None => self.handle.reach_barrier(self.core, term, barrier, scope),
+            }
         }
     }
 

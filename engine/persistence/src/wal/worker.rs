@@ -137,7 +137,7 @@ impl Wal {
             log.set_hll_sparse_bytes(settings.pack_limits.hyperloglog, buffer);
         }
         let before = buffer.durability_policy();
-        let policy = settings.durability_policy();
+        let policy = settings.logging_policy();
         if policy == *before {
             return Vec::new();
         }
@@ -153,9 +153,9 @@ impl Wal {
     }
 
     /// Call after [`WalBuffer::place_barrier`].
-    pub fn note_barrier(&mut self, scope: BarrierScope) {
+    pub fn note_barrier(&mut self, scope: BarrierScope, buffer: &mut WalBuffer) {
         if let Some(log) = &mut self.replicated {
-            log.note_barrier(scope);
+            log.note_barrier(scope, buffer);
         }
     }
 

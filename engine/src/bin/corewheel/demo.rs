@@ -50,6 +50,11 @@ pub(crate) struct DemoOptions {
     )]
     groups: u16,
 
+    /// With async, the groups keep values in memory only. The last of three or more nodes is then a
+    /// witness.
+    #[arg(long, default_value = "sync", value_name = "MODE", value_parser = ["sync", "async"])]
+    replication: String,
+
     /// Number of sample keys.
     #[arg(
         long,
@@ -69,13 +74,19 @@ pub(crate) struct DemoOptions {
     rate: u32,
 }
 
+impl DemoOptions {
+    fn is_async(&self) -> bool {
+        self.replication == "async"
+    }
+}
+
 /// Runs the demonstration until stopped.
 pub(crate) fn run(options: DemoOptions) -> ExitCode {
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
-    if options.nodes > 1 || options.groups > 1 {
+    if options.nodes > 1 || options.groups > 1 || options.is_async() {
         return replica_set::run(&options, signals).map_or_else(
             |error| complain(EXIT_FAILED, &error),
             |()| ExitCode::SUCCESS,
@@ -211,6 +222,8 @@ Press Ctrl-C to stop. No data is saved."
 struct Client {
     connection: Connection,
     beats: u64,
+    /// False for an asynchronous group, which refuses locks, versioned keys and jobs.
+    has_services: bool,
 }
 
 impl Client {
@@ -220,6 +233,7 @@ impl Client {
         Ok(Client {
             connection: Connection::new(stream),
             beats: 0,
+            has_services: true,
         })
     }
 
@@ -266,8 +280,10 @@ impl Client {
             self.exchange(&batch, (last - first) as usize)?;
         }
         samples::load(self)?;
-        self.place_orders()?;
-        self.add_jobs()?;
+        if self.has_services {
+            self.place_orders()?;
+            self.add_jobs()?;
+        }
         Ok(())
     }
 
@@ -279,7 +295,9 @@ impl Client {
             self.beats += 1;
             let id = (self.beats.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33) % 1000;
             let line = match self.beats % 4 {
-                0 if self.beats.is_multiple_of(400) => "KV.INCR /stats/batches".to_owned(),
+                0 if self.has_services && self.beats.is_multiple_of(400) => {
+                    "KV.INCR /stats/batches".to_owned()
+                }
                 0 => format!("INCR counter:{id}"),
                 1 => format!("SET session:{id} seen EX 900"),
                 2 if id < 500 => format!("HGETALL product:{}", 1001 + id / 220),

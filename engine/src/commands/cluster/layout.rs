@@ -85,7 +85,7 @@ impl Layout {
         let Some(leader) = status.last_leader() else {
             return;
         };
-        for member in &status.members {
+        for member in topology::data_members(&status.members) {
             let map = topology::slot_map(member);
             let is_leader = member.id == leader.id;
             let nodes = if is_leader {

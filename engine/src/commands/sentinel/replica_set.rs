@@ -19,7 +19,8 @@ impl View<'_> {
     pub(super) fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) {
         let status = self.status;
         let is_named = args.len() > 2 && args.get(2) == self.name.as_bytes();
-        let all_but = |id| status.members.iter().filter(move |member| member.id != id);
+        let all_but =
+            |id| topology::data_members(&status.members).filter(move |member| member.id != id);
         match (
             args.get(1).to_ascii_lowercase().as_slice(),
             topology::last_leader(status),
@@ -65,7 +66,7 @@ impl View<'_> {
     }
 
     fn primary(&self, leader: &Member) -> Fields {
-        let others = self.status.members.len() - 1;
+        let others = topology::data_members(&self.status.members).count() - 1;
         let mut fields = primary_fields(
             self.name,
             &self.address(leader),

@@ -5,22 +5,19 @@ use crate::mesh::channels::Channel;
 use crate::mesh::message::CoreMessage;
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::connection::{Connection, Modes, Pending, Stalls};
-use crate::psync::replica::state::READ_ONLY;
 use crate::replica_set::{Access, Client, Clients, Refusal, Replay, Step, WaitTarget};
 use crate::runtime::core::Core;
+use crate::txn::task::ShardTask;
 use base::clock::NEVER;
 use base::request::Request;
 use config::settings::Settings;
 use netio::{ConnId, Kernel, MonotonicNs};
 use persistence::raft_log::Changed;
-use replication::{Event, Handle, Synced};
+use replication::{CoreInput, Event, Handle, Synced};
 use shards::PartitionId;
 use shards::command::COMMANDS_BY_NUMBER;
 use std::borrow::Cow;
 use wire::Reply;
-
-const FOLLOWER: &str =
-    "READONLY this node is a follower: use the leader, or send READONLY to accept stale reads";
 
 /// Borrows the member's context from a [`Core`]. This is a macro so that the kernel can be borrowed
 /// at the same time.
@@ -52,22 +49,25 @@ impl<K: Kernel> Core<K> {
             return;
         }
         let synced = self.executor.journal.synced();
-        while let Some(event) = self.raft().next_event(self.id.0) {
-            match event {
-                Event::ReadConfirmed(id) => {
+        while let Some(input) = self.raft().next_input(self.id.0) {
+            match input {
+                CoreInput::Event(Event::ReadConfirmed(id)) => {
                     self.member.confirm(id, self.now.monotonic);
                     while let Some(handle) = self.member.pop_confirmed(id) {
                         self.complete_reply(handle, b"");
                     }
                 }
-                Event::Broadcast(message) => {
+                CoreInput::Event(Event::Broadcast(message)) => {
                     self.with_pubsub(|pubsub| pubsub.on_peer_publication(&message))
                 }
-                Event::GroupRequest(request) => self.groups.push(request),
-                Event::StatusChanged => self.poll_cluster(),
+                CoreInput::Event(Event::GroupRequest(request)) => self.groups.push(request),
+                CoreInput::Event(Event::StatusChanged) => self.poll_cluster(),
                 other => member!(self).receive(other),
             }
         }
+        self.wal
+            .replicated_mut()
+            .commit_streamed(&mut self.executor.journal);
         if self.executor.journal.synced() > synced {
             member!(self).publish_index();
             self.release_committed();
@@ -84,9 +84,13 @@ impl<K: Kernel> Core<K> {
                     .send(core, Channel::REQUESTS, CoreMessage::Replay(total))
             });
         }
+        if let Some(total) = member!(self).claim_own_replay() {
+            self.schedule(ShardTask::Replay(total));
+        }
         if self.member.is_passive() {
             self.poll_follower();
         }
+        member!(self).step_sections();
         member!(self).step_digests();
         self.poll_groups();
         if self.transfer.is_available()
@@ -110,12 +114,9 @@ impl<K: Kernel> Core<K> {
             held.into_iter()
                 .for_each(|id| self.unstall(id, Stalls::PAUSE));
         }
-        for (handle, reply, is_met) in self
-            .member
-            .poll_waits(self.shared.replica_set.raft(), |handle| {
-                self.commands.is_gathering(handle)
-            })
-        {
+        for (handle, reply, is_met) in self.member.poll_waits(&self.shared.replica_set, |handle| {
+            self.commands.is_gathering(handle)
+        }) {
             self.commands.set_timeout_reply(handle, reply, is_met);
         }
     }
@@ -167,6 +168,7 @@ impl<K: Kernel> Core<K> {
                 self.apply_settings(self.shared.settings.get(&self.executor.settings))
             }
             Step::PublishReplayed => {
+                member!(self).adopt_definitions_for_term();
                 let changed = self.member.take_changes();
                 self.publish_changes(Changed {
                     system_records: true,
@@ -182,6 +184,9 @@ impl<K: Kernel> Core<K> {
             Step::ResumeWork => {
                 self.executor.journal.log_clock(self.now.wall.0);
                 self.executor.shard.resume_stores();
+                if let Some(committed) = member!(self).reconcile_definitions() {
+                    self.with_moves(|moves| moves.restore_ownership(&committed));
+                }
                 self.with_moves(|moves| moves.reset(true));
                 self.replication.invalidate_backlog();
                 let configured = self.member.startup_settings().clone();
@@ -234,7 +239,9 @@ impl<K: Kernel> Core<K> {
                 self.member.take_unconfirmed().for_each(|id| self.close(id));
             }
             Step::AbandonUncommitted => {
-                self.txn.abort_scripts();
+                if member!(self).aborts_scripts() {
+                    self.txn.abort_scripts();
+                }
                 self.commit_queue.retain(|waiter| match waiter {
                     CommitWaiter::Publication(publisher, _) => {
                         publisher.is_some_and(|handle| self.clients.get(handle.conn).is_some())
@@ -270,16 +277,11 @@ impl<K: Kernel> Core<K> {
 
     /// Applies offered batches until `total` have been applied.
     pub(crate) fn apply_batches(&mut self, total: u64) {
-        if !member!(self).has_batches_to_apply(total) {
-            return;
-        }
-        while let Some(applied) = member!(self).apply_batch(total) {
+        let mut progress = member!(self).begin_replay(total);
+        while member!(self).apply_next(&mut progress) {
             self.run_key_hooks();
-            if !member!(self).finish_batch(applied) {
-                return;
-            }
         }
-        member!(self).report_applied();
+        member!(self).finish_replay(progress);
     }
 
     fn poll_follower(&mut self) {
@@ -295,7 +297,9 @@ impl<K: Kernel> Core<K> {
         let Some(replay) = member!(self).poll_replay() else {
             return;
         };
-        if replay != Replay::Behind {
+        member!(self).install_definitions();
+        // In an asynchronous group, the definitions do not depend on the data.
+        if replay != Replay::Behind || self.member.is_async() {
             let changed = self.member.take_changes();
             self.publish_changes(changed);
         }
@@ -418,10 +422,10 @@ impl<K: Kernel> Core<K> {
                 );
                 Some(error.into())
             }
-            Refusal::NotLeader { is_read } => self
+            Refusal::NotLeader(error) => self
                 .moves
                 .leader_redirect(&self.shared, &self.clients, id, request)
-                .or(Some(if is_read { FOLLOWER } else { READ_ONLY }.into())),
+                .or(Some(error.into())),
         }
     }
 
@@ -440,7 +444,7 @@ impl<K: Kernel> Core<K> {
         }
         let on_commit = move |core: &mut Core<K>, id, _, reply: &mut Reply<'_>| {
             let index = core.shared.replica_set.commit_index();
-            let synced = core.raft().synced(index);
+            let synced = core.shared.replica_set.copies_of(index);
             if target.is_met(synced) {
                 return reply.raw(&target.reply(synced));
             }

@@ -246,6 +246,10 @@ metrics! {
         "How far a member's system clock is ahead of this node's.";
     RAFT_MEMBER_LAG_ENTRIES: Gauge "corewheel_raft_member_lag_entries" [member, peer]
         "Committed entries that a member lacks.";
+    RAFT_MEMBER_HAS_COPY: Gauge "corewheel_raft_member_has_copy" [member, peer]
+        "In an asynchronous group, 1 if a member has all data and leads or receives the stream.";
+    RAFT_MEMBER_LAG_BYTES: Gauge "corewheel_raft_member_lag_bytes" [member, peer]
+        "On the leader of an asynchronous group, the bytes of writes that a member lacks.";
     RAFT_MEMBER_SILENT_SECONDS: Gauge "corewheel_raft_member_silent_seconds" [member, peer]
         "Time since a member last answered.";
     GROUP_UP: Gauge "corewheel_group_up" [group]

@@ -12,11 +12,27 @@ import { groupsPanel } from "./cluster/groups.js";
 
 /**
  * @typedef {Record<"id" | "role" | "health" | "client_address" | "peer_address", string>
- *   & {applied_index: number, lag_entries: number, silent_ms: number, error: string | null}} Member
+ *   & {applied_index: number, lag_entries: number, silent_ms: number, error: string | null, witness?: boolean,
+ *   copy?: {state: string, lag_bytes: number | null} | null}} Member
  * @typedef {{id: string, cluster_name: string, leader: string | null, term: number, commit_index: number, log_bytes: number,
- *   members: Member[]}} Cluster
+ *   replication?: string, members: Member[]}} Cluster
  * @typedef {{term: number, leader: string, peer_address: string, time_ms: number, transferred: boolean}} Election
  */
+
+/** @type {Record<string, (member: Member) => string | HTMLElement>} */
+const LOG_COLUMNS = {
+  "#Applied index": (member) => count(member.applied_index),
+  "#Lag (entries)": (member) => (member.role === "leader" ? muted("–") : count(member.lag_entries)),
+};
+
+/**
+ * For an asynchronous group, whose log holds no data. Only the leader knows the lag.
+ * @type {Record<string, (member: Member) => string | HTMLElement>}
+ */
+const COPY_COLUMNS = {
+  Copy: ({ copy }) => (copy ? badge(copy.state, copy.state === "whole" ? "good" : "bad") : muted("–")),
+  "#Lag": ({ role, copy }) => (role !== "leader" && typeof copy?.lag_bytes === "number" ? bytes(copy.lag_bytes) : muted("–")),
+};
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
@@ -96,16 +112,16 @@ function replicaSet([cluster, elections]) {
             member.id === cluster.id && muted(" (this node)"),
             h("p", {}, muted(code(member.id))),
           ],
-          Role: ({ role }) => badge(role, role === "leader" ? "info" : ""),
+          Role: ({ role, witness }) => badge(witness ? "witness" : role, role === "leader" ? "info" : ""),
           Health: ({ health, silent_ms, error }) =>
             health === "alive"
               ? badge(health, "good")
               : [badge(health, "bad"), muted(` silent for ${duration(silent_ms)}`), h("p", {}, muted(error))],
           "Peer address": (member) => code(member.peer_address),
-          "#Applied index": (member) => count(member.applied_index),
-          "#Lag (entries)": (member) => (member.role === "leader" ? muted("–") : count(member.lag_entries)),
+          ...(cluster.replication === "async" ? COPY_COLUMNS : LOG_COLUMNS),
           Actions: (member) =>
             member.role === "follower" &&
+            !member.witness &&
             member.health === "alive" &&
             guard(
               button("Make leader", () => transfer(member), "small"),

@@ -26,6 +26,7 @@ use shards::command::changes::key_of;
 use shards::command::changes::{ChangeRecord, Effect, other_db};
 use shards::command::properties::{Action, KeyspaceAction, Transfer};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
+use shards::partitions::PARTITIONS_DB;
 use shards::wal::{
     Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled,
     gap_of,
@@ -126,6 +127,8 @@ pub struct WalBuffer {
     fresh: Box<[Lsn]>,
     /// The newest entry that touched all keys.
     fresh_all: Lsn,
+    /// The newest entry of a reserved database, or erasure.
+    last_definition: Lsn,
     expiry: Expiry,
     cuts: Cuts,
     part: Option<PartTag>,
@@ -167,6 +170,7 @@ impl Default for WalBuffer {
             ticked: MonotonicNs(0),
             fresh: Box::default(),
             fresh_all: Lsn(0),
+            last_definition: Lsn(0),
             expiry: Expiry::default(),
             cuts: Cuts::default(),
             part: None,
@@ -723,6 +727,9 @@ impl WalBuffer {
             part,
             body,
         };
+        if db >= PARTITIONS_DB || entry.is_erasure() {
+            self.last_definition = self.last;
+        }
         encode(&entry, self.filling.clock_ms, &mut self.filling.bytes);
         self.cores = cores;
     }
@@ -911,6 +918,11 @@ impl WalBuffer {
         let payload = self.closed.pop_front()?;
         self.closed_bytes -= payload.bytes.len();
         Some(payload)
+    }
+
+    /// False if a payload has no [definitions](crate::asynchronous::definitions).
+    pub(crate) fn may_have_definitions(&self, payload: &Payload) -> bool {
+        self.last_definition >= payload.first
     }
 
     /// Keeps a payload's buffer for reuse.

@@ -22,6 +22,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 struct Demo {
     dir: PathBuf,
     groups: u16,
+    is_async: bool,
     nodes: Vec<Node>,
 }
 
@@ -57,7 +58,9 @@ pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn
                 || first(demo).is_some_and(|mut client| client.balance().unwrap_or(false))
         })?;
     }
-    super::samples::load_tables(demo.nodes[0].http_port);
+    if !demo.is_async {
+        super::samples::load_tables(demo.nodes[0].http_port);
+    }
     demo.print_hints(options.keys);
     let mut leaders: Vec<(Option<Client>, u16)> = (0..options.groups).map(|_| (None, 0)).collect();
     while !stop.is_finished() {
@@ -89,6 +92,7 @@ impl Demo {
         let mut demo = Demo {
             dir,
             groups: options.groups,
+            is_async: options.is_async(),
             nodes: Vec::new(),
         };
         let log = File::options()
@@ -134,12 +138,19 @@ impl Demo {
                 reserve(0)?
             );
             let mut listeners = String::new();
-            let sql = crate::sql_process::path().is_file().then_some("sql");
-            for name in ["grpc"]
-                .into_iter()
-                .chain(sql)
-                .chain(Protocol::ALL.iter().map(|protocol| protocol.name()))
-            {
+            let mut protocols = vec!["grpc"];
+            if demo.is_async {
+                flags += " --replication async";
+            } else {
+                protocols.extend(crate::sql_process::path().is_file().then_some("sql"));
+                protocols.extend(Protocol::ALL.iter().map(|protocol| protocol.name()));
+            }
+            let is_last = index % options.nodes == options.nodes - 1;
+            if demo.is_async && is_last && options.nodes >= 3 {
+                flags += " --witness";
+                listeners += "  witness";
+            }
+            for name in protocols {
                 let port = reserve(0)?;
                 flags += &format!(" --{name}-port {port}");
                 listeners += &format!("  {name} {port}");
@@ -204,6 +215,7 @@ impl Demo {
             .filter(|node| node.group == group)
             .find_map(|node| {
                 let mut client = Client::connect(node.port).ok()?;
+                client.has_services = !self.is_async;
                 is_leader(&mut client).then_some((node.port, client))
             })
     }
@@ -264,6 +276,7 @@ impl Demo {
         };
         let commands = commands
             .iter()
+            .filter(|command| !(self.is_async && **command == "cluster backup"))
             .map(|command| format!("  corewheel {command} -p {port}"))
             .collect::<Vec<_>>()
             .join("\n");

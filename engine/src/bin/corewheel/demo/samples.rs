@@ -2,6 +2,7 @@
 
 use super::{BEAT_INTERVAL, Client, TIMEOUT, request};
 use client::Error;
+use shards::command::{Flags, find};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Instant;
@@ -15,11 +16,17 @@ const LEADERBOARD: &str =
 
 pub(super) fn load(client: &mut Client) -> Result<(), Error> {
     let mut batch = Vec::new();
-    COMMANDS
-        .lines()
-        .for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
+    let mut count = 1;
+    for line in COMMANDS.lines() {
+        let args: Vec<&str> = line.split(' ').collect();
+        let (_, command) = find(args[0].as_bytes()).expect("the samples use known commands");
+        if client.has_services || !command.flags.has(Flags::SERVICE) {
+            request(&mut batch, &args);
+            count += 1;
+        }
+    }
     request(&mut batch, &["EVAL", LEADERBOARD, "1", "leaderboard"]);
-    client.exchange(&batch, COMMANDS.lines().count() + 1)
+    client.exchange(&batch, count)
 }
 
 /// Creates the sample tables if SQL is installed. The demo is useful without them, so a failure is

@@ -32,6 +32,13 @@ impl Capture {
             .map(|(_, manifest, _)| manifest.created_ms)
             .max();
         self.snapshot = self.snapshot_ms;
+        // Only a member of an asynchronous group has unlogged data.
+        if self.unlogged.is_some() && self.snapshot_ms.is_none() {
+            return Err(ToolError::new(
+                "this member of an asynchronous group has no data on disk; run SAVE first"
+                    .to_owned(),
+            ));
+        }
         let mut is_complete = self.add(directory, "node", "node")?;
         let is_known = scope.snapshot == self.snapshot;
         for (folder, _, files) in snapshots.iter().filter(|_| !is_known) {

@@ -100,7 +100,11 @@ impl Target<'_> {
             (snapshot.start_index, snapshot.end_index)
         });
         let mut appended = Ok(());
-        let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
+        let is_async = log.is_async();
+        let replayed = log.replay(snapshot.as_ref().filter(|_| !is_async), &mut |batch| {
+            if is_async {
+                return ControlFlow::Break(());
+            }
             if appended.is_err() || (!until.includes(&batch) && index >= consistent_at) {
                 return ControlFlow::Break(());
             }
@@ -189,6 +193,9 @@ impl Target<'_> {
         log: &Log,
         until: Until,
     ) -> Result<Option<(Snapshot, Manifest)>, TrialError> {
+        if log.is_async() {
+            return self.saved_snapshot_before(until).map(Some);
+        }
         let first_index = log.summary().first_index;
         for snapshot in log
             .snapshots()
@@ -206,6 +213,31 @@ impl Target<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// The log of an asynchronous group has no data and names no snapshot.
+    fn saved_snapshot_before(&self, until: Until) -> Result<(Snapshot, Manifest), TrialError> {
+        let suffix = format!("/{MANIFEST_NAME}");
+        let mut saved = Vec::new();
+        for name in self.files.keys() {
+            let Some(dir) = name.strip_suffix(&suffix) else {
+                continue;
+            };
+            let manifest =
+                Manifest::read(&self.load(name).map_err(TrialError::Backup)?).map_err(unusable)?;
+            let snapshot = Snapshot {
+                dir: dir.to_owned(),
+                start_index: 0,
+                end_index: 0,
+            };
+            if until.follows(&snapshot, &manifest) {
+                saved.push((snapshot, manifest));
+            }
+        }
+        let newest = saved.into_iter().max_by_key(|(_, each)| each.created_ms);
+        newest.ok_or_else(|| {
+            unusable("the backup is of an asynchronous group, and has no snapshot from that time")
+        })
     }
 
     fn fetch_all(&self, files: &[&StoredFile]) -> Result<(), TrialError> {
