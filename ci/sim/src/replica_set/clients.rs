@@ -49,6 +49,8 @@ pub(super) struct History {
     pub(super) is_busy: bool,
     /// Clients send no `FLUSHALL`, which would remove the keys of a check.
     pub(super) spares_databases: bool,
+    /// Clients only write and read the keys that must be equal.
+    pub(super) favors_group: bool,
 }
 
 pub(super) fn split(line: &str) -> Vec<String> {
@@ -86,6 +88,8 @@ impl History {
         };
         let (db, line) = match rng.below(if mix == Mix::Reads { 8 } else { 44 }) {
             _ if self.is_ending => (n as u16 % 2, READ_ALL.into()),
+            _ if self.favors_group && rng.one_in(2) => (OPAQUE_DB, READ_GROUP.into()),
+            _ if self.favors_group => (OPAQUE_DB, format!("MSET p {n} q {n} r {n} s {n}")),
             0..3 => (db, READ_ALL.into()),
             3..5 => (db, format!("GET {x}")),
             5..7 => (

@@ -103,6 +103,7 @@ impl World {
         let routes = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
         let node = &mut self.nodes[target];
         let healthy = DiskOptions::default();
+        self.has_saved |= matches!(fault, Fault::Command("BGSAVE"));
         node.may_fail |= matches!(fault, Fault::FailingDisk | Fault::FullDisk);
         match (fault, &mut node.process) {
             (Fault::Isolate, _) => self.network.partition(

@@ -201,7 +201,11 @@ impl World {
     }
 
     /// Waits until a node other than `impaired` acknowledges a write.
-    fn await_successor(&mut self, impaired: usize, limit_ns: u64) -> Result<usize, String> {
+    pub(super) fn await_successor(
+        &mut self,
+        impaired: usize,
+        limit_ns: u64,
+    ) -> Result<usize, String> {
         let deadline_ns = self.network.now_ns() + limit_ns;
         let serving = |world: &World| {
             let is_serving = |&node: &usize| {
@@ -265,7 +269,7 @@ impl World {
         )
     }
 
-    fn diagnosis(&self, node: usize) -> Arc<Diagnosis> {
+    pub(super) fn diagnosis(&self, node: usize) -> Arc<Diagnosis> {
         self.nodes[node]
             .process
             .as_ref()
@@ -273,7 +277,7 @@ impl World {
             .unwrap_or_default()
     }
 
-    fn wait_until(
+    pub(super) fn wait_until(
         &mut self,
         what: &str,
         limit_ns: u64,
@@ -289,7 +293,7 @@ impl World {
         Ok(())
     }
 
-    fn send(&mut self, node: usize, line: &str) -> Client {
+    pub(super) fn send(&mut self, node: usize, line: &str) -> Client {
         let process = self.nodes[node].process.as_mut().expect("the node runs");
         let mut client = Client::connect(&process.machine, MAIN.parse().expect("an address"));
         client.send(&format!("SELECT {OPAQUE_DB}"));
@@ -314,7 +318,7 @@ impl World {
             .ok_or_else(|| format!("node {node} did not answer {line}"))
     }
 
-    fn expect(&mut self, node: usize, line: &str, expected: &str) -> Result<(), String> {
+    pub(super) fn expect(&mut self, node: usize, line: &str, expected: &str) -> Result<(), String> {
         let reply = self.ask(node, line)?;
         if reply == expected {
             Ok(())

@@ -4,6 +4,8 @@
 //! A seed injects faults under a client workload, then ends them. The replica set must recover with
 //! all its members and equal digests, and the clients' history must be linearizable.
 
+#[doc(hidden)]
+pub mod asynchronous;
 mod clients;
 mod faults;
 #[doc(hidden)]
@@ -26,7 +28,7 @@ use platform::peer_address;
 use process::Process;
 use replication::{
     AdminReply, AdminRequest, Config, Health, InjectedBug, Limits, PeerSource, Role, Status,
-    Timeouts,
+    StreamBug, Timeouts,
 };
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -110,8 +112,10 @@ struct World {
     preempt_one_in: u32,
     /// The first nodes run in [`Process::measured_step`].
     measured_nodes: usize,
+    stream_bug: Option<StreamBug>,
     nodes: Vec<Node>,
     has_lost_member: bool,
+    has_saved: bool,
     /// How far each node's system clock is off, if it is.
     clock_errors_ms: BTreeMap<usize, i64>,
     history: History,
@@ -291,7 +295,9 @@ impl World {
             is_strict,
             is_uniform: false,
             measured_nodes: 0,
+            stream_bug: None,
             has_lost_member: false,
+            has_saved: false,
             clock_errors_ms: BTreeMap::new(),
             history: History::default(),
             verifications: mpsc::channel(),
@@ -334,7 +340,10 @@ impl World {
             .unwrap_or(0);
         (0..self.nodes.len()).for_each(|node| self.stop(node));
         self.report.replies += self.history.replies().count() as u64;
-        self.history.check_atomicity()?;
+        // A group that restarts from a snapshot has its partitions from different moments.
+        if !self.has_saved || !self.settings.is_async_group() {
+            self.history.check_atomicity()?;
+        }
         if self.is_strict {
             self.history.check_linearizability()
         } else {
@@ -394,7 +403,7 @@ impl World {
             if digests.windows(2).any(|pair| pair[0] != pair[1]) {
                 return Err(format!("digests differ at index {index}: {members:x?}"));
             }
-            is_complete |= digests.len() == self.nodes.len();
+            is_complete |= digests.len() == self.data_nodes().len();
         }
         Ok(is_complete)
     }
@@ -501,6 +510,9 @@ impl World {
                 .fixed
                 .extend([("join", peer_address(0)), ("group", group.clone())]);
         }
+        if config.node.is_witness() {
+            settings.fixed.insert("witness", "yes".into());
+        }
         self.network.set_listening(index, true);
         let clock_error_ms = self.clock_errors_ms.get(&index).copied().unwrap_or(0);
         let process = node.process.insert(Process::start(
@@ -512,6 +524,9 @@ impl World {
             clock_error_ms,
             &mut self.rng,
         ));
+        if let (Some(stream), Some(bug)) = (process.handle.stream(), self.stream_bug) {
+            stream.inject(bug);
+        }
         process.preempt_one_in = if self.is_uniform {
             0
         } else {

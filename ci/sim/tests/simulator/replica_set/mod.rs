@@ -1,6 +1,7 @@
 //! Replica sets under faults. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the
 //! number of seeds.
 
+mod asynchronous;
 mod identity;
 mod liveness;
 mod regions;
