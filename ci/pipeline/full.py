@@ -74,7 +74,8 @@ def simulations() -> list[Job]:
         builds.cargo_test("simulator/crash", "server", "--test simulator crash::", seeds(100)),
         builds.cargo_test("fuzz/parsers", "server", "--test commands fuzz::", "COREWHEEL_FUZZ_SECONDS=${COREWHEEL_FUZZ_SECONDS:-15}"),
         simulate("linearizability/pipelines", 10_000, "pipelined_histories"),
-        simulate("raft_simulator/safety", 10_000, "replica_set:: --skip sharding --skip liveness --skip regions"),
+        simulate("raft_simulator/safety", 10_000, "replica_set:: --skip sharding --skip liveness --skip regions --skip asynchronous"),
+        simulate("async_groups/simulator", 2000, "replica_set::asynchronous"),
         simulate("raft_simulator/liveness", 400, "replica_set::liveness"),
         simulate("raft_simulator/sharding", 900, "replica_set::sharding"),
         simulate("regions/simulator", 200, "replica_set::regions"),
@@ -89,6 +90,7 @@ def simulations() -> list[Job]:
 def faults(server: Job) -> list[Job]:
     needs = (server, tools.PEERS)
     replica_faults = 'python3 ci/replica_set/faults.py --server "$COREWHEEL"'
+    async_faults = 'python3 ci/replica_set/async_faults.py --server "$COREWHEEL"'
     faketime = tools.tool("faketime", "apt_install libfaketime")
     return [
         Job("regions/processes", "python3 ci/e2e/active_active.py", needs),
@@ -98,6 +100,8 @@ def faults(server: Job) -> list[Job]:
         Job("durable/powerloss_epoll", f"python3 ci/durable/powerloss.py {SERVER} --seed 3 --rounds 20 --flags '--io epoll'", needs),
         Job("replica_faults/lease", f"{replica_faults} --rounds 100", needs),
         Job("replica_faults/read_index", f"{replica_faults} --rounds 18 --seed 2 --flags '--read-mode read-index'", needs),
+        Job("async_groups/pair", async_faults, needs),
+        Job("async_groups/three_copies", f"{async_faults} --copies 3 --rounds 18 --seed 2", needs),
         Job("soak/services", 'python3 ci/replica_set/soak.py --server "$COREWHEEL"', (*needs, builds.sql_program(), faketime)),
         suites.conformance_suite("resharding/clients", server, "resharding"),
         Job("abuse/clients", f"python3 ci/abuse/abuse.py {SERVER}", needs),

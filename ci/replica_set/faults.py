@@ -17,6 +17,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterable, Iterator
+from typing import Protocol
 
 from judge.replica_set import Node, ReplicaSet, use_default_elections
 from replica_set.workload import Workload
@@ -59,10 +60,14 @@ def between(left: list[Node], right: list[Node]) -> list[tuple[Node, Node]]:
     return [*itertools.product(left, right), *itertools.product(right, left)]
 
 
+class Writes(Protocol):
+    def wait_for_writes(self, available: list[Node], /) -> None: ...
+
+
 class Faults:
     """Each fault hits `victim`. While a majority is connected, it must keep acknowledging writes."""
 
-    def __init__(self, workload: Workload, rng: random.Random) -> None:
+    def __init__(self, workload: Writes, rng: random.Random) -> None:
         self.workload, self.rng = workload, rng
 
     def hold(self, available: list[Node]) -> None:
