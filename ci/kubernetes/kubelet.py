@@ -60,7 +60,7 @@ class Kubelet(CheckedThread):
                 self._statuses[uid] = status
         elif not pod.is_running():
             self.plane.call("DELETE", f"{self.path}/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
-        elif pod.process and not pod.is_terminating:
+        elif pod.process and not pod.is_terminating and pod.run_stop_hook():
             self.on_termination(pod)
             pod.is_terminating, pod.is_ready = True, False
             pod.process.terminate()

@@ -34,6 +34,7 @@ class Pod:
         [self.main] = self.spec["containers"]
         self.pending = [*self.spec.get("initContainers", []), self.main]
         self.process: subprocess.Popen[str] | None = None
+        self.stop_hook: subprocess.Popen[bytes] | None = None
         self.volumes: dict[str, Path] = {}
         self.output = ""
         self.exit: dict[str, Any] = {}
@@ -58,8 +59,17 @@ class Pod:
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
+    def run_stop_hook(self) -> bool:
+        """Starts the preStop hook, unless it has been started. Returns whether the container may stop."""
+        if "lifecycle" not in self.main:
+            return True
+        if not self.stop_hook:
+            command = self._in_container(self.main, self.main["lifecycle"]["preStop"]["exec"]["command"])
+            self.stop_hook = subprocess.Popen(command, env=self._variables(self.main), stderr=subprocess.DEVNULL, process_group=0)
+        return self.stop_hook.poll() is not None
+
     def kill(self) -> None:
-        if process := self.process:
+        for process in filter(None, [self.process, self.stop_hook]):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
@@ -102,18 +112,21 @@ class Pod:
     def _start(self, container: Any) -> None:
         if container["image"] not in IMAGES:
             raise LookupError(f"cannot pull {container['image']}")
-        root = self.plane.root
         self.volumes = {volume["name"]: self._volume(volume) for volume in self.spec.get("volumes", [])}
-        mounts = [part for mount in container.get("volumeMounts", []) for part in (self.volumes[mount["name"]], mount["mountPath"])]
         variables = self._variables(container)
         arguments = [expand(word, variables) for word in container.get("command", ["corewheel"]) + container.get("args", [])]
-        launcher = ["unshare", "--mount", "bash", Path(__file__).with_name("container"), root / "rootfs"]
-        command: list[Any] = [*launcher, root / "etc", "/etc", root / "image", "/image", *mounts, "--", *arguments]
+        command = self._in_container(container, arguments)
         self.process = subprocess.Popen(
             command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
         )
         self._reader = CheckedThread(target=self._read, args=(self.process.stdout,), daemon=True)
         self._reader.start()
+
+    def _in_container(self, container: Any, arguments: list[str]) -> list[Any]:
+        root = self.plane.root
+        mounts = [part for mount in container.get("volumeMounts", []) for part in (self.volumes[mount["name"]], mount["mountPath"])]
+        launcher = ["unshare", "--mount", "bash", Path(__file__).with_name("container"), root / "rootfs"]
+        return [*launcher, root / "etc", "/etc", root / "image", "/image", *mounts, "--", *arguments]
 
     def _read(self, output: Any) -> None:
         with output:

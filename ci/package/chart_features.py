@@ -16,6 +16,7 @@ VALUES: dict[str, Any] = {
     "extraVolumes": [{"name": "acl", "secret": {"secretName": "acl"}}],
     "extraVolumeMounts": [{"name": "acl", "mountPath": "/acl"}],
 }
+ASYNC: dict[str, Any] = {"enabled": True, "replication": "async", "witness": {"enabled": True}}
 REJECTED: list[tuple[dict[str, Any], str, str]] = [
     ({"settings": {"sql-port": 70000}}, "settings.sql-port", "below 65536"),
     ({"settings": {"sql-port": 2379, "etcd-port": "2379"}}, "settings.sql-port", "already used for settings.etcd-port"),
@@ -24,6 +25,10 @@ REJECTED: list[tuple[dict[str, Any], str, str]] = [
     ({"extraEnv": [{"name": "A", "value": 1}]}, "extraEnv/0/value", "want string"),
     ({"extraVolumes": [{"name": "data"}]}, "extraVolumes", "already used"),
     ({"extraVolumeMounts": VALUES["extraVolumeMounts"]}, "extraVolumeMounts", "not in extraVolumes"),
+    ({"replicaSet": {"replication": "async"}}, "replicaSet.replication", "requires replicaSet.enabled"),
+    ({"replicaSet": ASYNC | {"replication": "sync"}}, "replicaSet.witness", "requires replicaSet.replication=async"),
+    ({"replicaSet": ASYNC, "settings": {"sql-port": 5433}}, "settings.sql-port", "requires replicaSet.replication=sync"),
+    ({"settings": {"replication": "async"}}, "settings.replication", "use the value replicaSet.replication"),
     ({"serviceAccount": {"annotations": {"a": "b"}}}, "serviceAccount.annotations", "requires serviceAccount.create"),
 ]
 
@@ -52,6 +57,27 @@ def check_features(replicated: bool) -> None:
         assert VALUES[f"extra{value}"][0] in (pod | pod["containers"][0])[field]
 
 
+def check_witnesses() -> None:
+    documents = chart.documents(render({"replicaSet": ASYNC | {"groups": 2}, "settings": {"maxmemory": "8gb", "timeout": 5}}))
+    sets = {document["metadata"]["name"]: document["spec"] for document in documents if document["kind"] == "StatefulSet"}
+    assert {name: spec["replicas"] for name, spec in sets.items()} == {
+        "corewheel": 2,
+        "corewheel-witness": 1,
+        "corewheel-g1": 2,
+        "corewheel-g1-witness": 1,
+    }
+    assert len({json.dumps(spec["selector"]) for spec in sets.values()}) == len(sets)
+    for name, spec in sets.items():
+        is_witness = name.endswith("witness")
+        [server] = spec["template"]["spec"]["containers"]
+        variables = {entry["name"] for entry in server["env"]}
+        assert variables >= {"COREWHEEL_REPLICATION", "COREWHEEL_TIMEOUT"}
+        assert ("COREWHEEL_WITNESS" in variables, "COREWHEEL_MAXMEMORY" in variables) == (is_witness, not is_witness)
+        assert server["resources"]["limits"]["memory"] == ("256Mi" if is_witness else "2Gi")
+    [proxy] = (document["data"]["haproxy.cfg"] for document in documents if document["kind"] == "ConfigMap")
+    assert "corewheel-1." in proxy and "corewheel-2." not in proxy and "witness" not in proxy
+
+
 def check_names_stay_text() -> None:
     secret = {"existingSecret": "12345"}
     values = {"auth": secret | {"key": "12345"}, "replicaSet": secret | {"enabled": True}, "tls": {"secret": "12345"}}
@@ -73,6 +99,7 @@ if __name__ == "__main__":
     chart.provide()
     check_features(replicated=False)
     check_features(replicated=True)
+    check_witnesses()
     check_names_stay_text()
     check_rejections()
     print(f"chart: every port and extension is rendered, and {len(REJECTED)} bad values are rejected")

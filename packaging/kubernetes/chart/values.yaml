@@ -17,6 +17,14 @@ replicaSet:
   enabled: false
   # Before lowering this, remove the last pods with `corewheel cluster remove`.
   nodes: 3
+  # `async` keeps values only in memory and replies without waiting for followers. Choose at install time.
+  replication: sync
+  witness:
+    # With `async`, one of the nodes of each group is small and only votes. Choose at install time.
+    enabled: false
+    resources:
+      requests: {cpu: 100m, memory: 256Mi}
+      limits: {memory: 256Mi}
   # The number of replica sets in a sharded cluster: main, g1, g2 and so on. After raising it, run `corewheel cluster rebalance`.
   # Before lowering it, run `corewheel cluster drain` for the last groups; delete their volumes afterwards.
   groups: 1

@@ -15,6 +15,7 @@
 {{- fail (printf "settings.%s: the image and the chart fix this setting" (first .)) }}
 {{- end }}
 {{- $values := dict "requirepass" "auth" "requirepass-file" "auth" "drain-delay-s" "drainSeconds" }}
+{{- $values = merge $values (dict "replication" "replicaSet.replication" "witness" "replicaSet.witness") }}
 {{- with get (merge $values (dict "tls-port" "tls" "tls-cert-file" "tls" "tls-key-file" "tls")) (first .) }}
 {{- fail (printf "settings.%s: use the value %s instead" (first $) .) }}
 {{- end -}}

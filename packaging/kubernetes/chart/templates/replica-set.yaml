@@ -80,7 +80,7 @@ spec:
     matchLabels: {{- include "corewheel.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: peer}]
+    - ports: [{port: peer}{{ if include "corewheel.hasWitness" . }}, {port: http}{{ end }}]
       from:
         - podSelector:
             matchLabels: {{- include "corewheel.selector" . | nindent 14 }}

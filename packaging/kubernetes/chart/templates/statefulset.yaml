@@ -1,6 +1,19 @@
 {{- if and (gt (int .Values.replicaSet.groups) 1) (not .Values.replicaSet.enabled) }}
 {{- fail "replicaSet.groups requires replicaSet.enabled" }}
 {{- end }}
+{{- $isAsync := eq (toString .Values.replicaSet.replication) "async" }}
+{{- $hasWitness := not (empty (include "corewheel.hasWitness" .)) }}
+{{- if and $isAsync (not .Values.replicaSet.enabled) }}
+{{- fail "replicaSet.replication requires replicaSet.enabled" }}
+{{- end }}
+{{- if and $hasWitness (not $isAsync) }}
+{{- fail "replicaSet.witness requires replicaSet.replication=async" }}
+{{- end }}
+{{- range $api := list "sql" "etcd" "rcp" }}
+{{- if and $isAsync (hasKey (include "corewheel.apiPorts" $ | fromYaml) $api) }}
+{{- fail (printf "settings.%s-port requires replicaSet.replication=sync" $api) }}
+{{- end }}
+{{- end }}
 {{- $volumes := list "data" "temporary" }}
 {{- range .Values.extraVolumes }}
 {{- if has .name (concat $volumes (list "password" "tls" "peers" "encryption")) }}
@@ -14,31 +27,38 @@
 {{- end }}
 {{- end }}
 {{- range $group := until (int .Values.replicaSet.groups) }}
+{{- range $role := ternary (list "copy" "witness") (list "copy") $hasWitness }}
 {{- with $ }}
+{{- $isWitness := eq $role "witness" }}
 {{- $groupLabel := ternary (printf "\napp.kubernetes.io/component: group-%d" $group) "" .Values.replicaSet.enabled }}
+{{- $roleLabel := ternary (printf "\ncorewheel.io/role: %s" $role) "" $hasWitness }}
 {{- $selector := print (include "corewheel.selector" .) $groupLabel }}
-{{- if $group }}
+{{- $settings := .Values.settings | default dict }}
+{{- if $isWitness }}
+{{- $settings = omit $settings "maxmemory" "threads" "disk-limit" }}
+{{- end }}
+{{- if or $group $isWitness }}
 ---
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "corewheel.statefulSet" (list . $group) }}
+  name: {{ include (ternary "corewheel.witnessSet" "corewheel.statefulSet" $isWitness) (list . $group) }}
   labels: {{- include "corewheel.labels" . | nindent 4 }}
 spec:
   serviceName: {{ include "corewheel.name" . }}-nodes
   {{- if .Values.replicaSet.enabled }}
-  replicas: {{ .Values.replicaSet.nodes }}
+  replicas: {{ ternary 1 (include "corewheel.copies" .) $isWitness }}
   # No pod is ready until a majority runs.
   podManagementPolicy: Parallel
   {{- else }}
   replicas: 1
   {{- end }}
   selector:
-    matchLabels: {{- $selector | nindent 6 }}
+    matchLabels: {{- print $selector $roleLabel | nindent 6 }}
   template:
     metadata:
-      labels: {{- print (include "corewheel.labels" .) $groupLabel | nindent 8 }}
+      labels: {{- print (include "corewheel.labels" .) $groupLabel $roleLabel | nindent 8 }}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
@@ -52,7 +72,7 @@ spec:
       {{- with include "corewheel.serviceAccount" . }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 60 }}
+      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 60 (ternary 50 0 $hasWitness) }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -73,6 +93,17 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [server]
+          {{- if and $hasWitness (not $isWitness) }}
+          # An upgrade restarts the witness and a copy at once, which would leave no majority. So a copy waits for the witness.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - sleep 3; timeout 45 bash -c 'until corewheel healthcheck --http "$0"; do sleep 1; done' "$0"
+                  - {{ include "corewheel.witnessHost" (list . $group) }}:8379
+          {{- end }}
           env:
             - {name: COREWHEEL_REQUIREPASS_FILE, value: /run/secrets/corewheel/password}
             - {name: COREWHEEL_DRAIN_DELAY_S, value: {{ .Values.drainSeconds | quote }}}
@@ -93,7 +124,13 @@ spec:
             {{- end }}
             - {name: COREWHEEL_PEER_SECRET_FILE, value: /run/secrets/peers/peer-secret}
             {{- end }}
-            {{- range $name, $value := .Values.settings }}
+            {{- if $isAsync }}
+            - {name: COREWHEEL_REPLICATION, value: async}
+            {{- end }}
+            {{- if $isWitness }}
+            - {name: COREWHEEL_WITNESS, value: "yes"}
+            {{- end }}
+            {{- range $name, $value := $settings }}
             - {{ include "corewheel.variable" (list $name $value) }}
             {{- end }}
             {{- if (.Values.encryption).existingSecret }}
@@ -117,7 +154,7 @@ spec:
             {{- if .Values.replicaSet.enabled }}
             - {name: peer, containerPort: 7379}
             {{- end }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- toYaml (ternary (.Values.replicaSet.witness).resources .Values.resources $isWitness) | nindent 12 }}
           startupProbe:
             # A member may be unready because another one is down. Restarting it would not help.
             httpGet: {path: {{ ternary "/livez" "/readyz" .Values.replicaSet.enabled }}, port: http}
@@ -196,7 +233,8 @@ spec:
         {{- with .Values.persistence.storageClass }}
         storageClassName: {{ quote . }}
         {{- end }}
-        resources: {requests: {storage: {{ .Values.persistence.size }}}}
+        resources: {requests: {storage: {{ ternary "1Gi" .Values.persistence.size $isWitness }}}}
   {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
