@@ -88,6 +88,27 @@ class Killed(OperatorCase):
         self.assertEqual(self.change(version="next", storage={"size": "1Ti"}), ["Restart", "Expand"])
         self.assertEqual(self.api("GET", "persistentvolumeclaims/data-db-main-0")["spec"]["resources"]["requests"], {"storage": "1Ti"})
 
+    def test_async_groups_with_witnesses(self) -> None:
+        self.create(replication="async", witness=True)
+        first = ["db-main-0", "db-main-1", "db-witness-0"]
+        self.assertEqual([pod.name for pod in self.members()], first)
+        self.assertEqual(sorted(member["witness"] for member in self.admin()["members"]), [False, False, True])
+        self.assertEqual(self.change(version="next").count("Restart"), 3)
+        self.assertEqual(self.change(groups=2), ["Resize", "Rebalance"])
+        self.assertEqual(self.partitions(), [128, 128])
+        self.assertEqual(self.change(groups=1), ["Drain", *["Retire"] * 3, "RemoveGroup"])
+        self.change(replicas=5)
+        self.assertEqual(len(self.members()), 5)
+        self.change(replicas=3)
+        self.wait("the first members to remain", lambda: [pod.name for pod in self.members()] == first)
+        rejected: list[tuple[dict[str, Any], str]] = [
+            ({"witness": False}, "spec.witness.*cannot be changed"),
+            ({"replicas": 1}, "spec.witness.*at least 3 replicas"),
+            ({"backup": {"to": "s3://bucket/db", "schedule": "@daily"}}, "spec.backup.*requires sync"),
+        ]
+        for spec, pattern in rejected:
+            self.assertRaisesRegex(ApiError, pattern, self.patch, **spec)
+
     def lose_volumes(self, pods: list[Pod]) -> None:
         for pod in pods:
             self.api("PATCH", f"persistentvolumeclaims/data-{pod.name}/status", {"status": {"phase": "Lost"}})
@@ -204,6 +225,7 @@ class Undisturbed(OperatorCase):
             ({"replicas": 2}, "spec.replicas: Unsupported value"),
             ({"version": "0.1.0"}, "spec.version.*0.2.0 or later"),
             ({"groups": 65}, "spec.groups.*less than or equal to 64"),
+            ({"replication": "async"}, "spec.replication.*cannot be changed"),
             ({"group": 2}, "unknown field.*spec.group"),
             ({"image": "corewheel:1"}, "spec.image.*the tag is spec.version"),
             ({"ports": {"sql": 6379}}, "spec.ports.*must differ"),

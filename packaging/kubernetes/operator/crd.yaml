@@ -42,6 +42,15 @@ spec:
                 - rule: has(self.encryptionSecret) == has(oldSelf.encryptionSecret)
                   fieldPath: .encryptionSecret
                   message: cannot be added or removed, because all members need the same keys
+                - rule: "!self.witness || self.replication == 'async' && self.replicas >= 3"
+                  fieldPath: .witness
+                  message: requires async replication and at least 3 replicas, which include the witness
+                - rule: "self.replication == 'sync' || !has(self.backup)"
+                  fieldPath: .backup
+                  message: requires sync replication, because an asynchronous group keeps its values off the disk
+                - rule: "self.replication == 'sync' || !has(self.restore) || self.groups == 1"
+                  fieldPath: .restore
+                  message: requires sync replication if there are several groups; remove it before adding one
               properties:
                 image:
                   type: string
@@ -54,6 +63,18 @@ spec:
                 finalizeVersion: {type: string, maxLength: 128, description: Raises the feature level once all members run this version.}
                 groups: {type: integer, default: 1, minimum: 1, maximum: 64}
                 replicas: {type: integer, default: 3, enum: [1, 3, 5, 7], description: Members of each group.}
+                replication:
+                  type: string
+                  default: sync
+                  enum: [sync, async]
+                  x-kubernetes-validations: &fixed
+                    - rule: self == oldSelf
+                      message: cannot be changed
+                witness:
+                  type: boolean
+                  default: false
+                  description: One member of each group is small and only votes.
+                  x-kubernetes-validations: *fixed
                 paused: {type: boolean, description: The operator only reports the status.}
                 ports:
                   type: object
@@ -109,8 +130,9 @@ spec:
                     - rule: >-
                         !['bind', 'dir', 'advertise', 'port', 'tls-port', 'http-port', 'grpc-port', 'sql-port', 'etcd-port', 'rcp-port',
                         'requirepass', 'requirepass-file', 'tls-cert-file', 'tls-key-file', 'encryption-key-file', 'backup-to',
-                        'peers', 'join', 'group', 'learner', 'peer-listen', 'peer-advertise', 'peer-secret-file'].exists(name, name in self)
-                      message: addresses, ports, dir, credentials, membership and backup-to are set by the operator
+                        'peers', 'join', 'group', 'learner', 'peer-listen', 'peer-advertise', 'peer-secret-file',
+                        'replication', 'witness'].exists(name, name in self)
+                      message: addresses, ports, dir, credentials, membership, replication and backup-to are set by the operator
                 pod:
                   type: object
                   description: Added to the pods' spec.

@@ -29,6 +29,12 @@ impl Additions {
         }
     }
 
+    pub(crate) fn for_witnesses(spec: &Spec) -> Additions {
+        let mut additions = Additions::for_members(spec);
+        additions.container.remove("resources");
+        additions
+    }
+
     /// A pod that runs once must fit beside the members, so it takes neither their size nor their
     /// affinity to other pods.
     pub(crate) fn for_jobs(spec: &Spec) -> Additions {

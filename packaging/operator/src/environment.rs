@@ -1,6 +1,6 @@
 //! The environment variables of the containers, through which the server gets its settings.
 
-use crate::resource::{Cluster, PEER_PORT, group_name};
+use crate::resource::{Cluster, PEER_PORT, Replication, group_name};
 use k8s_openapi::api::core::v1::{ConfigMapKeySelector, EnvVar, EnvVarSource, ObjectFieldSelector};
 use std::collections::BTreeMap;
 
@@ -59,6 +59,10 @@ fn settings(cluster: &Cluster) -> BTreeMap<String, String> {
     set("peer-secret-file", "/run/secrets/peers/peer-secret");
     set("peer-listen", &format!("0.0.0.0:{PEER_PORT}"));
     set("peer-advertise", &cluster.peer_address("$(POD_NAME)"));
+    // 0.2.0 does not know this setting.
+    if cluster.spec.replication == Replication::Async {
+        set("replication", "async");
+    }
     if cluster.spec.tls_secret.is_some() {
         set("tls-cert-file", "/run/secrets/tls/tls.crt");
         set("tls-key-file", "/run/secrets/tls/tls.key");

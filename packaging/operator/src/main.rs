@@ -22,6 +22,7 @@ mod resource;
 mod state;
 mod status;
 mod step;
+mod witness;
 
 use kube::api::ListParams;
 use kube::{Client, Config, ResourceExt};

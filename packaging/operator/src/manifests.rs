@@ -5,7 +5,7 @@ use crate::additions::Additions;
 use crate::kubernetes::{Manifest, Namespaced, ObjectId};
 use crate::resource::{Backup, Cluster, group_name};
 use crate::state::State;
-use crate::{digest, pod};
+use crate::{digest, pod, witness};
 use anyhow::{Result, anyhow};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -27,6 +27,7 @@ mod tests;
 const BACKUP_SECONDS_MAX: i64 = 24 * 3600;
 const BACKUP_RETRIES: i32 = 3;
 const SECRET_BYTES: usize = 24;
+const SET_POD_SPEC: &str = "/spec/template/spec";
 
 /// The objects that follow the spec directly. StatefulSets keep their size, which only a step
 /// changes.
@@ -51,14 +52,21 @@ pub(crate) fn all(cluster: &Cluster, state: &State) -> Vec<Manifest> {
             group.index,
             group.members.len(),
         ));
+        if cluster.spec.witness {
+            all.push(witness_set(cluster, state, group.index));
+        }
     }
     all
 }
 
 fn client_service(cluster: &Cluster) -> Manifest {
+    let spec = ServiceSpec {
+        selector: Some(pod::copy_labels(cluster, None)),
+        ..service_spec(cluster)
+    };
     let service = Service {
         metadata: owned(cluster, cluster.name.clone()),
-        spec: Some(service_spec(cluster)),
+        spec: Some(spec),
         status: None,
     };
     finish(service)
@@ -158,12 +166,42 @@ pub(crate) fn stateful_set_id(cluster: &Cluster, group: usize) -> ObjectId {
     ObjectId::of::<StatefulSet>(cluster.child(&group_name(group)))
 }
 
+pub(crate) fn witness_set_id(cluster: &Cluster, group: usize) -> ObjectId {
+    ObjectId::of::<StatefulSet>(cluster.witness_set(group))
+}
+
+/// The StatefulSet of the copies in a group with this many members.
 pub(crate) fn stateful_set(
     cluster: &Cluster,
     state: &State,
     group: usize,
-    replicas: usize,
+    members: usize,
 ) -> Manifest {
+    let copies = members.saturating_sub(cluster.first_copy());
+    let set = StatefulSet {
+        metadata: owned(cluster, stateful_set_id(cluster, group).name),
+        spec: Some(stateful_set_spec(cluster, state, group, copies)),
+        status: None,
+    };
+    finish_with_pod(set, SET_POD_SPEC, &Additions::for_members(&cluster.spec))
+}
+
+fn witness_set(cluster: &Cluster, state: &State, group: usize) -> Manifest {
+    let copies = stateful_set_spec(cluster, state, group, 0);
+    let set = StatefulSet {
+        metadata: owned(cluster, cluster.witness_set(group)),
+        spec: Some(witness::from_copies(cluster, copies)),
+        status: None,
+    };
+    finish_with_pod(set, SET_POD_SPEC, &Additions::for_witnesses(&cluster.spec))
+}
+
+fn stateful_set_spec(
+    cluster: &Cluster,
+    state: &State,
+    group: usize,
+    replicas: usize,
+) -> StatefulSetSpec {
     // A claim template is immutable, so a larger size reaches the claims one by one instead.
     let size = state.groups[group]
         .stateful_set
@@ -182,7 +220,7 @@ pub(crate) fn stateful_set(
         }),
         status: None,
     };
-    let spec = StatefulSetSpec {
+    StatefulSetSpec {
         replicas: Some(replicas.try_into().expect("a group has few members")),
         service_name: Some(cluster.child("nodes")),
         pod_management_policy: Some("Parallel".to_owned()),
@@ -190,21 +228,14 @@ pub(crate) fn stateful_set(
             type_: Some("OnDelete".to_owned()),
             rolling_update: None,
         }),
-        selector: pod::selector(cluster, Some(group)),
+        selector: LabelSelector {
+            match_labels: Some(pod::copy_labels(cluster, Some(group))),
+            match_expressions: None,
+        },
         template: pod::member(cluster, state, group),
         volume_claim_templates: Some(vec![claim]),
         ..StatefulSetSpec::default()
-    };
-    let set = StatefulSet {
-        metadata: owned(cluster, stateful_set_id(cluster, group).name),
-        spec: Some(spec),
-        status: None,
-    };
-    finish_with_pod(
-        set,
-        "/spec/template/spec",
-        &Additions::for_members(&cluster.spec),
-    )
+    }
 }
 
 pub(crate) fn storage_request(size: &str) -> VolumeResourceRequirements {

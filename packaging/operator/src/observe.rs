@@ -114,8 +114,10 @@ fn secrets_in_use(cluster: &Cluster, objects: &Objects) -> BTreeSet<String> {
 }
 
 fn group(cluster: &Cluster, state: &State, objects: &Objects, index: usize) -> Result<Group> {
+    let witness_set = objects.stateful_sets.get(&cluster.witness_set(index));
     let mut group = Group {
         index,
+        has_witness_set: witness_set.is_some(),
         ..Group::default()
     };
     for ordinal in 0..REPLICAS_MAX {
@@ -131,19 +133,28 @@ fn group(cluster: &Cluster, state: &State, objects: &Objects, index: usize) -> R
     let Some(spec) = stateful_set.and_then(|set| set.spec.as_ref()) else {
         return Ok(group);
     };
-    let replicas = usize::try_from(spec.replicas.unwrap_or(0))?;
+    let members = cluster.first_copy() + usize::try_from(spec.replicas.unwrap_or(0))?;
     ensure!(
-        replicas <= REPLICAS_MAX,
+        members <= REPLICAS_MAX,
         "the StatefulSet of group {} was scaled beyond {REPLICAS_MAX} replicas",
         group.name()
     );
     let template = spec.template.metadata.clone().unwrap_or_default();
-    for ordinal in 0..replicas {
+    let witness_template = witness_set
+        .and_then(|set| set.spec.as_ref()?.template.metadata.clone())
+        .unwrap_or_default();
+    for ordinal in 0..members {
         let name = cluster.pod_name(index, ordinal);
         let pod = objects.pods.get(&name);
+        let is_witness = ordinal < cluster.first_copy();
+        let template = if is_witness {
+            &witness_template
+        } else {
+            &template
+        };
         group
             .members
-            .push(member(cluster, state, name, pod, &template));
+            .push(member(cluster, state, name, pod, template));
     }
     let claim_template = spec.volume_claim_templates.iter().flatten().next();
     group.stateful_set = Some(state::StatefulSet {

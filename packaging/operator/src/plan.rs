@@ -134,7 +134,7 @@ fn shrink(cluster: &Cluster, _: &State, group: &Group) -> Option<Step> {
     } else if leader.name == group.members[last].name {
         Some(Step::TransferLeader {
             group: group.index,
-            to: group.members[0].name.clone(),
+            to: group.members[cluster.first_copy()].name.clone(),
         })
     } else {
         remove(last).or(Some(Step::Resize {
@@ -153,9 +153,15 @@ fn grow(cluster: &Cluster, state: &State, group: &Group) -> Option<Step> {
             .iter()
             .rfind(|(_, claim)| !claim.is_retired && !claim.is_deleted)
     {
+        // A witness alone would wait for the others forever.
+        let has_only_witness = *last < cluster.first_copy();
         return Some(Step::Resize {
             group: group.index,
-            replicas: last + 1,
+            replicas: if has_only_witness {
+                cluster.spec.replicas
+            } else {
+                last + 1
+            },
         });
     }
     let replicas = cluster.spec.replicas;
@@ -171,7 +177,7 @@ fn grow(cluster: &Cluster, state: &State, group: &Group) -> Option<Step> {
 
 /// Restarts one outdated member, the leader last, and only while all others in the cluster are
 /// healthy.
-fn restart(_: &Cluster, state: &State, group: &Group) -> Option<Step> {
+fn restart(cluster: &Cluster, state: &State, group: &Group) -> Option<Step> {
     let leads = |member: &Member| {
         group
             .leader()
@@ -212,6 +218,7 @@ fn restart(_: &Cluster, state: &State, group: &Group) -> Option<Step> {
         match group
             .members
             .iter()
+            .skip(cluster.first_copy())
             .find(|member| member.name != target.name && !is_undersized(member))
         {
             Some(successor) if leads(target) => Step::TransferLeader {
@@ -253,7 +260,8 @@ fn expand(cluster: &Cluster, state: &State) -> Option<Step> {
     let mut claims = state
         .groups
         .iter()
-        .flat_map(|group| group.claims.values())
+        .flat_map(|group| group.claims.range(cluster.first_copy()..))
+        .map(|(_, claim)| claim)
         .filter(|claim| !claim.is_retired && !claim.is_deleted);
     claims
         .find(|claim| claim.gibibytes.is_some_and(|size| size < wanted))

@@ -6,7 +6,7 @@
 use crate::additions::{Additions, variable_secrets};
 use crate::digest;
 use crate::environment::{self, DRAIN_SECONDS, discovered, pod_name, variable};
-use crate::resource::{Backup, Cluster, PEER_PORT, Restore, group_name};
+use crate::resource::{Backup, Cluster, PEER_PORT, ROLE_LABEL, Restore, group_name};
 use crate::state::State;
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction,
@@ -63,6 +63,15 @@ pub(crate) fn labels(cluster: &Cluster, group: Option<usize>) -> BTreeMap<String
     labels
 }
 
+/// The same for the members that hold data.
+pub(crate) fn copy_labels(cluster: &Cluster, group: Option<usize>) -> BTreeMap<String, String> {
+    let mut labels = labels(cluster, group);
+    if cluster.spec.witness {
+        labels.insert(ROLE_LABEL.to_owned(), "copy".to_owned());
+    }
+    labels
+}
+
 pub(crate) fn selector(cluster: &Cluster, group: Option<usize>) -> LabelSelector {
     LabelSelector {
         match_labels: Some(labels(cluster, group)),
@@ -72,7 +81,7 @@ pub(crate) fn selector(cluster: &Cluster, group: Option<usize>) -> LabelSelector
 
 pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> PodTemplateSpec {
     let metadata = ObjectMeta {
-        labels: Some(labels(cluster, Some(group))),
+        labels: Some(copy_labels(cluster, Some(group))),
         annotations: Some(
             [(
                 digest::ANNOTATION.to_owned(),

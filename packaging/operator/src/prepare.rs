@@ -66,6 +66,14 @@ pub(crate) async fn decide(
     if cluster.spec.backup.is_none() && read_own(kube, cluster, &cron_job).await?.is_some() {
         return Ok(Some(Decision::Run(Step::Delete(cron_job))));
     }
+    let mut stopped = state
+        .groups
+        .iter()
+        .filter(|group| group.stateful_set.is_none());
+    if let Some(group) = stopped.find(|group| group.has_witness_set) {
+        let witness_set = manifests::witness_set_id(cluster, group.index);
+        return Ok(Some(Decision::Run(Step::Delete(witness_set))));
+    }
     // Groups that do not exist yet are created later, but their names must be free.
     for group in state
         .groups

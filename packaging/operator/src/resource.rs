@@ -14,6 +14,8 @@ pub(crate) const KIND: &str = "CorewheelCluster";
 pub(crate) const CLUSTER_LABEL: &str = "corewheel.io/cluster";
 /// Marks the claim of a member that leaves the cluster. Its data directory cannot join again.
 pub(crate) const RETIRED_LABEL: &str = "corewheel.io/retired";
+/// `copy` or `witness`. Only the pods of a cluster with witnesses have it.
+pub(crate) const ROLE_LABEL: &str = "corewheel.io/role";
 pub(crate) const PEER_PORT: u16 = 7379;
 pub(crate) const GROUPS_MAX: usize = 64;
 pub(crate) const REPLICAS_MAX: usize = 7;
@@ -35,7 +37,10 @@ pub(crate) struct Spec {
     pub(crate) version: String,
     pub(crate) finalize_version: Option<String>,
     pub(crate) groups: usize,
+    /// The members of each group, including its witness.
     pub(crate) replicas: usize,
+    pub(crate) replication: Replication,
+    pub(crate) witness: bool,
     pub(crate) paused: bool,
     pub(crate) ports: BTreeMap<String, u16>,
     pub(crate) password_secret: Option<String>,
@@ -48,6 +53,14 @@ pub(crate) struct Spec {
     /// The [additions](crate::additions) to each pod and to its containers.
     pub(crate) pod: Map<String, Value>,
     pub(crate) container: Map<String, Value>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Replication {
+    #[default]
+    Sync,
+    Async,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -155,8 +168,26 @@ impl Cluster {
             .unwrap_or_else(|| self.child("password"))
     }
 
+    /// The ordinal of the first member that holds data. A witness has ordinal 0, so that scaling
+    /// adds and removes only copies.
+    pub(crate) fn first_copy(&self) -> usize {
+        self.spec.witness.into()
+    }
+
+    /// The name of the StatefulSet of a group's witness.
+    pub(crate) fn witness_set(&self, group: usize) -> String {
+        match group {
+            // With the group's name, it could exceed the 52 characters of a StatefulSet's name.
+            0 => self.child("witness"),
+            _ => self.child(&format!("{}-witness", group_name(group))),
+        }
+    }
+
     pub(crate) fn pod_name(&self, group: usize, ordinal: usize) -> String {
-        format!("{}-{ordinal}", self.child(&group_name(group)))
+        match ordinal.checked_sub(self.first_copy()) {
+            Some(copy) => format!("{}-{copy}", self.child(&group_name(group))),
+            None => format!("{}-0", self.witness_set(group)),
+        }
     }
 
     /// The name that the certificate must have.

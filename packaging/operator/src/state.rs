@@ -21,8 +21,10 @@ pub(crate) struct State {
 #[derive(Default)]
 pub(crate) struct Group {
     pub(crate) index: usize,
+    /// That of the members that hold data.
     pub(crate) stateful_set: Option<StatefulSet>,
-    /// One for each replica of the StatefulSet, even if its pod is missing.
+    pub(crate) has_witness_set: bool,
+    /// The witness, if any, and each replica of the StatefulSet, even if their pods are missing.
     pub(crate) members: Vec<Member>,
     /// By ordinal.
     pub(crate) claims: BTreeMap<usize, Claim>,

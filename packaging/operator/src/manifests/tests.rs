@@ -111,3 +111,24 @@ fn a_new_secret_value_needs_a_new_check() {
         .insert("key".to_owned(), "rotated".to_owned());
     assert_ne!(check_pod(&cluster, &state).digest, before);
 }
+
+#[test]
+fn a_witness_takes_neither_the_size_nor_the_data_of_the_copies() {
+    let (mut cluster, state) = configured();
+    cluster.spec.witness = true;
+    let copies = &stateful_set(&cluster, &state, 0, 3).json["spec"];
+    let witness = &witness_set(&cluster, &state, 0).json["spec"];
+    assert_eq!(
+        (&copies["replicas"], &witness["replicas"]),
+        (&json!(2), &json!(1))
+    );
+    assert_ne!(copies["selector"], witness["selector"]);
+
+    let pod = &witness["template"]["spec"];
+    assert_eq!(pod["initContainers"], Value::Null);
+    let server = &pod["containers"][0];
+    assert_eq!(server["resources"]["limits"], json!({ "memory": "256Mi" }));
+    let variables = server["env"].to_string();
+    assert!(variables.contains("COREWHEEL_WITNESS") && variables.contains("COREWHEEL_DATABASES"));
+    assert!(!variables.contains("COREWHEEL_MAXMEMORY"));
+}

@@ -6,7 +6,13 @@ use crate::state::{Claim, MapEntry, PartitionMap, Peer, Pod, StatefulSet};
 
 /// Two healthy groups of three, each led by its first member.
 fn healthy() -> (Cluster, State) {
+    healthy_groups(false)
+}
+
+/// With witnesses, the member after each one leads.
+fn healthy_groups(has_witnesses: bool) -> (Cluster, State) {
     let mut cluster = Cluster::default();
+    cluster.spec.witness = has_witnesses;
     (cluster.name, cluster.spec.groups, cluster.spec.replicas) = ("db".to_owned(), 2, 3);
     let group = |index| {
         let name = |ordinal| cluster.pod_name(index, ordinal);
@@ -28,7 +34,7 @@ fn healthy() -> (Cluster, State) {
             }),
             report: Some(Report {
                 id: name(ordinal),
-                serving: ordinal == 0,
+                serving: ordinal == cluster.first_copy(),
                 members: (0..3).map(peer).collect(),
                 ..Report::default()
             }),
@@ -48,6 +54,7 @@ fn healthy() -> (Cluster, State) {
         Group {
             index,
             stateful_set: Some(StatefulSet::default()),
+            has_witness_set: has_witnesses,
             members: (0..3).map(member).collect(),
             claims,
         }
@@ -97,6 +104,18 @@ fn leadership_does_not_move_to_an_undersized_member() {
     assert_eq!(next(&cluster, &state), "moved leadership to db-main-2");
     report(&mut state, 0).members[2].undersized = true;
     assert_eq!(next(&cluster, &state), "restarting db-main-0");
+}
+
+#[test]
+fn a_witness_restarts_but_neither_leads_nor_grows() {
+    let (mut cluster, mut state) = healthy_groups(true);
+    cluster.spec.storage.size = "10Gi".to_owned();
+    state.groups[0].claims.get_mut(&0).unwrap().gibibytes = Some(1);
+    assert_eq!(next(&cluster, &state), "Ready");
+    pod(&mut state, 1).is_outdated = true;
+    assert_eq!(next(&cluster, &state), "moved leadership to db-main-1");
+    pod(&mut state, 0).is_outdated = true;
+    assert_eq!(next(&cluster, &state), "restarting db-witness-0");
 }
 
 #[test]
