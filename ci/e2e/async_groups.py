@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import threading
+import time
 import unittest
 from functools import partial
 from pathlib import Path
@@ -100,6 +101,21 @@ class Pair(unittest.TestCase):
             with group.leader().client() as client:
                 client.call("SELECT", "tenant")
                 self.assertEqual(client.call("GET", "other"), b"tenant")
+
+    def test_a_new_leader_stays_ready(self) -> None:
+        """It has last seen a position in the stream that is far beyond any index of its log."""
+        stall_ms = 3000
+        with async_group(COREWHEEL, "--peer-stall-ms", str(stall_ms)) as group:
+            first = group.leader()
+            for index in range(200):
+                first.call("SET", "key", index)
+            wait_copied(group)
+            time.sleep(1)
+            first.kill()
+            wait_for("a new leader", lambda: group.call("SET", "key", "new"))
+            first.start()
+            time.sleep(stall_ms / 1000 + 1)
+            wait_copied(group)
 
     def test_a_transfer_under_load_loses_nothing_and_needs_no_full_sync(self) -> None:
         with async_group(COREWHEEL, copies=3) as group:

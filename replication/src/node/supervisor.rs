@@ -46,9 +46,18 @@ struct Lag {
     target: Option<(u64, Duration)>,
     /// How long it took to reach the previous target.
     last: Option<Duration>,
+    /// The term of the stream in which the target is a position. `None` for an index of the log.
+    stream_term: Option<u64>,
 }
 
 impl Lag {
+    /// Forgets a target from another sequence, which might never be reached in this one.
+    fn measure_in(&mut self, stream_term: Option<u64>) {
+        if std::mem::replace(&mut self.stream_term, stream_term) != stream_term {
+            self.target = None;
+        }
+    }
+
     fn sample(&mut self, applied: u64, leader_commit: Option<u64>, elapsed: Duration) {
         let previous = self.target.map(|(index, time)| (index, time + elapsed));
         let fresh = leader_commit.map(|index| (index, Duration::ZERO));
@@ -190,7 +199,9 @@ impl Node {
             (!is_elected && self.leader().is_none()).then_some(0),
             elapsed,
         );
-        let (applied, target) = self.stream_lag().unwrap_or_else(|| {
+        let stream_lag = self.stream_lag();
+        watches.lag.measure_in(stream_lag.map(|_| self.vote().term));
+        let (applied, target) = stream_lag.unwrap_or_else(|| {
             let target = is_serving
                 .then_some(commit)
                 .or_else(|| self.leader_commit());
@@ -482,5 +493,17 @@ mod tests {
         assert!(!lag.exceeds(SECOND));
         lag.sample(400, None, SECOND);
         assert_eq!(lag.target, None);
+    }
+
+    #[test]
+    fn a_position_in_the_stream_is_no_target_for_the_log() {
+        let mut lag = Lag::default();
+        lag.measure_in(Some(2));
+        lag.sample(0, Some(5000), SECOND);
+        for _ in 0..5 {
+            lag.measure_in(None);
+            lag.sample(7, Some(7), SECOND);
+        }
+        assert!(!lag.exceeds(SECOND));
     }
 }
