@@ -107,6 +107,15 @@ def hot_restart(_: Path) -> None:
             check_hot_keys_outlive_a_scan(ours)
 
 
+def hot_restart_with_a_wal(root: Path) -> None:
+    with resp_server("--cluster-ports", "off", "--dir", root, *set_flags(LFU), "--set", "lfu-log-factor=0") as ours:
+        with ours.client() as client:
+            run_all(client, [["SET", "hot", "value"]] + [["GET", "hot"]] * 50)
+            before = client.call("OBJECT", "FREQ", "hot")
+        with restarted(ours), ours.client() as client:
+            assert client.call("OBJECT", "FREQ", "hot") == before > 50
+
+
 def full_syncs_with_redis(_: Path) -> None:
     for settings in (LFU, LRU):
         flags = [word for name, value in settings.items() for word in (f"--{name}", value)]
@@ -165,5 +174,12 @@ def moves_and_full_syncs_of_groups(_: Path) -> None:
 
 
 if __name__ == "__main__":
-    cases = [hot_restart, full_syncs_with_redis, export_and_import, use_counts_in_a_file, moves_and_full_syncs_of_groups]
+    cases = [
+        hot_restart,
+        hot_restart_with_a_wal,
+        full_syncs_with_redis,
+        export_and_import,
+        use_counts_in_a_file,
+        moves_and_full_syncs_of_groups,
+    ]
     run_functions(with_fixture(temporary_directory, cases))

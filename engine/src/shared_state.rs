@@ -42,9 +42,9 @@ use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use persistence::spill::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
 use persistence::wal::journal::JournalQueue;
-use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;
 use shards::system::Records;
+use shards::{Eviction, MemoryLedger};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::custom::CustomMetrics;
@@ -294,10 +294,11 @@ impl SharedState {
 
     /// Starts the final snapshot, if stopping without one would lose data.
     pub fn save_if_needed(&self, settings: &Settings, after: AfterSave) -> Option<SaveOutcome> {
-        // A hot restart hands over all data, including the caches that a shutdown would not save.
+        // A hot restart hands over all data, including the caches that a shutdown would not save,
+        // and the use of keys, which the WAL does not record.
         let hands_over_unlogged = after == AfterSave::StayPaused
             && settings.dir.is_some()
-            && !settings.durability_policy().logs_all();
+            && (!settings.durability_policy().logs_all() || evicts_by_use(settings));
         let is_needed = hands_over_unlogged || FinalSave::is_needed(settings, &self.snapshots);
         (self.loading.is_over() && is_needed).then(|| self.final_save.request(after))
     }
@@ -562,6 +563,15 @@ impl Server for SharedState {
     ) -> Result<(), SystemRecordError> {
         self.definitions().follow(stored, settings)
     }
+}
+
+/// Whether the server or a namespace has an LRU or LFU policy.
+fn evicts_by_use(settings: &Settings) -> bool {
+    let overrides = settings.namespaces.iter().filter_map(|each| each.eviction);
+    let mut policies = overrides.chain([settings.policy]);
+    policies.any(|policy| {
+        policy.counts_uses() || matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru)
+    })
 }
 
 #[cfg(test)]
