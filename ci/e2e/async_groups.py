@@ -230,6 +230,8 @@ class Pair(unittest.TestCase):
             with self.assertRaisesRegex(Refused, "witness"):
                 witness.call("GET", "key")
             with self.assertRaisesRegex(Refused, "witness"):
+                witness.call("SAVE")
+            with self.assertRaisesRegex(Refused, "witness"):
                 leader.call("REPLICASET", "TRANSFER-LEADER", witness.peer_address)
             for node in group.nodes:
                 self.assertEqual(node.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1], str(leader.port).encode())

@@ -100,6 +100,7 @@ def replacement_and_removal() -> None:
 
         assert "was removed" in run(f"cluster remove {leader.peer_address} -p {other.port}")
         wait_for("the node to learn of its removal", lambda: leader.status()["role"] == "removed")
+        assert "empty its data directory" in leader.status()["problem"]
         assert leader.http("GET", "/readyz")[0] == 503 and leader.stop() == 0
         assert "is now the leader" in run(f"cluster transfer-leader -p {other.port}")
         assert cluster.call("GET", "k") == b"v" and len(cluster.leader().status()["members"]) == 2

@@ -79,6 +79,11 @@ fn begin<K: Kernel>(
     rewrites: bool,
     out: &mut Vec<u8>,
 ) -> Option<u64> {
+    if ctx.settings().is_witness() {
+        let why = "ERR this node is a witness and holds no data: save and back up another member";
+        Reply::new(out, request.proto).error(why);
+        return None;
+    }
     let number = ctx.shared().snapshots.want(rewrites);
     if number.is_none() {
         let busy = if rewrites {

@@ -152,6 +152,10 @@ impl Node {
     }
 
     pub(super) fn identity_problem(&self) -> Option<String> {
+        // Such a node lacks writes too, but a recovery would found a second replica set.
+        if self.is_removed() {
+            return Some("this node was removed; empty its data directory to join again".into());
+        }
         let state = self.identity.state.borrow();
         if let Some(Doubt { reason, errors, .. }) = &state.doubt {
             let wait = format!(

@@ -352,6 +352,15 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
             "add a third node with --join",
         );
     }
+    let witnesses = members()
+        .filter(|member| member.get("copy") == Some("witness"))
+        .count();
+    if witnesses > 0 && members().count() == witnesses + 1 {
+        report(
+            "only one member holds data, so its restart loses all values".to_owned(),
+            "add a member without --witness",
+        );
+    }
     for (_, group) in info.numbered("sharding_group") {
         if group.get("up") == Some("0") {
             report(
@@ -460,6 +469,13 @@ mod tests {
         check(
             &format!("{healthy} replica_set_voters:2"),
             &["with two voters, the failure of either stops the replica set"],
+        );
+        check(
+            &format!(
+                "{healthy} replica_set_member0:peer=a:1,copy=whole \
+                 replica_set_member1:peer=b:1,copy=witness"
+            ),
+            &["only one member holds data, so its restart loses all values"],
         );
         check(
             &format!("{healthy} replica_set_member0:peer=a:1,health=alive,problem=none"),

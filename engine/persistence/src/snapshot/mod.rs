@@ -507,8 +507,10 @@ impl Snapshotter {
         let by_size =
             has_log && settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
+        // A witness's snapshot would be empty, and could be mistaken for a backup.
         let by_time = settings.snapshot_interval_s > 0
-            && elapsed_s >= u64::from(settings.snapshot_interval_s);
+            && elapsed_s >= u64::from(settings.snapshot_interval_s)
+            && !settings.is_witness();
         let snapshots = cx.server.snapshots();
         let is_urgent = (snapshots.take_compaction_request() && has_log)
             || snapshots.needs_base()

@@ -82,14 +82,15 @@ impl Node {
         if let Some(mode) = stored_mode.filter(|mode| *mode != own.mode()) {
             return Err(Error::Config(format!(
                 "{dir} belongs to a group with --replication {mode}, but this node has \
-                 --replication {}; a group cannot change its mode",
+                 --replication {}; start it with --replication {mode}, because a group cannot \
+                 change its mode",
                 own.mode()
             )));
         }
         match membership.nodes.get(&self.id).map(|info| info.is_witness()) {
             Some(was_witness) if was_witness != own.is_witness() => Err(Error::Config(format!(
-                "{dir} belongs to a member {} --witness; to change its role, join with an empty \
-                 directory",
+                "{dir} belongs to a member {} --witness; start it that way, or join with an empty \
+                 directory to change its role",
                 if was_witness { "with" } else { "without" }
             ))),
             _ => Ok(()),
