@@ -618,8 +618,10 @@ impl ServerOptions {
         };
         // Cluster clients must not lose their port because `maxmemory` was lowered.
         let has_several_cpus = cores > 1 || count_cause == CountCause::Memory;
+        // No client is sent to a witness, and its one port could be in the range of a larger node.
+        let needs_none = settings.is_witness() && self.cluster_port_first.is_none();
         let wanted = self.cluster_ports.map_or(
-            (has_several_cpus || settings.is_replica_set()) && base != 0,
+            (has_several_cpus || settings.is_replica_set()) && base != 0 && !needs_none,
             |switch| switch == Switch::On,
         );
         if wanted {
