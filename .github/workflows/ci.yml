@@ -36,6 +36,8 @@ jobs:
             sections: simulator fuzz linearizability
           - name: raft-simulator
             sections: raft_simulator regions spill
+          - name: async-groups
+            sections: async_groups
           - name: faults
             sections: instructions e2e durable replica_faults resharding upgrade
           - name: redis
