@@ -110,7 +110,8 @@ def hot_restart(_: Path) -> None:
 def hot_restart_with_a_wal(root: Path) -> None:
     with resp_server("--cluster-ports", "off", "--dir", root, *set_flags(LFU), "--set", "lfu-log-factor=0") as ours:
         with ours.client() as client:
-            run_all(client, [["SET", "hot", "value"]] + [["GET", "hot"]] * 50)
+            client.call("SET", "hot", "value")
+            run_all(client, [["GET", "hot"] for _ in range(50)])
             before = client.call("OBJECT", "FREQ", "hot")
         with restarted(ours), ours.client() as client:
             assert client.call("OBJECT", "FREQ", "hot") == before > 50
