@@ -203,8 +203,8 @@ impl Node {
             followers.retain(|(id, _)| members.contains(id));
             let connected_count = followers.len();
             followers.retain(|&(_, has_applied)| has_applied);
-            let patience = if followers.is_empty() { limit } else { grace };
-            if followers.len() == connected_count || now() - started >= patience {
+            let wait_max = if followers.is_empty() { limit } else { grace };
+            if followers.len() == connected_count || now() - started >= wait_max {
                 return followers.into_iter().map(|(id, _)| id).collect();
             }
             sleep(ACK_POLL).await;
