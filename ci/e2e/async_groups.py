@@ -241,6 +241,8 @@ class Pair(unittest.TestCase):
                 self.assertIn(follower.status()["id"], str(listed))
                 self.assertNotIn(witness.status()["id"], str(listed))
             self.assertEqual(len(leader.call("ROLE")[2]), 1)
+            # The leader learns the state of a copy from its next periodic report.
+            wait_for("the follower's report", lambda: json.dumps(leader.status()).count('"whole"') >= 2)
             status, output = tool_outcome(leader.port, "cluster", "status", timeout_s=60)
             self.assertEqual((status, output.count("whole"), output.count("witness")), (0, 2, 1), output)
             self.assertEqual(leader.http("GET", "/metrics")[1].count(b"corewheel_raft_member_has_copy{"), 2)
