@@ -1,4 +1,4 @@
-"""Peer secrets rotate without a restart, and full syncs keep to their rate."""
+"""Peer secrets rotate without a restart, full syncs keep to their rate, and large appends travel on lanes."""
 
 import os
 import time
@@ -79,5 +79,40 @@ def a_snapshot_keeps_to_the_rate() -> None:
         check_sync_rate(group, group.followers()[0])
 
 
+def lane_wakeups(node: Node) -> int:
+    threads = Path(f"/proc/{node.pid}/task").glob("*/status")
+    statuses = [text for text in map(Path.read_text, threads) if text.startswith("Name:\tlane-")]
+    return sum(int(text.partition("\nvoluntary_ctxt_switches:")[2].split()[0]) for text in statuses)
+
+
+def large_appends_travel_on_lanes() -> None:
+    values = {f"key:{index}": os.urandom(70_000 * (index % 12 + 1)) for index in range(24)}
+    eight_cores = ",".join([str(min(os.sched_getaffinity(0)))] * 8)
+    # The last node has too few cores for lanes of its own, and the second has no io_uring.
+    group = ReplicaSet(COREWHEEL, flags=["--log-segment-bytes", "4mb"], cores=[eight_cores, eight_cores, eight_cores[:1]])
+    group.nodes[1].flags += ["--io", "epoll"]
+    secret = group.root / "secret"
+    secret.write_text(OLD)
+    for node in group.nodes:
+        node.flags += ["--peer-secret-file", str(secret)]
+    with group:
+        if group.leader() is not group.nodes[0]:
+            group.nodes[0].call("CLUSTER", "FAILOVER")
+        with group.leader(group.nodes[:1]).client() as client:
+            before = lane_wakeups(group.nodes[1])
+            assert set(client.pipeline_raw([["SET", key, value] for key, value in values.items()])) == {b"+OK\r\n"}
+        group.verify()
+        assert lane_wakeups(group.nodes[1]) - before >= len(values) // 2
+        # Every member must recover the frames that its lanes have written.
+        for node in group.nodes:
+            node.kill()
+        for node in group.nodes:
+            node.start()
+        group.wait_healthy()
+        assert wait_for("the values", lambda: group.call("MGET", *values)) == list(values.values())
+        group.verify()
+
+
 if __name__ == "__main__":
-    run_functions([secrets_rotate_node_by_node, a_full_sync_keeps_to_the_rate, a_snapshot_keeps_to_the_rate], threads=3)
+    cases = [secrets_rotate_node_by_node, a_full_sync_keeps_to_the_rate, a_snapshot_keeps_to_the_rate, large_appends_travel_on_lanes]
+    run_functions(cases, threads=4)

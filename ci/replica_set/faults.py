@@ -15,11 +15,14 @@ import random
 import secrets
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 
+from judge.polling import UNAVAILABLE
 from judge.replica_set import Node, ReplicaSet, use_default_elections
+from judge.threads import CheckedThread
 from replica_set.workload import Workload
 
 UNUSED_MAC = "02:00:00:00:00:ff"
@@ -125,28 +128,52 @@ class Faults:
     ALL = (kill, pause, isolate, kill_all, pause_and_isolate, drop_inbound, terminate, cut_one_link, isolate_all)
 
 
+@contextlib.contextmanager
+def large_writes(cluster: ReplicaSet) -> Iterator[None]:
+    """They make the workload's entries share large appends. The members' digests cover them."""
+    stopped = threading.Event()
+
+    def write(node: Node) -> None:
+        while not stopped.wait(0.02):
+            with contextlib.suppress(*UNAVAILABLE), node.client(timeout=1) as client:
+                client.call("SET", f"large:{random.randrange(16)}", os.urandom(random.randrange(200_000)))
+
+    writers = [CheckedThread(target=write, args=(node,)) for node in cluster.nodes]
+    for writer in writers:
+        writer.start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        for writer in writers:
+            writer.join()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", required=True, help="the corewheel binary")
     parser.add_argument("--rounds", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--flags", default="", help="more flags for every node")
+    parser.add_argument("--lanes", action="store_true", help="eight cores per node, and large writes that travel on lanes")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.in_namespace:
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, "--in-namespace"])
 
     # Small limits cause frequent log compaction and snapshot transfers.
-    limits = "--snapshot-interval-s 7 --log-segment-bytes 64kb --peer-catch-up-bytes 0"
+    limits = "--snapshot-interval-s 7 --peer-catch-up-bytes 0 --log-segment-bytes " + ("2mb" if options.lanes else "64kb")
     cluster = ReplicaSet(options.server, flags=f"{limits} {options.flags}".split())
     secret = cluster.root / "secret"
     secret.write_text(secrets.token_hex())
     for node in cluster.nodes:
         node.flags += ["--peer-secret-file", str(secret)]
+        if options.lanes:
+            node.cores = ",".join((node.cores.split(",") * 8)[:8])
     cluster.nodes[-1].flags += ["--io", "epoll"]
     rng = random.Random(options.seed)
     with network(cluster.nodes), cluster:
-        with Workload(cluster) as workload:
+        with Workload(cluster) as workload, large_writes(cluster) if options.lanes else contextlib.nullcontext():
             faults = Faults(workload, rng)
             for number, fault in zip(range(1, options.rounds + 1), itertools.cycle(Faults.ALL), strict=False):
                 leader = cluster.leader()

@@ -16,6 +16,7 @@ mod encoding;
 mod error;
 mod groups;
 mod host;
+mod lanes;
 mod log;
 mod node;
 pub mod offline;

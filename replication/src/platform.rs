@@ -79,6 +79,11 @@ pub trait Disk {
     fn allocate<'a>(&'a self, _path: &'a Path, _range: Range<u64>) -> Pending<'a, ()> {
         Box::pin(async { Ok(()) })
     }
+    /// Opens a log segment that another thread has created, for durable writes with this alignment.
+    #[doc(hidden)]
+    fn reopen<'a>(&'a self, _path: &'a Path, _alignment: u32) -> Pending<'a, Box<dyn File>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
     /// The space left for files in a directory.
     #[doc(hidden)]
     fn free_bytes<'a>(&'a self, _path: &'a Path) -> Pending<'a, u64> {

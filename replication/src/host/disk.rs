@@ -11,6 +11,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+const PAGE_BYTES: u32 = 4096;
+
 #[derive(Clone, Default)]
 pub(crate) struct HostDisk {
     /// Without a thread pool, operations block and their futures are ready at once.
@@ -100,6 +102,31 @@ impl Disk for HostDisk {
         })
     }
 
+    fn reopen<'a>(&'a self, path: &'a Path, alignment: u32) -> Pending<'a, Box<dyn File>> {
+        Box::pin(async move {
+            if self.direct
+                && let Some(direct) = DirectFile::reopen(path).await
+                && direct.alignment() == alignment
+            {
+                return Ok(Box::new(direct) as _);
+            }
+            // A buffered write of part of a page would rewrite the frame before it.
+            if alignment != PAGE_BYTES {
+                return Err(ErrorKind::Unsupported.into());
+            }
+            let open = |path| {
+                OpenOptions::new()
+                    .write(true)
+                    .custom_flags(libc::O_DSYNC)
+                    .open(path)
+            };
+            Ok(Box::new(BufferedFile {
+                disk: self.clone(),
+                file: Arc::new(self.on_path(path, open).await?),
+            }) as _)
+        })
+    }
+
     fn allocate<'a>(&'a self, path: &'a Path, range: Range<u64>) -> Pending<'a, ()> {
         self.on_path(path, |path| {
             allocate(
@@ -171,7 +198,7 @@ struct BufferedFile {
 impl File for BufferedFile {
     /// A page, so that writing one frame never rewrites another.
     fn alignment(&self) -> u32 {
-        4096
+        PAGE_BYTES
     }
 
     fn read(&self, offset: u64, length: usize) -> Pending<'_, Vec<u8>> {

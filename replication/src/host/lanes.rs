@@ -1,9 +1,9 @@
-//! The threads of an asynchronous group's lanes.
+//! The lanes' threads.
 
 use super::disk::HostDisk;
 use super::{HostPlatform, uring};
 use crate::Error;
-use crate::stream::lanes::{Job, Lane};
+use crate::lanes::{Job, Lane};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread;
@@ -34,7 +34,7 @@ impl LaneHost {
                 is_glommio: executor.is_some(),
                 disk: Rc::new(HostDisk {
                     pool: Some(self.pool),
-                    direct: false,
+                    direct: executor.is_some(),
                 }),
                 now_ns: self.now_ns,
                 lookups: self.lookups,

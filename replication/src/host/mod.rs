@@ -3,12 +3,13 @@
 
 pub(crate) mod disk;
 mod lanes;
+mod settle;
 pub(crate) mod unix;
 mod uring;
 
 use crate::api::handle::lock;
+use crate::lanes::lane_count;
 use crate::platform::{Disk, MovableSocket, Pending, Platform, Socket};
-use crate::stream::lanes::lane_count;
 use crate::{Error, Shard, socket_path};
 use disk::HostDisk;
 use lanes::LaneHost;
@@ -97,7 +98,8 @@ impl Shard {
             .thread_name("replication-io");
         let tokio = tokio.build().map_err(Error::runtime)?;
         let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
-        if self.config.node.is_async() && !self.config.node.is_witness() {
+        let uses_lanes = self.config.node.is_async() || lane_count(self.config.cores) > 1;
+        if uses_lanes && !self.config.node.is_witness() {
             let host = LaneHost {
                 io_uring,
                 now_ns,

@@ -77,7 +77,7 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
         std::future::pending::<()>().await;
     });
     Ok(executor.run(async move {
-        let mut main = pin!(main);
+        let mut main = pin!(super::settle::settling(main));
         let observed = poll_fn(|cx| {
             activity
                 .0
@@ -256,18 +256,26 @@ impl DirectFile {
     /// `None` if the file system does not support direct I/O with the alignment that glommio
     /// assumes.
     pub(super) async fn open(path: &Path) -> Option<DirectFile> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .custom_flags(libc::O_DSYNC)
-            .dma_open(path)
-            .await
-            .ok()?;
-        let file = DirectFile(file);
+        let file = DirectFile::open_unchecked(path).await?;
         let alignment = file.alignment() as usize;
         (alignment <= shards::wal::SEGMENT_HEADER_BYTES
             && file.write(0, vec![0; alignment]).await.is_ok())
         .then_some(file)
+    }
+
+    /// Like [`DirectFile::open`], for a segment that has contents.
+    pub(super) async fn reopen(path: &Path) -> Option<DirectFile> {
+        let file = DirectFile::open_unchecked(path).await?;
+        // Not at offset 0, which suits any alignment.
+        let alignment = file.alignment();
+        let probe = file.read(alignment.into(), alignment as usize).await;
+        probe.is_ok().then_some(file)
+    }
+
+    async fn open_unchecked(path: &Path) -> Option<DirectFile> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).custom_flags(libc::O_DSYNC);
+        options.dma_open(path).await.ok().map(DirectFile)
     }
 }
 

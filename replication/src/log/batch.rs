@@ -1,8 +1,9 @@
 //! Splitting batches into fragments, and reassembling them from committed entries.
 
-use super::record::{Body, Checkpoint, Command, Entry, Fragment};
+use super::record::{Body, Checkpoint, Command, Entry, Fragment, payload_bytes};
 use crate::{Batch, Payload};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Produces the fragments of one term.
 #[derive(Default)]
@@ -59,8 +60,45 @@ impl Splitter {
 /// Turns consecutive entries into batches.
 pub(crate) struct Assembler {
     checkpoint: Checkpoint,
-    partial: Vec<Payload>,
+    partial: Vec<Arc<Fragment>>,
     time_ms: u64,
+}
+
+/// A whole batch, whose payloads are still in the log's fragments.
+pub(crate) struct Fragments {
+    index: u64,
+    term: u64,
+    time_ms: u64,
+    fragments: Vec<Arc<Fragment>>,
+}
+
+impl Fragments {
+    pub(crate) fn bytes(&self) -> usize {
+        let fragments = self.fragments.iter();
+        fragments
+            .map(|fragment| payload_bytes(&fragment.pieces))
+            .sum()
+    }
+
+    /// Copies the payloads.
+    pub(crate) fn join(self) -> Batch {
+        let mut payloads: Vec<Payload> = Vec::new();
+        for fragment in self.fragments {
+            let mut pieces = fragment.pieces.iter();
+            if fragment.continues
+                && let (Some(payload), Some(piece)) = (payloads.last_mut(), pieces.next())
+            {
+                payload.bytes.extend_from_slice(&piece.bytes);
+            }
+            payloads.extend(pieces.cloned());
+        }
+        Batch {
+            index: self.index,
+            term: self.term,
+            time_ms: self.time_ms,
+            payloads,
+        }
+    }
 }
 
 impl Assembler {
@@ -79,6 +117,11 @@ impl Assembler {
 
     /// Returns nothing within a batch, so replay can restart after any index that it returns.
     pub(crate) fn push(&mut self, entry: &Entry) -> Option<Batch> {
+        self.collect(entry).map(Fragments::join)
+    }
+
+    /// [`Assembler::push`] without the copy, which another thread can then make.
+    pub(crate) fn collect(&mut self, entry: &Entry) -> Option<Fragments> {
         if entry.position.term != self.checkpoint.position.term {
             self.partial.clear();
         }
@@ -86,23 +129,15 @@ impl Assembler {
         if self.checkpoint.advance(entry)
             && let Body::Command(Command::Fragment(fragment)) = &entry.body
         {
-            let mut pieces = fragment.pieces.iter();
-            if fragment.continues
-                && let (Some(payload), Some(piece)) = (self.partial.last_mut(), pieces.next())
-            {
-                payload.bytes.extend_from_slice(&piece.bytes);
-            }
-            self.partial.extend(pieces.cloned());
+            self.partial.push(fragment.clone());
             self.time_ms = fragment.time_ms;
             complete = fragment.last;
         }
-        let index = entry.position.index;
-        let term = entry.position.term;
-        complete.then(|| Batch {
-            index,
-            term,
+        complete.then(|| Fragments {
+            index: entry.position.index,
+            term: entry.position.term,
             time_ms: self.time_ms,
-            payloads: std::mem::take(&mut self.partial),
+            fragments: std::mem::take(&mut self.partial),
         })
     }
 }

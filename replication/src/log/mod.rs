@@ -4,6 +4,7 @@
 //! stays in the cache at least until it is synced, so every entry is either cached or in the index.
 
 pub(crate) mod batch;
+mod frame_lanes;
 mod index;
 pub(crate) mod record;
 pub(crate) mod recovery;

@@ -5,6 +5,7 @@ use crate::{Election, MEMBERS_MAX, MemberId, NodeInfo, Payload, Snapshot};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The number of past leaders, and of removed members, that a checkpoint remembers.
 const HISTORY_MAX: usize = 64;
@@ -83,7 +84,7 @@ pub(crate) struct Fragment {
 /// What a leader proposes.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(crate) enum Command {
-    Fragment(Rc<Fragment>),
+    Fragment(Arc<Fragment>),
     Elected(Election),
     Digest {
         time_ms: u64,

@@ -9,8 +9,8 @@ use crate::encoding::Encoding;
 use crate::platform::{Disk, File};
 use crate::{Codec, Error, FrameDecoder, FrameEncoder, MemberId};
 use shards::wal::{
-    FrameFlags, FrameHeader, FrameSpec, Generation, Lsn, NodeId, SEGMENT_HEADER_BYTES,
-    SegmentHeader, SegmentKind, StreamId,
+    FRAME_HEADER_BYTES, FrameFlags, FrameHeader, FrameSpec, Generation, Lsn, NodeId,
+    SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
 };
 use shards::wal::{frame_at, frame_bytes, frame_header};
 use std::ops::Range;
@@ -36,10 +36,19 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
         .filter(|&number| file_name(number) == name)
 }
 
+#[derive(Clone)]
 pub(crate) struct Segment {
     pub(crate) path: PathBuf,
     pub(crate) header: SegmentHeader,
     seed: u32,
+}
+
+/// What distinguishes a frame, apart from its records.
+#[derive(Clone, Copy)]
+pub(super) struct FramePlace {
+    pub(super) offset: u64,
+    number: u64,
+    time_ms: u64,
 }
 
 pub(crate) struct Frame<'a> {
@@ -122,6 +131,44 @@ impl Segment {
         codec
             .decoder(&self.header)
             .map_err(|reason| Error::unreadable(&self.path, 0, reason))
+    }
+
+    /// A whole frame, with its header and padding.
+    pub(super) fn encode_frame(
+        &self,
+        encoder: &mut dyn FrameEncoder,
+        records: &Vec<Record>,
+        place: FramePlace,
+    ) -> Vec<u8> {
+        let record_bytes: usize = records.iter().map(Record::bytes).sum();
+        let mut frame = Vec::with_capacity(record_bytes + 2 * SEGMENT_HEADER_BYTES);
+        frame.resize(FRAME_HEADER_BYTES, 0);
+        frame.push(RECORDS_VERSION);
+        let mut frame = records.encode(frame);
+        let raw = &frame[FRAME_HEADER_BYTES..];
+        let mut spec = FrameSpec {
+            at: place.offset,
+            first_lsn: Lsn(place.number),
+            synced_lsn: Lsn(0),
+            clock_ms: place.time_ms,
+            entry_count: records.len() as u32,
+            raw_bytes: raw.len() as u32,
+            flags: FrameFlags::BLOCK,
+            key_number: 0,
+        };
+        let stored = encoder.encode(&mut spec, raw);
+        let length = frame_bytes(stored.len(), self.header.align_bytes);
+        let header = frame_header(&spec, stored, self.seed);
+        // Records that are neither compressed nor encrypted are in their place already.
+        if !std::ptr::eq(stored, raw) {
+            let mut sealed = Vec::with_capacity(length);
+            sealed.resize(FRAME_HEADER_BYTES, 0);
+            sealed.extend_from_slice(stored);
+            frame = sealed;
+        }
+        frame[..FRAME_HEADER_BYTES].copy_from_slice(&header);
+        frame.resize(length, 0);
+        frame
     }
 
     pub(crate) fn records(
@@ -234,31 +281,29 @@ impl SegmentWriter {
         Ok(writer)
     }
 
-    fn frame(&mut self, records: &Vec<Record>, time_ms: u64) -> Vec<u8> {
-        let mut raw = Vec::with_capacity(records.iter().map(Record::bytes).sum());
-        raw.push(RECORDS_VERSION);
-        let raw = records.encode(raw);
-        let mut spec = FrameSpec {
-            at: self.offset,
-            first_lsn: Lsn(self.next_frame),
-            synced_lsn: Lsn(0),
-            clock_ms: time_ms,
-            entry_count: records.len() as u32,
-            raw_bytes: raw.len() as u32,
-            flags: FrameFlags::BLOCK,
-            key_number: 0,
-        };
-        let stored = self.encoder.encode(&mut spec, &raw);
-        let length = frame_bytes(stored.len(), self.segment.header.align_bytes);
-        let header = frame_header(&spec, stored, self.segment.seed);
+    pub(super) fn next_place(&self, time_ms: u64) -> FramePlace {
+        FramePlace {
+            offset: self.offset,
+            number: self.next_frame,
+            time_ms,
+        }
+    }
+
+    /// Moves past a frame of this length, and returns its range in the file.
+    pub(super) fn advance(&mut self, length: usize) -> Range<u64> {
+        let start = self.offset;
         self.offset += length as u64;
         self.next_frame += 1;
-        [
-            &header,
-            stored,
-            &[0; SEGMENT_HEADER_BYTES][..length - header.len() - stored.len()],
-        ]
-        .concat()
+        start..self.offset
+    }
+
+    fn frame(&mut self, records: &Vec<Record>, time_ms: u64) -> Vec<u8> {
+        let place = self.next_place(time_ms);
+        let frame = self
+            .segment
+            .encode_frame(&mut *self.encoder, records, place);
+        self.advance(frame.len());
+        frame
     }
 
     /// Writes one durable frame, and returns its range in the file. `extend` allocates a range that

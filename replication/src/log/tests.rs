@@ -33,7 +33,7 @@ fn fragments(splitter: &mut Splitter, batch: Vec<Payload>, capacity: usize) -> V
     splitter.start(batch);
     let next = || {
         (!splitter.is_idle())
-            .then(|| Body::Command(Command::Fragment(Rc::new(splitter.next(capacity, 9)))))
+            .then(|| Body::Command(Command::Fragment(splitter.next(capacity, 9).into())))
     };
     std::iter::from_fn(next).collect()
 }

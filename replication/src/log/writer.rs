@@ -1,11 +1,15 @@
 //! The task that writes queued records, one synced frame at a time.
 
+use super::frame_lanes::FrameLanes;
 use super::record::Record;
 use super::segment::{NewSegment, SegmentWriter, file_name};
 use super::space::{Resumed, is_disk_full};
 use super::{Log, Queued};
 use crate::Error;
+use crate::lanes::Lanes;
 use crate::runtime::{Signal, spawn, timeout};
+use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 /// How long an idle log waits before it persists the commit index. That frame also proves that the
@@ -121,7 +125,12 @@ impl Log {
     /// dropped its pages.
     ///
     /// No entry may be pushed before this starts.
-    pub(crate) async fn write(&self, next: NextSegment, synced: &Signal) -> Result<(), Error> {
+    pub(crate) async fn write(
+        &self,
+        next: NextSegment,
+        synced: &Signal,
+        lanes: &Lanes,
+    ) -> Result<(), Error> {
         let preamble = self.state().preamble();
         let mut writer = match self.try_segment(next, &preamble).await? {
             Some(writer) => writer,
@@ -132,6 +141,7 @@ impl Log {
         };
         let mut written_commit = self.state().commit;
         let mut sealed = true;
+        let mut frame_lanes = None;
         let mut rotating = false;
         let has_work = || !self.queue.borrow().is_empty();
         loop {
@@ -175,7 +185,11 @@ impl Log {
                 }
             }
             if !records.is_empty() {
-                self.write_frame(&mut writer, &records).await?;
+                let lanes = lanes.offloads(bytes).then_some(lanes);
+                let range = self
+                    .write_frame(&mut writer, &records, lanes, &mut frame_lanes)
+                    .await?;
+                self.note_written(range, &records);
             }
             sealed = bytes == 0;
             self.unsynced_bytes.update(|unsynced| unsynced - bytes);
@@ -183,6 +197,8 @@ impl Log {
             callbacks.into_iter().for_each(|callback| callback());
             synced.notify();
             if let Some(preamble) = preamble {
+                // An open file would keep its space after the segment is deleted.
+                frame_lanes = None;
                 writer = self.rotate(writer, &preamble).await?;
                 rotating = false;
             } else if !rotating && !self.stats().disk_full && self.should_rotate(&writer) {
@@ -201,12 +217,24 @@ impl Log {
         &self,
         writer: &mut SegmentWriter,
         records: &Vec<Record>,
-    ) -> Result<(), Error> {
-        let range = writer
-            .append(records, self.platform.wall_ms(), async |path, range| {
-                self.extend_segment(path, range).await
-            })
-            .await?;
+        lanes: Option<&Lanes>,
+        opened: &mut Option<FrameLanes>,
+    ) -> Result<Range<u64>, Error> {
+        let time_ms = self.platform.wall_ms();
+        if let Some(lanes) = lanes {
+            let opened = match opened {
+                Some(opened) => opened,
+                None => opened.insert(FrameLanes::open(lanes, &self.codec, &writer.segment).await),
+            };
+            if let Some(written) = opened.append(writer, records, time_ms).await {
+                return written;
+            }
+        }
+        let extend = async |path: &Path, range| self.extend_segment(path, range).await;
+        writer.append(records, time_ms, extend).await
+    }
+
+    fn note_written(&self, range: Range<u64>, records: &[Record]) {
         let mut stats = self.stats();
         stats.syncs += 1;
         stats.written_bytes += range.end - range.start;
@@ -221,6 +249,5 @@ impl Log {
         stats.synced_index = stats.synced_index.max(stats.snapshot_index);
         self.stats.set(stats);
         self.index.borrow_mut().add_frame(range, records);
-        Ok(())
     }
 }

@@ -1,9 +1,11 @@
 //! Sends events to the cores and tracks their answers.
 
+use crate::lanes::Lane;
 use crate::{CoreInput, Digest, Event};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Events that need no action wake a core once this many are waiting.
 const QUIET_EVENTS_MAX: usize = 256;
@@ -20,7 +22,7 @@ pub(super) struct CoreState {
 }
 
 pub(crate) struct Cores {
-    events: Vec<flume::Sender<CoreInput>>,
+    events: Arc<[flume::Sender<CoreInput>]>,
     wake: Rc<dyn Fn(u16)>,
     states: RefCell<Vec<CoreState>>,
     /// The index at which the data is consistent, and as new as before the last load.
@@ -39,7 +41,7 @@ impl Cores {
             events.len()
         ]);
         Cores {
-            events,
+            events: events.into(),
             wake,
             states,
             ready_index: Cell::new(0),
@@ -73,6 +75,17 @@ impl Cores {
 
     pub(super) fn send_all(&self, event: &Event) {
         (0..self.count()).for_each(|core| self.send(core, event.clone()));
+    }
+
+    /// [`Cores::send_all`] for a lane to call. The caller must wait for it before its next event.
+    pub(super) fn sender_to_all(&self) -> impl FnOnce(&Lane, &Event) + Send + use<> {
+        let queues = self.events.clone();
+        move |lane, event| {
+            for (core, queue) in (0..).zip(queues.iter()) {
+                let _ = queue.send(CoreInput::Event(event.clone()));
+                (lane.wake)(core);
+            }
+        }
     }
 
     pub(super) fn update(&self, core: u16, change: impl FnOnce(&mut CoreState)) {

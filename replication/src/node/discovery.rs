@@ -381,9 +381,11 @@ impl Node {
                 "found {found} nodes, but expected {expected} to {MEMBERS_MAX}"
             ));
         } else if joins_only && !has_rival && probe.problems.is_empty() {
-            probe
-                .problems
-                .push("no peer belongs to a replica set yet".into());
+            let are_witnesses = probe.nodes.values().all(|node| node.info.is_witness());
+            probe.problems.push(match are_witnesses {
+                true => "every node has --witness, so none could hold the data".into(),
+                false => "no peer belongs to a replica set yet".into(),
+            });
         }
         // If a member of the group has survived, this node simply joins it.
         let has_member = probe

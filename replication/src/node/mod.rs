@@ -24,9 +24,12 @@ mod ticker;
 mod watermarks;
 
 use crate::api::handle::Shared;
+use crate::lanes::{Lanes, Route};
 use crate::log::Log;
 use crate::log::record::{ClusterId, Membership, StoredSnapshot, Vote};
+use crate::peer::append_lanes::Unclaimed;
 use crate::peer::greeting::Credentials;
+use crate::peer::shared_append::RecentAppends;
 use crate::platform::Platform;
 use crate::raft::Raft;
 use crate::runtime::Signal;
@@ -45,6 +48,9 @@ pub(crate) struct Node {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Log,
     pub(crate) cores: Rc<cores::Cores>,
+    pub(crate) lanes: Lanes,
+    pub(crate) unclaimed_lanes: Unclaimed,
+    pub(crate) recent_appends: RecentAppends,
     /// Present in an asynchronous group.
     pub(crate) asynchronous: Option<asynchronous::Asynchronous>,
     pub(crate) peers: peers::Peers,
@@ -104,6 +110,17 @@ impl Node {
             .nodes
             .values()
             .any(|info| self.config.node.is_remote(info))
+    }
+
+    pub(crate) fn route_to(&self, id: MemberId) -> Option<Route> {
+        let membership = self.membership();
+        let info = membership.nodes.get(&id);
+        Some(Route {
+            address: self.address_of(id)?,
+            credentials: self.credentials.clone(),
+            is_in_other_region: info.is_some_and(|info| self.config.node.is_remote(info)),
+            connect_timeout: self.call_timeout(),
+        })
     }
 
     pub(crate) fn was_removed(&self, id: MemberId) -> bool {

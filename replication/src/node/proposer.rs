@@ -172,7 +172,7 @@ impl Proposer {
         {
             self.report_commit(node, node.cores.applied(), lsns);
         }
-        Some(Step::Propose(Command::Fragment(Rc::new(fragment)), lsns))
+        Some(Step::Propose(Command::Fragment(fragment.into()), lsns))
     }
 
     fn poll_step(&mut self, node: &Rc<Node>, cx: &mut Context<'_>) -> Poll<Step> {

@@ -1,8 +1,8 @@
 //! The cores' life cycle: load a snapshot, replay the committed log, and lead when elected.
 
 use super::Node;
-use crate::log::batch::Assembler;
-use crate::log::record::{Body, Command, payload_bytes};
+use crate::log::batch::{Assembler, Fragments};
+use crate::log::record::{Body, Command};
 use crate::{Batch, Error, Event, InjectedBug};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -29,6 +29,22 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Passes a committed batch to the cores.
+    async fn apply(&self, index: u64, fragments: Fragments) -> Result<(), Error> {
+        let is_large = self.lanes.offloads(fragments.bytes());
+        let event = || Event::Apply(Arc::new(fragments.join()));
+        if !is_large {
+            self.cores.send_all(&event());
+            return Ok(());
+        }
+        let send_all = self.cores.sender_to_all();
+        let sent = self.lanes.run(index as usize, |lane| async move {
+            send_all(&lane, &event());
+            Ok(())
+        });
+        sent.await.map_err(Error::runtime)
     }
 
     async fn load(&self) {
@@ -85,13 +101,13 @@ impl Node {
             }
             let wanted = assembler.index() + 1..self.log.state().commit + 1;
             for entry in self.log.read(wanted).await? {
-                let Some(batch) = assembler.push(&entry) else {
+                let Some(fragments) = assembler.collect(&entry) else {
                     continue;
                 };
-                let bytes = size_of::<Batch>() + payload_bytes(&batch.payloads);
-                window.push_back((batch.index, bytes));
+                let bytes = size_of::<Batch>() + fragments.bytes();
+                window.push_back((entry.position.index, bytes));
                 window_bytes += bytes;
-                self.cores.send_all(&Event::Apply(Arc::new(batch)));
+                self.apply(entry.position.index, fragments).await?;
                 if let Body::Command(Command::Digest { time_ms }) = entry.body {
                     self.cores.request_digest(entry.position.index, time_ms);
                 }

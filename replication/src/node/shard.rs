@@ -9,13 +9,13 @@ use super::leadership::Leadership;
 use super::ticker::Ticker;
 use crate::api::handle::{Input, Shared};
 use crate::api::supervision::HealthSignals;
+use crate::lanes::{Job, Lane, Lanes};
 use crate::log::Log;
 use crate::peer::message::FoundingPriority;
 use crate::peer::{server, tunnel};
 use crate::platform::Platform;
 use crate::raft::Raft;
 use crate::runtime::{self, spawn, timeout};
-use crate::stream::lanes::{Job, Lane, Lanes};
 use crate::{
     AdminError, Config, CoreInput, Error, Event, Handle, Network, Request, Stream, WakeCore,
 };
@@ -121,10 +121,13 @@ impl Shard {
         };
         let (log, next_segment) = Log::open(platform.clone(), &config).await?;
         let hard = log.state().hard.clone();
-        let lanes = Lanes::new(lane_threads, own);
+        let lanes = Lanes::new(lane_threads, own, &config);
         let stream = shared.stream.clone();
         let node = Rc::new(Node {
-            asynchronous: stream.map(|stream| Asynchronous::new(stream, lanes)),
+            asynchronous: stream.map(Asynchronous::new),
+            lanes,
+            unclaimed_lanes: Default::default(),
+            recent_appends: Default::default(),
             id: hard.id,
             leadership: Leadership::new(&hard, config.timeouts.election),
             joining: Joining::new(initial_snapshot),
@@ -168,7 +171,9 @@ impl Shard {
             Box::pin(node.participate()),
             Box::pin(async {
                 may_write().await;
-                node.log.write(next_segment, &node.changed).await
+                node.log
+                    .write(next_segment, &node.changed, &node.lanes)
+                    .await
             }),
             Box::pin(async {
                 may_write().await;

@@ -2,7 +2,7 @@
 
 use super::PeerError;
 use super::layers::bandwidth::{self, Budget};
-use super::layers::{Frame, Stack, compression};
+use super::layers::{Checksummed, Frame, Stack, compression};
 use crate::encoding::Encoding;
 use crate::log::record::ClusterId;
 use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX, MemberId};
@@ -47,7 +47,18 @@ impl Writer {
     ) -> Result<(), PeerError> {
         let frame = Frame {
             shared,
+            shared_checksum: None,
             owned,
+            has_credentials: self.sends_credentials,
+        };
+        self.stack.send(frame).await
+    }
+
+    pub(super) async fn send_checksummed(&mut self, body: &Checksummed) -> Result<(), PeerError> {
+        let frame = Frame {
+            shared: &body.bytes,
+            shared_checksum: Some(body.checksum),
+            owned: Vec::new(),
             has_credentials: self.sends_credentials,
         };
         self.stack.send(frame).await

@@ -2,6 +2,7 @@
 //! waiting call.
 
 use super::PeerError;
+use super::append_lanes::Outbox;
 use super::connection::Connection;
 use super::handshake::dial_member;
 use super::message::{Appended, Call, Purpose, Reply};
@@ -9,8 +10,11 @@ use crate::MemberId;
 use crate::node::Node;
 use crate::node::leadership::Stamp;
 use crate::runtime::{Signal, now, race, spawn};
+use futures_util::FutureExt;
+use shards::wal::FeatureLevel;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -25,11 +29,23 @@ pub(crate) struct Link(mpsc::Sender<(Call, Responder)>);
 impl Link {
     /// The connection is closed if calls wait for `limit` without any reply.
     pub(crate) fn open(node: &Rc<Node>, target: MemberId, limit: Duration) -> Link {
+        Link::start(node, target, limit, false)
+    }
+
+    /// A link that sends large appends on lanes, if this node has several.
+    pub(crate) fn for_appends(node: &Rc<Node>, target: MemberId) -> Link {
+        // An asynchronous group's log is small, and its lanes carry the stream.
+        let has_lanes = node.asynchronous.is_none() && node.lanes.count() > 1;
+        Link::start(node, target, node.bulk_timeout(), has_lanes)
+    }
+
+    fn start(node: &Rc<Node>, target: MemberId, limit: Duration, has_lanes: bool) -> Link {
         let (sender, mut calls) = mpsc::channel(CALLS_MAX);
         let session = Session {
             node: node.clone(),
             target,
             limit,
+            has_lanes,
             sent: RefCell::default(),
             changed: Signal::default(),
         };
@@ -72,6 +88,7 @@ struct Session {
     node: Rc<Node>,
     target: MemberId,
     limit: Duration,
+    has_lanes: bool,
     sent: RefCell<VecDeque<(Option<Stamp>, Responder)>>,
     changed: Signal,
 }
@@ -83,15 +100,20 @@ impl Session {
         first: &mut Option<(Call, Responder)>,
         calls: &mut mpsc::Receiver<(Call, Responder)>,
     ) -> Result<(), PeerError> {
-        let (
-            Connection {
-                mut reader,
-                mut writer,
-                level,
-                ..
-            },
-            welcome,
-        ) = dial_member(&self.node, self.target, Purpose::Calls).await?;
+        let (mut connection, welcome) =
+            dial_member(&self.node, self.target, Purpose::Calls).await?;
+        let (mut outbox, lane_failure) = if self.has_lanes && connection.level >= FeatureLevel::V6 {
+            let (outbox, failure) = Outbox::open(&self.node, self.target, &mut connection).await?;
+            (Some(outbox), failure)
+        } else {
+            (None, pending().boxed_local())
+        };
+        let Connection {
+            mut reader,
+            mut writer,
+            level,
+            ..
+        } = connection;
         let waiting_since = Cell::new(now());
         let send = async {
             while let Some((call, responder)) = if first.is_some() {
@@ -109,7 +131,18 @@ impl Session {
                 self.sent
                     .borrow_mut()
                     .push_back((self.node.stamp(&call), responder));
-                writer.send(&call).await?;
+                match call {
+                    Call::Append(append) => {
+                        let shared = self.node.recent_appends.share(append);
+                        match outbox.as_mut() {
+                            Some(outbox) if self.node.lanes.offloads(shared.bytes()) => {
+                                writer.send(&outbox.send(shared)).await?
+                            }
+                            _ => shared.send(&mut writer).await?,
+                        }
+                    }
+                    other => writer.send(&other).await?,
+                }
                 self.changed
                     .wait_until(|| self.sent.borrow().len() < CALLS_MAX)
                     .await;
@@ -153,6 +186,6 @@ impl Session {
                 .await;
             Err(PeerError::TimedOut)
         };
-        race(receive, race(send, watchdog)).await
+        race(receive, race(send, race(watchdog, lane_failure))).await
     }
 }

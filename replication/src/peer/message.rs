@@ -67,7 +67,7 @@ pub(crate) enum FoundingPriority {
     Member,
 }
 
-#[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Archive, Serialize, Deserialize)]
 pub(crate) struct Append {
     pub(crate) vote: Vote,
     pub(crate) previous: Position,
@@ -80,6 +80,10 @@ impl Append {
         self.entries
             .last()
             .map_or(self.previous, |entry| entry.position)
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries.iter().map(Entry::bytes).sum()
     }
 
     fn is_valid(&self, from: MemberId) -> bool {
@@ -151,6 +155,10 @@ pub(crate) enum Call {
         elected_term: Option<u64>,
     },
     Subscribe(Box<Subscribe>),
+    /// Announces this many [lanes for appends](super::append_lanes).
+    OpenLanes(u8),
+    /// Stands for the next append on this lane.
+    AppendOnLane(u8),
 }
 
 impl Call {
@@ -167,6 +175,7 @@ impl Call {
                 FeatureLevel::V4
             }
             Call::Profile | Call::Copy { .. } | Call::Subscribe(_) => FeatureLevel::V6,
+            Call::OpenLanes(_) | Call::AppendOnLane(_) => FeatureLevel::V6,
         }
     }
 
@@ -186,7 +195,9 @@ impl Call {
             | Call::Silences
             | Call::Profile
             | Call::Copy { .. }
-            | Call::Subscribe(_) => true,
+            | Call::Subscribe(_)
+            | Call::OpenLanes(_)
+            | Call::AppendOnLane(_) => true,
         }
     }
 }
@@ -244,6 +255,8 @@ pub(crate) enum Reply {
     Profile(Option<Box<Profile>>),
     Copy(Box<CopyReport>),
     Subscribed(Box<Subscribed>),
+    /// The ticket for the lanes' connections.
+    Lanes(u64),
 }
 
 /// The milliseconds since each member last answered the sender.

@@ -1,5 +1,6 @@
 //! The peer protocol: authenticated connections that carry framed messages.
 
+pub(crate) mod append_lanes;
 mod broadcast;
 pub(crate) mod connection;
 pub(crate) mod evidence;
@@ -10,6 +11,7 @@ pub(crate) mod levels;
 mod link;
 pub(crate) mod message;
 pub(crate) mod server;
+pub(crate) mod shared_append;
 pub(crate) mod snapshot;
 mod snapshot_check;
 #[cfg(test)]

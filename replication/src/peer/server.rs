@@ -1,13 +1,14 @@
 //! Accepts peer connections and answers their calls.
 
-use super::connection::Connection;
+use super::append_lanes::Inbox;
+use super::connection::{Connection, Reader};
 use super::link::CALLS_MAX;
 use super::message::{Appended, Call, Hello, Purpose, Reply};
 use super::{PeerError, greeting, handshake, snapshot, tunnel, within};
+use crate::lanes::LANE_MAGIC;
 use crate::node::Node;
 use crate::platform::Socket;
 use crate::runtime::{Instant, now, race, sleep, spawn};
-use crate::stream::wire::LANE_MAGIC;
 use crate::{AdminError, AdminReply, AdminRequest};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -48,9 +49,9 @@ pub(crate) async fn listen(node: Rc<Node>) {
     });
     let mut handshakes = VecDeque::<oneshot::Sender<()>>::new();
     loop {
-        let accepted = match node.asynchronous {
-            Some(_) => node.platform.accept_movable().await,
-            None => node
+        let accepted = match node.lanes.has_threads() {
+            true => node.platform.accept_movable().await,
+            false => node
                 .platform
                 .accept()
                 .await
@@ -94,12 +95,22 @@ impl Server {
     ) -> Result<Accepted, PeerError> {
         let node = &self.node;
         let magic = greeting::read_magic(&mut socket).await?;
-        if let Some(asynchronous) = node.asynchronous.as_ref().filter(|_| magic == LANE_MAGIC) {
-            let sender = node.stream_sender();
-            let serving = sender
-                .accept(&asynchronous.lanes, socket, descriptor)
-                .await?;
-            return Ok(Accepted::Lane(serving));
+        if magic == LANE_MAGIC {
+            let credentials = node.credentials.clone();
+            let serving = if node.asynchronous.is_some() {
+                let sender = node.stream_sender();
+                let serve = |lane, connection, admission| sender.serve(lane, connection, admission);
+                node.lanes
+                    .accept(credentials, socket, descriptor, serve)
+                    .await
+            } else {
+                let unclaimed = node.unclaimed_lanes.clone();
+                let serve = |_, connection, admission| unclaimed.serve(connection, admission);
+                node.lanes
+                    .accept(credentials, socket, descriptor, serve)
+                    .await
+            };
+            return serving.map(Accepted::Lane);
         }
         drop(descriptor);
         let (connection, hello) = handshake::accept(node, socket, magic).await?;
@@ -149,18 +160,54 @@ impl Server {
         let Connection {
             reader, mut writer, ..
         } = connection;
-        let calls = stream::try_unfold(reader, |mut reader| async {
-            Ok(Some((reader.receive::<Call>().await?, reader)))
+        let incoming = Incoming {
+            reader,
+            inbox: None,
+        };
+        let calls = stream::try_unfold(incoming, |mut incoming| async {
+            Ok(Some((incoming.next(node).await?, incoming)))
         });
-        let mut replies = pin!(
-            calls
-                .map_ok(|call| answer(node, &hello, call))
-                .try_buffered(CALLS_MAX)
-        );
+        let hello = &hello;
+        let reply_to = |received| async move {
+            match received {
+                Received::Call(call) => answer(node, hello, call).await,
+                Received::OpenedLanes(ticket) => Ok(Reply::Lanes(ticket)),
+            }
+        };
+        let mut replies = pin!(calls.map_ok(reply_to).try_buffered(CALLS_MAX));
         while let Some(reply) = replies.try_next().await? {
             writer.send(&reply).await?;
         }
         Ok(())
+    }
+}
+
+/// The calls of one connection, including the appends on its lanes.
+struct Incoming {
+    reader: Reader,
+    inbox: Option<Inbox>,
+}
+
+enum Received {
+    Call(Call),
+    /// With their ticket.
+    OpenedLanes(u64),
+}
+
+impl Incoming {
+    async fn next(&mut self, node: &Node) -> Result<Received, PeerError> {
+        match (self.reader.receive().await?, &mut self.inbox) {
+            (Call::OpenLanes(count), inbox @ None) => {
+                let inbox = inbox.insert(Inbox::open(&node.unclaimed_lanes, count)?);
+                Ok(Received::OpenedLanes(inbox.ticket()))
+            }
+            (Call::AppendOnLane(lane), Some(inbox)) => {
+                // Meanwhile, nothing would notice that the leader has closed this connection.
+                let append = within(node.bulk_timeout(), inbox.take(lane)).await?;
+                Ok(Received::Call(Call::Append(append)))
+            }
+            (call, _) => Ok(Received::Call(call)),
+        }
     }
 }
 
@@ -236,6 +283,11 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
         Call::Copy { elected_term } => Reply::Copy(Box::new(node.report_copy(elected_term).await)),
         Call::Subscribe(request) => {
             Reply::Subscribed(Box::new(node.accept_subscriber(hello.from, &request)))
+        }
+        Call::OpenLanes(_) | Call::AppendOnLane(_) => {
+            return Err(PeerError::Malformed(
+                "lanes must be opened once, before their use",
+            ));
         }
         Call::ReadIndex => Reply::ReadIndex(node.read_index()),
         Call::Silences => Reply::Silences(node.silences()),

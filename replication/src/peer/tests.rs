@@ -13,7 +13,7 @@ use crate::platform::Socket;
 use crate::{MemberId, NodeInfo, Payload, parse_peers};
 use futures_util::FutureExt;
 use std::io::Cursor;
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
 const LEADER: MemberId = MemberId(1);
@@ -30,7 +30,7 @@ fn append() -> Append {
         bytes: b"some entries".to_vec(),
         ..Payload::default()
     }];
-    let fragment = Command::Fragment(Rc::new(Fragment {
+    let fragment = Command::Fragment(Arc::new(Fragment {
         number: 0,
         time_ms: 1,
         continues: false,

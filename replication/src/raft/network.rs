@@ -77,14 +77,14 @@ impl Client {
         {
             return Box::pin(async { Err(unreachable("the follower is too far behind")) });
         }
-        let (call, limit) = match self.is_heartbeat {
-            true => (Call::Heartbeat(append), self.node.call_timeout()),
-            false => (Call::Append(append), self.node.bulk_timeout()),
-        };
-        let reply = self
-            .link
-            .get_or_init(|| Link::open(&self.node, self.target, limit))
-            .call(call);
+        let link = self.link.get_or_init(|| match self.is_heartbeat {
+            true => Link::open(&self.node, self.target, self.node.call_timeout()),
+            false => Link::for_appends(&self.node, self.target),
+        });
+        let reply = link.call(match self.is_heartbeat {
+            true => Call::Heartbeat(append),
+            false => Call::Append(append),
+        });
         Box::pin(
             reply.map(move |reply| match (reply.map_err(unreachable)?, previous) {
                 (Reply::Appended(Appended::Accepted), _) => Ok(Ok(last)),

@@ -9,7 +9,6 @@
 mod backlog;
 mod deliveries;
 mod inflow;
-pub(crate) mod lanes;
 pub(crate) mod receiver;
 pub(crate) mod sender;
 mod subscribers;
@@ -377,7 +376,7 @@ impl Stream {
         if !is_prefix {
             return Subscribed::NeedsFullSync;
         }
-        let lane_count = lanes::lane_count(self.core_count());
+        let lane_count = crate::lanes::lane_count(self.core_count());
         state.subscribers.add(
             member,
             ticket,

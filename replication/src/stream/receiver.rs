@@ -1,12 +1,10 @@
 //! The lanes' tasks on a node that receives the stream.
 
 use super::Stream;
-use super::lanes::{Lane, Lanes, lane_of};
-use super::wire::{self, LANE_MAGIC, LaneHello, LaneTask, Offer, Trailer};
+use super::wire::{self, LaneHello, LaneTask, Offer, Trailer};
 use crate::StreamInput;
-use crate::encoding::Encoding;
-use crate::peer::greeting::{Credentials, Destination};
-use crate::peer::{Connection, PeerError, within};
+use crate::lanes::{Lane, Lanes, Route, lane_of};
+use crate::peer::{Connection, PeerError};
 use crate::runtime::{Signal, race, sleep};
 use futures_util::future::{select_all, try_join_all};
 use std::cell::Cell;
@@ -21,20 +19,11 @@ const ACK_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_BYTES: usize = 8 << 20;
 const SECTIONS_PER_REQUEST_MAX: u16 = 32;
 
-/// The member from which this node receives.
-#[derive(Clone)]
-pub(crate) struct Source {
-    pub(crate) address: String,
-    pub(crate) credentials: Credentials,
-    pub(crate) is_in_other_region: bool,
-    pub(crate) connect_timeout: Duration,
-}
-
 /// What the tasks of one subscription share.
 #[derive(Clone)]
 struct Link {
     stream: Arc<Stream>,
-    source: Source,
+    source: Route,
     ticket: u64,
 }
 
@@ -56,7 +45,7 @@ impl<'a> Receiver<'a> {
     pub(crate) fn start(
         stream: &Arc<Stream>,
         lanes: &'a Lanes,
-        source: Source,
+        source: Route,
         term: u64,
         offer: Offer,
     ) -> Result<Receiver<'a>, PeerError> {
@@ -117,21 +106,7 @@ impl Link {
             task,
             compresses: source.is_in_other_region,
         };
-        let destination = Destination {
-            address: &source.address,
-            name: &source.address,
-            preface: &[&LANE_MAGIC[..], &[number]].concat(),
-        };
-        let encoded = || hello.encode(Vec::new());
-        let dialed = source
-            .credentials
-            .dial(&*lane.platform, destination, encoded);
-        let (mut connection, answer) = within(source.connect_timeout, Box::pin(dialed)).await?;
-        if bool::decode(&answer) != Some(true) {
-            return Err(PeerError::Closed);
-        }
-        connection.add_layers(None, hello.compresses);
-        Ok(connection)
+        source.dial(lane, number, &hello).await
     }
 
     async fn receive_payloads(self, lane: Lane, number: u8) -> Result<(), PeerError> {

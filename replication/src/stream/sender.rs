@@ -1,26 +1,20 @@
 //! The lanes' tasks on the node that sends the stream.
 
 use super::Stream;
-use super::lanes::{Lane, Lanes};
 use super::subscribers::Outgoing;
 use super::wire::{self, LaneHello, LaneTask, PayloadHeader, Trailer};
 use crate::api::handle::lock;
 use crate::api::stream::SectionPiece;
+use crate::lanes::{Admission, Lane};
 use crate::peer::connection::Writer;
-use crate::peer::greeting::{Credentials, read_magic};
 use crate::peer::layers::bandwidth::Budget;
 use crate::peer::{Connection, PeerError, within};
-use crate::platform::Socket;
 use crate::runtime::race;
 use crate::{CoreInput, SectionRequest};
 use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, select};
 use std::ops::Range;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
-use tokio::sync::oneshot;
 
 /// How far a core's scan may be ahead of the socket.
 const SECTION_PIECES_AHEAD: usize = 8;
@@ -29,7 +23,6 @@ const TIMED_BYTES: usize = 64 << 10;
 /// What a lane needs to serve a connection.
 pub(crate) struct Sender {
     pub(crate) stream: Arc<Stream>,
-    pub(crate) credentials: Credentials,
     pub(crate) sync_budget: Option<Arc<Budget>>,
     /// A receiver that takes longer than this for [`TIMED_BYTES`] of a section is disconnected,
     /// because the scan holds up snapshots and moves.
@@ -37,45 +30,19 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Passes a connection that began with [`wire::LANE_MAGIC`] to its lane. Once the peer is
-    /// authenticated, returns the future that serves it. `descriptor` duplicates `socket`.
-    pub(crate) async fn accept(
-        self,
-        lanes: &Lanes,
-        mut socket: Box<dyn Socket>,
-        descriptor: Option<OwnedFd>,
-    ) -> Result<LocalBoxFuture<'static, Result<(), PeerError>>, PeerError> {
-        let number = socket.read_u8().await?;
-        let (authenticated, authentication) = oneshot::channel();
-        let serving = match descriptor {
-            Some(descriptor) => lanes.run(number.into(), |lane| async move {
-                // The platform only reads and writes, which works for a TCP socket too.
-                let socket = lane.platform.adopt(descriptor.into())?;
-                self.serve(lane, socket, authenticated).await
-            }),
-            None => Box::pin(self.serve(lanes.own.clone(), socket, authenticated)),
-        };
-        match select(authentication, serving).await {
-            Either::Left((Ok(()), serving)) => Ok(serving),
-            Either::Left((Err(_), serving)) => serving.await.and(Err(PeerError::Closed)),
-            Either::Right((outcome, _)) => outcome.and(Err(PeerError::Closed)),
-        }
-    }
-
-    async fn serve(
+    pub(crate) async fn serve(
         self,
         lane: Lane,
-        mut socket: Box<dyn Socket>,
-        authenticated: oneshot::Sender<()>,
+        mut connection: Connection,
+        admission: Admission,
     ) -> Result<(), PeerError> {
-        let magic = read_magic(&mut socket).await?;
-        let mut connection = self.credentials.accept(socket, magic).await?;
         let hello: LaneHello = connection.reader.receive().await?;
         let ticket = hello.ticket;
         let subscription = lock(&self.stream.state).subscribers.subscription(ticket);
-        connection.writer.send(&subscription.is_some()).await?;
-        let ended = subscription.ok_or(PeerError::Closed)?.ended();
-        let _ = authenticated.send(());
+        let ended = admission
+            .answer(&mut connection, subscription)
+            .await?
+            .ended();
         let sent = async {
             match hello.task {
                 LaneTask::Payloads(number) => {

@@ -1,7 +1,7 @@
 //! The members to which a node sends the stream. Each has one queue for each of this node's lanes.
 
 use super::backlog::memory_bytes;
-use super::lanes::lane_of;
+use crate::lanes::lane_of;
 use crate::{MemberId, StreamPayload};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ fn stream(core_count: u16, bytes_max: usize) -> (Stream, Vec<flume::Receiver<Cor
     (stream, inputs)
 }
 
-/// A leader of eight cores, and so of two lanes.
+/// A leader of eight cores, of which the first six have two lanes.
 fn leader(bytes_max: usize) -> Stream {
     let (stream, _) = stream(8, bytes_max);
     stream.begin_history(TERM);
@@ -104,11 +104,11 @@ fn lanes_may_overtake_each_other_but_cuts_arrive_whole_and_in_order() {
     };
     source.append(TERM, payload(0, 10), 1);
     source.append(TERM, payload(1, 10), 0);
-    source.append(TERM, payload(7, 10), 1);
+    source.append(TERM, payload(5, 10), 1);
     source.reach_barrier(0, TERM, 1, scope);
     assert_eq!(source.position().sequence, 1, "two parts wait");
-    source.reach_barrier(7, TERM, 1, scope);
-    source.append(TERM, payload(6, 10), 0);
+    source.reach_barrier(5, TERM, 1, scope);
+    source.append(TERM, payload(4, 10), 0);
 
     let (follower, inputs) = stream(2, 1 << 20);
     follower.start_receiving(TERM, offer).unwrap();
@@ -119,7 +119,7 @@ fn lanes_may_overtake_each_other_but_cuts_arrive_whole_and_in_order() {
         follower.receive(TICKET, 0, each).unwrap();
     }
     assert_eq!(cuts(&inputs[0]), [(vec![1], false), (vec![0], true)]);
-    assert_eq!(cuts(&inputs[1]), [(vec![7], true), (vec![6], false)]);
+    assert_eq!(cuts(&inputs[1]), [(vec![5], true), (vec![4], false)]);
     assert_eq!(follower.position(), source.position());
     follower.note_applied(0, 2);
     assert_eq!(follower.holding().applied, 1, "core 1 has applied nothing");

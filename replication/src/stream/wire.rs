@@ -1,19 +1,16 @@
 //! The protocol of the lanes' connections. It needs feature level 6.
 //!
-//! A follower sends [`LANE_MAGIC`] and a lane's number before the greeting, so that the other node
-//! can pass the socket to that lane. After a [`LaneHello`] and its answer, the other node sends
-//! messages: raw bytes, followed by a [`Trailer`] of a fixed size.
+//! The follower connects. After its [`LaneHello`] and the answer, the other node sends messages:
+//! raw bytes, followed by a [`Trailer`] of a fixed size.
 
 use crate::encoding::Encoding;
 use crate::peer::PeerError;
 use crate::peer::connection::{Reader, Writer};
-use crate::peer::greeting::Magic;
 use crate::{Payload, StreamPayload, StreamPosition};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::wal::Lsn;
 use std::ops::Range;
 
-pub(crate) const LANE_MAGIC: Magic = *b"CWLANE";
 /// A longer message takes several frames.
 const PIECE_BYTES: usize = 1 << 20;
 /// Above the largest WAL frame, and the largest step of a scan.

@@ -4,7 +4,7 @@ use crate::node::Node;
 use crate::peer::PeerError;
 use crate::peer::message::{Call, Reply};
 use crate::runtime::{now, race, random, sleep};
-use crate::stream::receiver::{Receiver, Source};
+use crate::stream::receiver::Receiver;
 use crate::stream::wire::{Subscribe, Subscribed};
 use crate::{Health, MemberId};
 use futures_util::FutureExt;
@@ -116,16 +116,9 @@ impl Node {
             },
             _ => return Err(PeerError::Unexpected.into()),
         };
-        let membership = self.membership();
-        let info = membership.nodes.get(&source);
-        let source = Source {
-            address: self.address_of(source).ok_or(Refusal::Unavailable)?,
-            credentials: self.credentials.clone(),
-            is_in_other_region: info.is_some_and(|info| self.config.node.is_remote(info)),
-            connect_timeout: self.call_timeout(),
-        };
+        let source = self.route_to(source).ok_or(Refusal::Unavailable)?;
         let asynchronous = self.asynchronous();
-        let receiver = Receiver::start(self.stream(), &asynchronous.lanes, source, term, offer)?;
+        let receiver = Receiver::start(self.stream(), &self.lanes, source, term, offer)?;
         asynchronous.are_cores_clear.set(false);
         Ok(receiver)
     }

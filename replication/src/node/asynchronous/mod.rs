@@ -10,7 +10,6 @@ pub(crate) use copies::CopyReport;
 
 use super::Node;
 use crate::runtime::{race, sleep};
-use crate::stream::lanes::Lanes;
 use crate::stream::sender::Sender;
 use crate::{Error, Event, MemberId, Snapshot, Stream};
 use std::cell::Cell;
@@ -20,7 +19,6 @@ use std::sync::Arc;
 
 pub(crate) struct Asynchronous {
     pub(crate) stream: Arc<Stream>,
-    pub(crate) lanes: Lanes,
     /// The cores have had no data since their last load.
     are_cores_clear: Cell<bool>,
     reports: copies::Reports,
@@ -28,10 +26,9 @@ pub(crate) struct Asynchronous {
 }
 
 impl Asynchronous {
-    pub(super) fn new(stream: Arc<Stream>, lanes: Lanes) -> Asynchronous {
+    pub(super) fn new(stream: Arc<Stream>) -> Asynchronous {
         Asynchronous {
             stream,
-            lanes,
             are_cores_clear: Cell::new(false),
             reports: copies::Reports::default(),
             definitions: definitions::DefinitionLog::default(),
@@ -58,7 +55,6 @@ impl Node {
     pub(crate) fn stream_sender(&self) -> Sender {
         Sender {
             stream: self.stream().clone(),
-            credentials: self.credentials.clone(),
             sync_budget: self.shared.links.sync_budget(),
             piece_timeout: self.bulk_timeout() * crate::peer::snapshot::STEP_TIMEOUTS,
         }

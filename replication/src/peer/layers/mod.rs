@@ -38,9 +38,26 @@ pub(super) trait Layer {
 #[derive(Default)]
 pub(super) struct Frame<'a> {
     pub(super) shared: &'a [u8],
+    /// The CRC-32C of `shared`, if it is known.
+    pub(super) shared_checksum: Option<u32>,
     pub(super) owned: Vec<u8>,
     /// It may hold passwords beside clients' data, so its compressed length could reveal one.
     pub(super) has_credentials: bool,
+}
+
+/// The body of a frame that is sent on several connections.
+pub(super) struct Checksummed {
+    pub(super) bytes: Vec<u8>,
+    pub(super) checksum: u32,
+}
+
+impl Checksummed {
+    pub(super) fn new(bytes: Vec<u8>) -> Checksummed {
+        Checksummed {
+            checksum: checksum::of(&bytes),
+            bytes,
+        }
+    }
 }
 
 impl Frame<'_> {
