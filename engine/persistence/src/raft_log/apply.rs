@@ -12,6 +12,8 @@ use std::ops::Range;
 use wire::slot::SLOT_COUNT;
 
 const SLOTS_PER_PARTITION: u16 = SLOT_COUNT / PARTITION_COUNT;
+/// Entries whose buckets and records are fetched from memory together.
+const PREFETCH_ENTRIES: usize = 16;
 
 /// A committed entry that this node cannot replay.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +95,31 @@ impl<'a> Replayer<'a> {
     }
 }
 
+impl Visitor for Replayer<'_> {
+    fn prefetch(&self, entries: &[Entry<'_>]) {
+        let mut keys = [None; PREFETCH_ENTRIES];
+        for (entry, found) in entries.iter().zip(&mut keys) {
+            // Most commands have their key first. A wrong guess only wastes the prefetch.
+            let key = match entry.body {
+                Body::Command(words) => words.iter().nth(1),
+                Body::Store { key, .. } | Body::Evict { key } => Some(key),
+                Body::Tick | Body::StoreChange { .. } => None,
+            };
+            if let Some(key) = key.map(|key| self.shard.key(key)) {
+                self.shard.prefetch_bucket(entry.db, key.slot, key.hash);
+                *found = Some((entry.db, key.slot, key.hash));
+            }
+        }
+        for (db, slot, hash) in keys.into_iter().flatten() {
+            self.shard.prefetch_record(db, slot, hash);
+        }
+    }
+
+    fn visit(&mut self, new: NewEntry<'_>) -> Result<(), String> {
+        self.replay(new.entry, new.is_new_to, new.hll_sparse_bytes)
+    }
+}
+
 impl Drop for Replayer<'_> {
     fn drop(&mut self) {
         self.shard.set_pack_limits(self.limits);
@@ -115,9 +142,7 @@ pub fn apply(
         changed,
         skips_definitions: false,
     };
-    visit_new_entries(batch, partitions, positions, |new| {
-        replayer.replay(new.entry, new.is_new_to, new.hll_sparse_bytes)
-    })
+    visit_new_entries(batch, partitions, positions, &mut replayer)
 }
 
 /// Like [`apply`], for a payload of an asynchronous group.
@@ -136,9 +161,7 @@ pub fn apply_streamed(
     }
     let mut replayer = Replayer::for_stream(shard, limits, changed);
     let term = Generation(streamed.term);
-    visit_payload(term, payload, &shared, positions, &mut |new| {
-        replayer.replay(new.entry, new.is_new_to, new.hll_sparse_bytes)
-    })
+    visit_payload(term, payload, &shared, positions, &mut replayer)
 }
 
 /// Those of `partitions` that the payload's core owned.
@@ -183,24 +206,33 @@ pub(super) struct NewEntry<'a> {
     hll_sparse_bytes: usize,
 }
 
+/// Gets the new entries of a payload in order.
+pub(super) trait Visitor {
+    /// Gets up to [`PREFETCH_ENTRIES`] of them before their visits.
+    fn prefetch(&self, _entries: &[Entry<'_>]) {}
+
+    fn visit(&mut self, new: NewEntry<'_>) -> Result<(), String>;
+}
+
+impl<F: FnMut(NewEntry<'_>) -> Result<(), String>> Visitor for F {
+    fn visit(&mut self, new: NewEntry<'_>) -> Result<(), String> {
+        self(new)
+    }
+}
+
 /// Visits a batch's entries for `partitions`, and advances `positions`, which is indexed by
 /// partition.
 pub(super) fn visit_new_entries(
     batch: &Batch,
     partitions: &Range<u16>,
     positions: &mut [Position],
-    mut visit: impl FnMut(NewEntry<'_>) -> Result<(), String>,
+    visitor: &mut impl Visitor,
 ) -> Result<(), ApplyError> {
     for payload in &batch.payloads {
         let shared = shared_partitions(payload, partitions);
         if !shared.is_empty() {
-            let visited = visit_payload(
-                Generation(batch.term),
-                payload,
-                &shared,
-                positions,
-                &mut visit,
-            );
+            let visited =
+                visit_payload(Generation(batch.term), payload, &shared, positions, visitor);
             visited.map_err(|why| ApplyError {
                 index: batch.index,
                 term: batch.term,
@@ -217,7 +249,7 @@ fn visit_payload(
     payload: &Payload,
     partitions: &Range<u16>,
     positions: &mut [Position],
-    visit: &mut impl FnMut(NewEntry<'_>) -> Result<(), String>,
+    visitor: &mut impl Visitor,
 ) -> Result<(), String> {
     let indexes = usize::from(partitions.start)..usize::from(partitions.end);
     if payload.first_lsn > Lsn(1)
@@ -238,25 +270,37 @@ fn visit_payload(
     let (entries, hll_sparse_bytes) = split_payload(payload).ok_or("the payload is too short")?;
 
     let mut clock_ms = 0;
-    for (entry, lsn) in appended(entries, count, payload.clock_ms).zip(payload.first_lsn.0..=end) {
-        let (_, entry) = entry.map_err(|error| format!("LSN {lsn}: {}", error.why))?;
-        clock_ms = if resets_clock(&entry) {
-            0
-        } else {
-            clock_ms.max(entry.clock_ms)
-        };
-        let is_new_to = |partition: u16| {
-            partitions.contains(&partition)
-                && positions[usize::from(partition)].next <= (term, Lsn(lsn))
-        };
-        if entry.partition == PARTITION_ALL || is_new_to(entry.partition) {
-            visit(NewEntry {
-                entry: &entry,
+    let mut undecoded = appended(entries, count, payload.clock_ms);
+    let mut window = Vec::with_capacity(PREFETCH_ENTRIES);
+    for first in (payload.first_lsn.0..=end).step_by(PREFETCH_ENTRIES) {
+        window.clear();
+        for (lsn, entry) in (first..=end).zip(undecoded.by_ref().take(PREFETCH_ENTRIES)) {
+            let (_, entry) = entry.map_err(|error| format!("LSN {lsn}: {}", error.why))?;
+            window.push(entry);
+        }
+        visitor.prefetch(&window);
+        for (entry, lsn) in window.iter().zip(first..=end) {
+            clock_ms = if resets_clock(entry) {
+                0
+            } else {
+                clock_ms.max(entry.clock_ms)
+            };
+            let is_new_to = |partition: u16| {
+                partitions.contains(&partition)
+                    && positions[usize::from(partition)].next <= (term, Lsn(lsn))
+            };
+            if entry.partition != PARTITION_ALL && !is_new_to(entry.partition) {
+                continue;
+            }
+            let new = NewEntry {
+                entry,
                 is_new_to: &is_new_to,
                 hll_sparse_bytes,
-            })
-            .map_err(|why| format!("LSN {lsn}: {why}"))?;
-            if resets_clock(&entry) {
+            };
+            visitor
+                .visit(new)
+                .map_err(|why| format!("LSN {lsn}: {why}"))?;
+            if resets_clock(entry) {
                 positions[usize::from(entry.partition)].clock_ms = 0;
             }
         }
