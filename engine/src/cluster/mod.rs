@@ -155,6 +155,16 @@ impl ClusterView {
         Some(offset.min(self.offset()))
     }
 
+    /// Like [`ClusterView::offset`], for what any member has applied. In an asynchronous group, it
+    /// is 0 for the members of other groups.
+    pub(crate) fn applied_offset_of(&self, member: &Member) -> u64 {
+        if !self.is_async() {
+            return member.applied_index;
+        }
+        let copy = self.diagnosis.copies.get(&member.id);
+        copy.map_or(0, |copy| copy.offset)
+    }
+
     /// Whether this node leads and answers requests. With a full disk, it stays only if it has no
     /// successor, and then serves reads.
     pub(crate) fn is_serving(&self) -> bool {

@@ -69,6 +69,9 @@ fn cores(settings: &Settings, count_cause: CountCause) -> String {
             "--cores repeats a CPU, so workers share it".to_owned()
         }
         CountCause::Cpus => "one per CPU".to_owned(),
+        CountCause::Threads if settings.extended().threads == 0 && settings.is_witness() => {
+            "a witness needs no more".to_owned()
+        }
         CountCause::Threads => "set by --threads".to_owned(),
         CountCause::Quota => "limited by the cgroup CPU quota".to_owned(),
         CountCause::Partitions => "more would not make the largest shard smaller".to_owned(),

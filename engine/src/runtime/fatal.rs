@@ -31,7 +31,8 @@ impl fmt::Display for FatalError {
         }
         match self {
             FatalError::Kernel(error) => write!(f, "I/O polling failed: {error}"),
-            FatalError::Log(why) => write!(f, "fatal WAL error: {why}"),
+            // A member also stops this way for its replication shard, whose log is its WAL.
+            FatalError::Log(why) => write!(f, "fatal error: {why}"),
         }
     }
 }

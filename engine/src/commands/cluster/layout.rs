@@ -1,6 +1,7 @@
 //! The Redis Cluster view of a server or cluster: each leader's cores are primaries, and the other
 //! members' cores are replicas.
 
+use crate::cluster::ClusterView;
 use crate::commands::CommandContext;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
@@ -53,7 +54,7 @@ impl Layout {
             for group in view.map_or(vec![GroupId::FIRST], |view| {
                 view.map.groups.iter().map(|group| group.id).collect()
             }) {
-                layout.add_group(group, &ctx.shared().group_topology(group));
+                layout.add_group(group, &ctx.shared().group_topology(group), &status);
             }
             return layout;
         }
@@ -81,7 +82,7 @@ impl Layout {
         }
     }
 
-    fn add_group(&mut self, group: GroupId, status: &Topology) {
+    fn add_group(&mut self, group: GroupId, status: &Topology, own: &ClusterView) {
         let Some(leader) = status.last_leader() else {
             return;
         };
@@ -103,7 +104,7 @@ impl Layout {
                 } else {
                     member.health == Health::Alive
                 },
-                offset: member.applied_index,
+                offset: own.applied_offset_of(member),
                 epoch: status.term,
             }));
         }

@@ -2,15 +2,16 @@
 //! primary.
 
 use super::{Fields, UNKNOWN, common_fields, primary_fields, replica_fields, write_fields};
+use crate::cluster::ClusterView;
 use base::slot_map::CoreId;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
-use replication::{Health, Member, Status};
+use replication::{Health, Member};
 use wire::{Args, Reply};
 
 /// One client's view.
 pub(super) struct View<'a> {
-    pub(super) status: &'a Status,
+    pub(super) status: &'a ClusterView,
     pub(super) name: &'a str,
     pub(super) is_tls: bool,
 }
@@ -88,7 +89,8 @@ impl View<'_> {
 
     fn replica(&self, member: &Member, leader: &Member) -> Fields {
         let (host, port) = self.address(member);
-        let mut fields = replica_fields((&host, port), member.applied_index, &self.address(leader));
+        let offset = self.status.applied_offset_of(member);
+        let mut fields = replica_fields((&host, port), offset, &self.address(leader));
         set(
             &mut fields,
             "runid",
