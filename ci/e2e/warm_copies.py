@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,11 +11,14 @@ from pathlib import Path
 from e2e.migration import peer, settle, tool, url
 from judge import resp
 from judge.async_group import ASYNC, data_followers, wait_copied
+from judge.cgroup import SLACK_BYTES, MemoryGroup
+from judge.load import fill
 from judge.polling import wait_strictly
 from judge.program import COREWHEEL, resp_server
-from judge.server import Server
+from judge.server import Server, status_bytes
 from judge.sharded import ShardedCluster
 from judge.suite import run_functions, temporary_directory, with_fixture
+from judge.threads import CheckedThread
 
 LFU = {"maxmemory-policy": "allkeys-lfu", "lfu-decay-time": "0"}
 LRU = {"maxmemory-policy": "allkeys-lru"}
@@ -107,6 +111,38 @@ def hot_restart(_: Path) -> None:
             check_hot_keys_outlive_a_scan(ours)
 
 
+def hot_restart_without_room_for_two_copies(_: Path) -> None:
+    keys = 3000
+    with MemoryGroup() as group:
+        ours = server(LFU)
+        with group.starting():
+            ours.start()
+        with ours.folder, ours.client() as client:
+            try:
+                store_samples(ours)
+                fill(ours.port, 0, keys, value_of=lambda number: b"%010d" % number * 10_000)
+                used_bytes = status_bytes(ours.pid, "RssAnon")
+                group.limit(used_bytes + (30 << 20) - SLACK_BYTES)
+                os.kill(ours.pid, signal.SIGUSR2)
+                wait_strictly("the refusal", lambda: "the new process alone needs" in ours.log())
+                group.limit(used_bytes + (50 << 20))
+                client.call("SET", "counter", 0)
+                stop = threading.Event()
+                counts: list[object] = []
+                writer = CheckedThread(target=lambda: counts.extend(client.call("INCR", "counter") for _ in iter(stop.is_set, True)))
+                writer.start()
+                with restarted(ours):
+                    stop.set()
+                    writer.join()
+                    assert "do not fit in memory" in ours.log(), ours.log()
+                    assert counts == list(range(1, len(counts) + 1))
+                    assert client.call("DBSIZE") == keys + len(SAMPLES) + 1
+                    assert client.call("GET", f"key:{7:012}") == b"0000000007" * 10_000
+                    check_samples(ours, LFU)
+            finally:
+                ours.kill()
+
+
 def hot_restart_with_a_wal(root: Path) -> None:
     with resp_server("--cluster-ports", "off", "--dir", root, *set_flags(LFU), "--set", "lfu-log-factor=0") as ours:
         with ours.client() as client:
@@ -177,6 +213,7 @@ def moves_and_full_syncs_of_groups(_: Path) -> None:
 if __name__ == "__main__":
     cases = [
         hot_restart,
+        hot_restart_without_room_for_two_copies,
         hot_restart_with_a_wal,
         full_syncs_with_redis,
         export_and_import,

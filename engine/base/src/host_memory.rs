@@ -32,7 +32,10 @@ pub fn free_bytes() -> u64 {
         let used = path
             .replace("memory.max", "memory.current")
             .replace("memory.limit_in_bytes", "memory.usage_in_bytes");
-        Some(limit.saturating_sub(fs::read_to_string(used).ok()?.trim().parse().ok()?))
+        let stat = fs::read_to_string(used.rsplit_once('/')?.0.to_owned() + "/memory.stat");
+        let used: u64 = fs::read_to_string(used).ok()?.trim().parse().ok()?;
+        let unused_cache = inactive_file_bytes(&stat.unwrap_or_default());
+        Some(limit.saturating_sub(used.saturating_sub(unused_cache)))
     };
     let machine = line_bytes(
         &fs::read_to_string("/proc/meminfo").unwrap_or_default(),
@@ -44,6 +47,18 @@ pub fn free_bytes() -> u64 {
         .chain(machine)
         .min()
         .unwrap_or(u64::MAX)
+}
+
+/// The page cache that a cgroup reclaims first, from its `memory.stat`.
+fn inactive_file_bytes(stat: &str) -> u64 {
+    let value_of = |name: &str| {
+        stat.lines()
+            .find_map(|line| line.strip_prefix(name)?.parse().ok())
+    };
+    // Version 1 includes the descendants only in the first of these.
+    value_of("total_inactive_file ")
+        .or_else(|| value_of("inactive_file "))
+        .unwrap_or(0)
 }
 
 /// Resident bytes of this process.

@@ -75,6 +75,13 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+impl Allocator {
+    /// Returns all free pages to the kernel at once.
+    pub fn purge() {
+        mi_collect(true);
+    }
+}
+
 /// Starts the thread. It ends when the server's state is dropped.
 pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     let shared = Arc::downgrade(shared);

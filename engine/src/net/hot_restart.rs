@@ -14,7 +14,7 @@ mod stores;
 pub(crate) use stores::release_stores;
 
 use crate::net::connection::{Connection, Modes, Names};
-use crate::psync::replica::Stage;
+use crate::psync::replica::{FailoverState, Stage};
 use crate::shared_state::SharedState;
 use auth::LoginToken;
 use netio::FdChannel;
@@ -192,12 +192,24 @@ impl HotRestart {
 }
 
 impl SharedState {
+    /// Whether a `FAILOVER` to a replica is in progress.
+    #[doc(hidden)]
+    pub fn is_failing_over(&self) -> bool {
+        self.following.failover_state() != FailoverState::None
+    }
+
+    /// Starts to replicate from the old server over `from`.
+    #[doc(hidden)]
+    pub fn replicate_from(&self, from: OwnedFd) {
+        self.following.replicate_from_socket(from);
+    }
+
     /// Replicates from the old server over `from`, and waits for the full sync.
     ///
     /// # Errors
     /// If the connection closes first.
     pub fn receive_keys(&self, from: OwnedFd) -> Result<(), String> {
-        self.following.replicate_from_socket(from);
+        self.replicate_from(from);
         while !self.following.is_up() {
             if self.following.is_handover_drained() {
                 return Err("the connection closed before the full sync completed".into());

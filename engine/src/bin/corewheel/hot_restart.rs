@@ -4,12 +4,14 @@
 //!
 //! The new process gets the same arguments. If it fails to start, the old one continues. Only one
 //! process can lock a data directory, so the new one loads it after the old one releases it, while
-//! clients wait. Without a directory, the data is replicated while the old process still serves.
+//! clients wait. Without a directory, the data is replicated while the old process still serves,
+//! into memory if there is room and else into a [`spool`].
 //!
 //! An intermediate process reparents the new server to the service manager. Otherwise systemd would
 //! kill it on stop instead of waiting for a graceful shutdown.
 
 mod settings;
+mod spool;
 
 use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, complain, sd_notify};
@@ -22,9 +24,11 @@ use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::{FdChannel, Listen, Process, inherited_listeners};
 use persistence::snapshot::AfterSave;
+use spool::Spool;
 use std::ffi::OsString;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -35,8 +39,15 @@ use std::time::{Duration, Instant};
 /// Marks the new process.
 const FLAG: &str = "--take-over";
 
+/// Precedes [`RestartMessage::Begin`], and carries the file of a [`spool`]. A release that does not
+/// know it exits, so the old process continues.
+const SPOOL_MESSAGE: &[u8] = b"\"Spool\"";
+
 /// How long clients are held during loading before they start to receive `-LOADING`.
 const LOADING_HOLD_MAX: Duration = Duration::from_secs(10);
+
+/// A second copy needs this fraction of its size in addition.
+const COPY_MARGIN_DIVISOR: u64 = 4;
 
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -49,8 +60,9 @@ pub(crate) fn hand_over(shared: &Arc<SharedState>, settings: &Arc<Settings>) {
     }
 }
 
-fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), String> {
+fn try_hand_over(shared: &Arc<SharedState>, settings: &Arc<Settings>) -> Result<(), String> {
     check_preconditions(shared, settings)?;
+    let spool_file = spool_if_needed(shared, settings)?;
     // Wait until all listeners are open, or some would not be transferred.
     while settings.stands_aside
         && !shared.succession.is_settled(settings.cpus.len())
@@ -68,7 +80,10 @@ fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), S
         "hot restart: started process {pid} from {}",
         program.display()
     );
-    if let Err(why) = prepare(shared, settings, &channel).and_then(|()| save(shared, settings)) {
+    // The server's role may have changed while the new process was getting ready.
+    let prepared = prepare(shared, settings, &channel, spool_file)
+        .and_then(|()| check_role(shared, &shared.settings.get(settings)));
+    if let Err(why) = prepared.and_then(|()| save(shared, settings)) {
         if let Some(child) = child {
             child.kill();
         }
@@ -135,7 +150,12 @@ pub(crate) fn launch(command: &[OsString]) -> ExitCode {
     }
 }
 
-fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Result<(), String> {
+fn prepare(
+    shared: &SharedState,
+    settings: &Settings,
+    channel: &FdChannel,
+    spool_file: Option<OwnedFd>,
+) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot communicate with the new process: {error}");
     let gateway_socket = settings
         .door
@@ -144,6 +164,11 @@ fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Re
     for socket in inherited_listeners::listening(gateway_socket).map_err(failed)? {
         RestartMessage::Listener
             .send(channel, Some(socket.as_fd()))
+            .map_err(failed)?;
+    }
+    if let Some(file) = spool_file {
+        channel
+            .send(SPOOL_MESSAGE, Some(file.as_fd()))
             .map_err(failed)?;
     }
     let keys = if settings.dir.is_none() {
@@ -189,6 +214,7 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
         );
     }
     settings::check_size(shared, settings)?;
+    check_role(shared, settings)?;
     if settings.dir.is_some() {
         return Ok(());
     }
@@ -200,20 +226,39 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
                 .to_owned(),
         );
     }
-    if let Some(origin) = &settings.origin {
+    Ok(())
+}
+
+fn check_role(shared: &SharedState, settings: &Settings) -> Result<(), String> {
+    if shared.is_failing_over() {
+        return Err("a FAILOVER is in progress; wait for its end, or abort it".to_owned());
+    }
+    if let Some(origin) = settings.origin.as_ref().filter(|_| settings.dir.is_none()) {
         return Err(format!(
             "the server is an in-memory replica of {origin}; restart it normally to resynchronize"
         ));
     }
+    Ok(())
+}
+
+/// Creates the file of a [`spool`], if the new process would have no room for its copy of the data.
+fn spool_if_needed(shared: &SharedState, settings: &Settings) -> Result<Option<OwnedFd>, String> {
     let wanted = shared.memory_bytes();
     let free = free_bytes();
-    if wanted > free {
-        let [wanted, free] = [wanted, free].map(config::args::human_bytes);
-        return Err(format!(
-            "not enough memory for a second copy of the data: {wanted} needed, {free} free"
-        ));
+    // Tables that grow and buffers take more while the copy is made.
+    let has_room = wanted + wanted / COPY_MARGIN_DIVISOR <= free;
+    if settings.dir.is_some() || has_room {
+        return Ok(None);
     }
-    Ok(())
+    spool::create(wanted, settings.cpus.len())
+        .map(Some)
+        .map_err(|why| {
+            let [wanted, free] = [wanted, free].map(config::args::human_bytes);
+            format!(
+                "not enough memory for a second copy of the data ({wanted}, with {free} free), and \
+             {why}"
+            )
+        })
 }
 
 /// The path of the executable, which may have been upgraded since startup.
@@ -258,6 +303,8 @@ pub(crate) fn end(
     successor: &FdChannel,
     gateway_process: Option<GatewayProcess>,
 ) -> ExitCode {
+    // The new process may need that memory before this one exits.
+    engine::memory::Allocator::purge();
     for (text, stays) in shared.scripts.all() {
         // Clients must reload oversized or non-UTF-8 scripts, as after any restart.
         let _ = RestartMessage::Script {
@@ -301,8 +348,13 @@ pub(crate) fn start(
     let configured_limits = config.settings.pack_limits;
     config.settings.pack_limits = settings::running_pack_limits(&keys, &config.settings)?;
     let mut server = start(config)?;
-    server.shared.receive_keys(keys)?;
-    let handover = predecessor.take_over()?;
+    let handover = match predecessor.spool_file.take() {
+        Some(file) => predecessor.take_over_through(file, keys, &server.shared)?,
+        None => {
+            server.shared.receive_keys(keys)?;
+            predecessor.take_over()?
+        }
+    };
     settings::apply_before_promotion(baseline, &handover.settings, configured_limits, &mut server);
     if let Some(mut pipe) = handover.system_records.as_ref() {
         let mut records = Vec::new();
@@ -328,6 +380,8 @@ pub(crate) struct Predecessor {
     channel: FdChannel,
     /// Replication connection, used when there is no data directory.
     keys: Option<OwnedFd>,
+    /// Present if the keys must pass through a [`spool`].
+    spool_file: Option<OwnedFd>,
 }
 
 /// State transferred when the old process stops.
@@ -347,24 +401,45 @@ impl Predecessor {
             .try_clone_to_owned()
             .map_err(|error| error.to_string())?;
         let channel = FdChannel::inherited(socket);
+        let misused = || format!("{FLAG} is internal; send SIGUSR2 to restart a server");
+        let mut spool_file = None;
         let keys = loop {
-            match RestartMessage::receive(&channel) {
-                Ok(Some((RestartMessage::Listener, Some(socket)))) => {
+            let (bytes, descriptor) = channel.receive().ok().flatten().ok_or_else(misused)?;
+            match (serde_json::from_slice(&bytes), descriptor) {
+                (_, file) if bytes == SPOOL_MESSAGE => spool_file = file,
+                (Ok(RestartMessage::Listener), Some(socket)) => {
                     inherited_listeners::inherit(socket)
                 }
-                Ok(Some((RestartMessage::Begin, keys))) => break keys,
-                _ => {
-                    return Err(format!(
-                        "{FLAG} is internal; send SIGUSR2 to restart a server"
-                    ));
-                }
+                (Ok(RestartMessage::Begin), keys) => break keys,
+                _ => return Err(misused()),
             }
         };
         config.settings.stands_aside = true;
         if keys.is_some() {
             config.settings.origin = Some(Origin::before());
         }
-        Ok(Predecessor { channel, keys })
+        Ok(Predecessor {
+            channel,
+            keys,
+            spool_file,
+        })
+    }
+
+    /// Like [`Predecessor::take_over`], but loads the keys only after the old process has freed its
+    /// own copy.
+    fn take_over_through(
+        &self,
+        file: OwnedFd,
+        keys: OwnedFd,
+        shared: &SharedState,
+    ) -> Result<Handover, String> {
+        let failed = |error: io::Error| format!("cannot pass the data through a file: {error}");
+        let (ours, link) = UnixStream::pair().map_err(failed)?;
+        shared.replicate_from(link.into());
+        let spool = Spool::fill(file, ours, keys).map_err(failed)?;
+        let handover = self.take_over()?;
+        spool.replay().map_err(failed)?;
+        Ok(handover)
     }
 
     /// Asks the old process to stop and receives its clients.
