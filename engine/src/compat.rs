@@ -7,6 +7,7 @@ mod fatal_error;
 mod file_owner;
 pub(crate) mod in_capacity_forecast;
 pub(crate) mod in_forward;
+pub(crate) mod in_psync_primary;
 mod key_locks;
 pub(crate) mod messages;
 pub(crate) mod moved;

@@ -32,6 +32,9 @@ impl Settings {
                 "maxmemory-policy" => extended.is_lru_adaptive = text == ADAPTIVE,
                 "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text)?,
                 "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text)?,
+                "replica-announce-ip" => extended.announced_host.clone_from(text),
+                "replica-announce-port" => extended.announced_port = parse(name, text)?,
+                "replica-announced" => extended.is_announced = text != "no",
                 "restore-point-every-s" => extended.restore_point_every_s = parse(name, text)?,
                 "sql-memory-mb" => extended.sql_memory_mib = parse(name, text)?,
                 "threads" => extended.threads = parse(name, text)?,
@@ -69,8 +72,11 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 13] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 16] {
     let ExtendedSettings {
+        announced_host,
+        announced_port,
+        is_announced,
         is_cache,
         migrates_connections,
         disk_limit,
@@ -104,6 +110,9 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 13] {
         ("maxmemory-policy", flag(is_lru_adaptive, ADAPTIVE)),
         ("notify-keyspace-scope", keyspace_scope.to_string()),
         ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
+        ("replica-announce-ip", announced_host),
+        ("replica-announce-port", announced_port.to_string()),
+        ("replica-announced", flag(!is_announced, "no")),
         ("restore-point-every-s", restore_point_every_s.to_string()),
         ("sql-memory-mb", sql_memory_mib.to_string()),
         ("threads", threads.to_string()),
@@ -123,6 +132,9 @@ mod tests {
     #[test]
     fn extended_settings_survive_the_released_type() {
         let changed = ExtendedSettings {
+            announced_host: "cache.example".to_owned(),
+            announced_port: 7000,
+            is_announced: false,
             is_cache: true,
             migrates_connections: false,
             disk_limit: Some(0),
@@ -138,7 +150,7 @@ mod tests {
             threads: 256,
         };
         let mut settings = Settings::default();
-        settings.set_extended(changed);
+        settings.set_extended(changed.clone());
         assert_eq!(settings.extended(), changed);
         assert_eq!(settings.inert_parameters().count(), INERT.len());
         settings.set_extended(ExtendedSettings::default());

@@ -12,8 +12,9 @@ use crate::mesh::scatter_gather::CoreQuery;
 use crate::migration::Plan;
 use crate::net::admission::AdmissionError;
 use crate::net::connection::{Connection, Modes, Stalls};
-use crate::psync::primary::{Handshake, SyncRequest};
-use crate::psync::replica::Release;
+use crate::psync::primary::{FailoverOptions, Handshake, SyncRequest};
+use crate::psync::replica::ReplicaControl;
+use crate::psync::replica::state::Requester;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{ChannelKind, Publication};
 use crate::runtime::core::{Core, context};
@@ -240,10 +241,23 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.replication.set_handshake(self.conn, handshake);
     }
 
-    /// Completes `handle` and makes this server a primary once the link to the former primary is
-    /// released.
-    pub(super) fn wait_for_promotion(&mut self, handle: ReplyHandle, release: Release) {
-        self.core.promotions.add(handle, release);
+    /// Stops the link to the primary, and then makes this server a primary. `requester` gets the
+    /// reply handle.
+    pub(super) fn promote(&mut self, requester: impl FnOnce(ReplyHandle) -> Requester) {
+        let Some(conn) = self.connection() else {
+            return;
+        };
+        let handle = ReplyHandle {
+            conn: conn.id,
+            sequence: conn.reserve_reply(),
+        };
+        self.stall(Stalls::JOINT);
+        let release = ReplicaControl::release(&self.core.shared);
+        self.core.promotions.add(requester(handle), release);
+    }
+
+    pub(super) fn publish_to_replicas(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
+        self.core.replication.publish(is_sharded, channel, message);
     }
 
     pub(super) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
@@ -336,7 +350,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn wait_for_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn wait_for_members(&mut self, target: crate::replica_set::WaitTarget, until: MonotonicNs);
         fn load_script(&mut self, text: &[u8]) -> Result<Digest, String>;
-        fn set_primary(&mut self, origin: Option<Origin>);
+        fn set_primary(&mut self, origin: Origin);
         fn connection(&mut self) -> Option<&mut Connection>;
         fn begin_cross_shard(&mut self, request: Request);
         fn exec(&mut self, request: &Request, out: &mut Vec<u8>);
@@ -386,6 +400,8 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     forward!(with_psync {
         fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
         fn request_sync(&mut self, request: SyncRequest);
+        fn begin_failover(&mut self, options: FailoverOptions);
+        fn abort_failover(&mut self);
     });
     forward!([.sessions()] {
         fn is_token(&mut self, argument: &[u8]) -> bool;

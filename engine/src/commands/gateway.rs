@@ -355,6 +355,10 @@ pub(super) fn state<K: Kernel>(
     if !ctx.shared().loading.is_over() || ctx.shared().replica_set.is_loading() {
         let (done, total) = ctx.shared().loading.progress();
         let percent = done.min(total) * 100 / total.max(1);
+        let status = ctx.shared().cluster_status();
+        if status.is_some_and(|status| total == 0 && status.leader.is_none()) {
+            return reply.status("waiting for a leader; `corewheel cluster status` has the reason");
+        }
         return reply.status(&format!("loading the data set, {percent} % done"));
     }
     if ctx.settings().joins_cluster() && ctx.shared().groups.view().is_none() {

@@ -641,12 +641,16 @@ impl View {
         } else {
             0
         };
+        let following = &ctx.shared().following;
+        let (previous_id, second_offset) = following
+            .previous_id()
+            .map_or_else(|| ("0".repeat(40), -1), |(id, end)| (id, end as i64 + 1));
         fields!(text,
-            "master_failover_state": "no-failover",
+            "master_failover_state": following.failover_state().name(),
             "master_replid": report.as_ref().map_or(&primary_status.id, |report| &report.id),
-            "master_replid2": "0000000000000000000000000000000000000000",
+            "master_replid2": previous_id,
             "master_repl_offset": report.as_ref().map_or(offset, |report| report.offset),
-            "second_repl_offset": -1,
+            "second_repl_offset": second_offset,
             "repl_backlog_active": u8::from(primary_status.is_kept),
             "repl_backlog_size": ctx.settings().backlog_bytes,
             "repl_backlog_first_byte_offset": first,
@@ -963,7 +967,7 @@ fn write_primary_link<K: Kernel>(
     fields!(text,
         "slave_priority": settings.replica_priority,
         "slave_read_only": u8::from(settings.replica_read_only),
-        "replica_announced": 1,
+        "replica_announced": u8::from(settings.extended().is_announced),
     );
     report
 }

@@ -13,6 +13,7 @@ mod config;
 mod connection;
 mod context;
 mod debug;
+mod failover;
 mod functions;
 mod gateway;
 mod groups;
@@ -32,6 +33,7 @@ mod namespace;
 mod persistence;
 mod pubsub;
 mod replica_set;
+mod replicated_definitions;
 mod replication;
 pub(crate) mod scripting;
 mod search;
@@ -43,6 +45,7 @@ mod tracking;
 
 pub(crate) use context::CommandContext;
 pub(crate) use debug::debug_in_script;
+pub(crate) use replication::admit_former_primary;
 pub(crate) use server::write_time;
 
 use crate::mesh::scatter_gather::{CoreResponse, CoreStats, DbStats};
@@ -142,7 +145,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "echo" => connection::echo,
         "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => scripting::eval,
         "exec" => multi::exec,
-        "failover" => replication::failover,
+        "failover" => failover::failover,
         "hello" => connection::hello,
         "hotkeys" => hotkeys::hotkeys,
         "bigkeys" => hotkeys::bigkeys,

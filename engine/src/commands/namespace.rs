@@ -3,6 +3,7 @@
 use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, DbStats};
 use crate::namespaces::sweep::{KeysErased, StoreErasure, StoresErased};
+use crate::psync::replica::state::READ_ONLY;
 use auth::Users;
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -128,6 +129,9 @@ pub(super) fn remove<K: Kernel>(
     let Some(db) = resolve_namespace(ctx, request.args(), &mut reply) else {
         return;
     };
+    if is_read_only(ctx.settings()) {
+        return reply.error(READ_ONLY);
+    }
     let proto = request.proto;
     let change = |namespaces: &mut Namespaces| {
         namespaces.remove(db);
@@ -163,6 +167,12 @@ pub(super) fn remove<K: Kernel>(
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
+}
+
+/// Whether only the primary may delete keys. Administrative commands are not checked for that when
+/// they are admitted.
+fn is_read_only(settings: &Settings) -> bool {
+    settings.origin.is_some() && settings.replica_read_only
 }
 
 /// `NAMESPACE INFO namespace`
@@ -276,6 +286,9 @@ pub(super) fn erase<K: Kernel>(
     let Some(db) = resolve_namespace(ctx, args, &mut reply) else {
         return;
     };
+    if is_read_only(ctx.settings()) {
+        return reply.error(READ_ONLY);
+    }
     if args.get(3).is_empty() {
         return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
     }

@@ -96,6 +96,7 @@ pub(super) fn publish<K: Kernel>(
     let channel = args.get(1);
     let message = args.get(2);
     let publication = Publication::new(is_shard, channel, message);
+    ctx.publish_to_replicas(is_shard, channel, message);
     if ctx.connection().is_some_and(|conn| conn.awaits_effects()) && !ctx.order_earlier_requests() {
         // Earlier writes can still be uncommitted only after a transaction. Subscribers must not
         // learn of them until they are durable.

@@ -1,17 +1,17 @@
-//! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`.
+//! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE` and `REPLICAOF`.
 //! See [`crate::psync`].
 
 use crate::commands::server::timeout_of;
-use crate::commands::{CommandContext, replica_set};
+use crate::commands::{CommandContext, replica_set, replicated_definitions};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
-use crate::net::connection::Stalls;
+use crate::net::connection::Modes;
+use crate::psync::notes;
 use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaStatus, Stage, SyncRequest};
-use crate::psync::replica::ReplicaControl;
+use crate::psync::replica::state::Requester;
 use crate::replica_set::WaitTarget;
 use base::clock::NEVER;
-use base::request::{ReplyHandle, Request};
+use base::request::Request;
 use base::slot_map::CoreId;
-use config::replica_set::topology::Address;
 use config::settings::Origin;
 use netio::Kernel;
 use shards::command::errors;
@@ -20,6 +20,8 @@ use wire::{Args, Reply};
 
 /// The maximum length of a replica's announced address.
 const ADDRESS_BYTES_MAX: usize = 255;
+
+const PENDING_OUTPUT: &str = "ERR SYNC and PSYNC are invalid with pending output";
 
 /// `REPLCONF option value ...`
 pub(super) fn replconf<K: Kernel>(
@@ -30,7 +32,16 @@ pub(super) fn replconf<K: Kernel>(
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let option = args.get(1.min(args.len() - 1)).to_ascii_lowercase();
+    let is_from_primary = ctx
+        .connection()
+        .is_some_and(|conn| conn.modes.has(Modes::SOURCE));
     match option.as_slice() {
+        // Only the link thread sends this.
+        b"note" if is_from_primary && args.len() == 3 => {
+            if let Err(why) = replicated_definitions::apply(ctx, args.get(2)) {
+                reply.error(&format!("ERR {why}"));
+            }
+        }
         // The replica reports its offset and gets no reply.
         b"ack" => {
             if let Some(offset) = args
@@ -76,6 +87,7 @@ fn record_handshake<K: Kernel>(
             b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => {
                 handshake.reads_any_listpack = true
             }
+            b"capa" if pair[1] == notes::CAPABILITY => handshake.reads_notes = true,
             b"capa" | b"version" => handshake.is_recent = true,
             b"rdb-only" => {
                 handshake.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0
@@ -101,7 +113,7 @@ fn record_handshake<K: Kernel>(
     Ok(())
 }
 
-/// `PSYNC replicationid offset`
+/// `PSYNC replicationid offset [FAILOVER]`
 pub(super) fn psync<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -109,7 +121,8 @@ pub(super) fn psync<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    if args.len() > 3 {
+    let is_failover = args.len() > 3 && args.get(3).eq_ignore_ascii_case(b"failover");
+    if is_failover && ctx.settings().origin.is_none() {
         return reply.error("ERR PSYNC FAILOVER can't be sent to a master.");
     }
     let Some(from) = number::parse_i64(args.get(2)) else {
@@ -123,7 +136,31 @@ pub(super) fn psync<K: Kernel>(
             let name = String::from_utf8_lossy(args.get(1)).into_owned();
             (name, from - 1)
         });
-    admit(ctx, known, false, &mut reply);
+    if !is_failover {
+        return admit(ctx, known, false, &mut reply);
+    }
+    let following = &ctx.shared().following;
+    if following.report().id.as_bytes() != args.get(1) || following.is_half() {
+        return reply.error("ERR PSYNC FAILOVER replid must match my replid.");
+    }
+    if ctx
+        .connection()
+        .is_some_and(|conn| !conn.pending.is_empty())
+    {
+        return reply.error(PENDING_OUTPUT);
+    }
+    tracing::info!("FAILOVER: the primary has asked this server to take over");
+    ctx.promote(|handle| Requester::FormerPrimary(handle, known));
+}
+
+/// Continues `PSYNC ... FAILOVER` after the promotion.
+pub(crate) fn admit_former_primary<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    known: Option<(String, u64)>,
+) {
+    if ctx.connection().is_some() {
+        request_sync(ctx, known, false);
+    }
 }
 
 /// `SYNC`
@@ -143,7 +180,9 @@ fn admit<K: Kernel>(
     is_plain: bool,
     reply: &mut Reply<'_>,
 ) {
-    let handshake = ctx.handshake();
+    if ctx.shared().is_failing_over() {
+        return reply.error("NOMASTERLINK Can't SYNC while failing over");
+    }
     // Otherwise two servers that replicate from each other, or one that replicates from itself,
     // would lose all data.
     let following = &ctx.shared().following;
@@ -152,11 +191,19 @@ fn admit<K: Kernel>(
     }
     let Some(conn) = ctx.connection() else { return };
     if !conn.pending.is_empty() {
-        return reply.error("ERR SYNC and PSYNC are invalid with pending output");
+        return reply.error(PENDING_OUTPUT);
     }
+    request_sync(ctx, known, is_plain);
+}
+
+fn request_sync<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    known: Option<(String, u64)>,
+    is_plain: bool,
+) {
     let handshake = Handshake {
         is_plain,
-        ..handshake
+        ..ctx.handshake()
     };
     let peer = ctx
         .kernel()
@@ -169,6 +216,7 @@ fn admit<K: Kernel>(
         keys_only: handshake.keys_only,
         no_keys: handshake.no_keys,
         no_libraries: handshake.no_libraries,
+        reads_notes: handshake.reads_notes,
         known,
     };
     ctx.admit_replica(handshake);
@@ -184,19 +232,15 @@ pub(super) fn replicaof<K: Kernel>(
 ) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
+    if ctx.shared().is_failing_over() {
+        return reply.error("ERR REPLICAOF not allowed while failing over.");
+    }
     let settings = ctx.settings();
     if args.get(1).eq_ignore_ascii_case(b"no") && args.get(2).eq_ignore_ascii_case(b"one") {
         if settings.origin.is_none() {
             return reply.ok();
         }
-        let release = ReplicaControl::release(ctx.shared());
-        let Some(conn) = ctx.connection() else { return };
-        let handle = ReplyHandle {
-            conn: conn.id,
-            sequence: conn.reserve_reply(),
-        };
-        ctx.stall(Stalls::JOINT);
-        return ctx.wait_for_promotion(handle, release);
+        return ctx.promote(Requester::Operator);
     }
     let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok())
     else {
@@ -208,18 +252,8 @@ pub(super) fn replicaof<K: Kernel>(
     else {
         return reply.error("ERR Invalid master host");
     };
-    if ctx
-        .shared()
-        .catalog
-        .get()
-        .changes()
-        .values()
-        .any(|definition| !definition.is_empty())
-    {
-        return reply.error(
-            "ERR a replica cannot have sinks, links or counters; remove those in REGION STATUS ALL \
-             first",
-        );
+    if let Err(why) = check_may_replicate(ctx) {
+        return reply.error(why);
     }
     let origin = Origin {
         host: host.to_owned(),
@@ -229,121 +263,25 @@ pub(super) fn replicaof<K: Kernel>(
         return reply.status("OK Already connected to specified master");
     }
     tracing::info!("REPLICAOF: replicating from {origin}");
-    ctx.set_primary(Some(origin));
+    ctx.set_primary(origin);
 }
 
-/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: transfers the leadership of a
-/// replica set. A standalone server validates the arguments as Redis does, and then refuses.
-pub(super) fn failover<K: Kernel>(
-    ctx: &mut CommandContext<'_, K>,
-    request: &Request,
-    out: &mut Vec<u8>,
-) {
-    if ctx.settings().origin.is_some() {
-        return Reply::new(out, request.proto)
-            .error("ERR FAILOVER is not valid when server is a replica.");
+/// Fails if this server has something that a replica cannot have.
+pub(super) fn check_may_replicate<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+) -> Result<(), &'static str> {
+    let catalog = ctx.shared().catalog.get();
+    if catalog
+        .changes()
+        .values()
+        .all(|definition| definition.is_empty())
+    {
+        return Ok(());
     }
-    let options = match FailoverArgs::of(request.args()) {
-        Ok(options) => options,
-        Err(why) => return Reply::new(out, request.proto).error(why),
-    };
-    if ctx.shared().replica_set.is_member() {
-        let mut reply = Reply::new(out, request.proto);
-        if options.is_forced || options.has_timeout {
-            return reply.error("ERR FORCE and TIMEOUT are not supported in a replica set");
-        }
-        return replica_set::failover(
-            ctx,
-            options
-                .target
-                .map(|(host, port)| Address { host, port }.to_string()),
-            &mut reply,
-        );
-    }
-    ctx.scatter_to(
-        &[CoreId(0)],
-        CoreQuery::ReplicationStatus,
-        Box::new(move |_, responses, reply| {
-            let Some(CoreResponse::ReplicationStatus(Some(status))) = responses.into_iter().next()
-            else {
-                unreachable!("core 0 has the status")
-            };
-            reply.error(options.rejection(&status.followers));
-        }),
-    );
-}
-
-/// The arguments of `FAILOVER`.
-struct FailoverArgs {
-    target: Option<(String, u16)>,
-    has_timeout: bool,
-    is_forced: bool,
-}
-
-impl FailoverArgs {
-    fn of(args: Args<'_>) -> Result<FailoverArgs, &'static str> {
-        let mut options = FailoverArgs {
-            target: None,
-            has_timeout: false,
-            is_forced: false,
-        };
-        let mut aborts = false;
-        let mut index = 1;
-        while index < args.len() {
-            let is = |argument: &str| args.get(index).eq_ignore_ascii_case(argument.as_bytes());
-            let more = args.len() - 1 - index;
-            if is("TIMEOUT") && more > 0 && !options.has_timeout {
-                if number::parse_i64(args.get(index + 1)).ok_or(errors::NOT_INTEGER)? <= 0 {
-                    return Err("ERR FAILOVER timeout must be greater than 0");
-                }
-                options.has_timeout = true;
-                index += 1;
-            } else if is("TO") && more > 1 && options.target.is_none() {
-                let port = number::parse_i64(args.get(index + 2)).ok_or(errors::NOT_INTEGER)?;
-                // An out-of-range port becomes 0 instead of matching a replica's port.
-                options.target = Some((
-                    String::from_utf8_lossy(args.get(index + 1)).into_owned(),
-                    u16::try_from(port).unwrap_or(0),
-                ));
-                index += 2;
-            } else if is("FORCE") && !options.is_forced {
-                options.is_forced = true;
-            } else if is("ABORT") && !aborts {
-                aborts = true;
-            } else {
-                return Err(errors::SYNTAX);
-            }
-            index += 1;
-        }
-        if aborts {
-            Err("ERR No failover in progress.")
-        } else {
-            Ok(options)
-        }
-    }
-
-    fn rejection(&self, followers: &[ReplicaStatus]) -> &'static str {
-        if followers.is_empty() {
-            return "ERR FAILOVER requires connected replicas.";
-        }
-        if self.is_forced && !(self.has_timeout && self.target.is_some()) {
-            return "ERR FAILOVER with force option requires both a timeout and target HOST and IP.";
-        }
-        if let Some((host, port)) = &self.target {
-            match followers
-                .iter()
-                .find(|follower| (&follower.address, follower.port) == (host, *port))
-            {
-                None => return "ERR FAILOVER target HOST and PORT is not a replica.",
-                Some(follower) if follower.stage != Stage::Online => {
-                    return "ERR FAILOVER target replica is not online.";
-                }
-                Some(_) => {}
-            }
-        }
-        "ERR coordinated failover is not supported; stop writes, run WAIT, run REPLICAOF NO ONE on \
-         the replica, and redirect clients to it"
-    }
+    Err(
+        "ERR a replica cannot have sinks, links or counters; remove those in REGION STATUS ALL \
+         first",
+    )
 }
 
 /// `WAIT numreplicas timeout`: waits until that many replicas have acknowledged all earlier writes,

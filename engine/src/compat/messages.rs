@@ -3,6 +3,7 @@
 //! They cannot gain variants, so the engine has enums of its own. A message is converted only when
 //! a program uses the released methods of the mesh or of the lock table.
 
+use super::in_psync_primary::{current_psync_message, released_psync_message};
 use super::outcome::{Outcome, current_outcome, released_outcome};
 use crate::exec::blocking::{UnblockReason, WaitStep};
 use crate::mesh::message::CoreMessage;
@@ -315,13 +316,15 @@ conversions! {
         TrimTracking = TrimTracking,
         Emptied = Flushed,
         Relieve = ReclaimMemory,
-        Replica = Psync(a),
         Replay = Replay(a),
         Move = Move(a),
     }
     from_released {
         MeshMessage::Outcome(handle, outcome) => {
             CoreMessage::Outcome(handle, Box::new(current_outcome(*outcome)))
+        }
+        MeshMessage::Replica(message) => {
+            CoreMessage::Psync(Box::new(current_psync_message(*message)))
         }
         MeshMessage::Settled { joint, reply, .. } => {
             CoreMessage::Committed { txn: joint, output: reply }
@@ -360,6 +363,10 @@ conversions! {
         }
         // The only released message that merely makes a core look at shared state.
         CoreMessage::PollJournal => MeshMessage::Relieve,
+        CoreMessage::Psync(message) => match released_psync_message(*message) {
+            Some(released) => MeshMessage::Replica(Box::new(released)),
+            None => MeshMessage::Relieve,
+        },
         CoreMessage::ReplyPieces(handle, pieces) => {
             let response = released_response(CoreResponse::Reply(pieces.concat()));
             MeshMessage::Finding(handle, Box::new(response))

@@ -16,7 +16,7 @@ impl<K: Kernel> Core<K> {
     /// Whether a request must wait for the pause to end. A write pause only delays commands that
     /// may write or propagate.
     pub(crate) fn waits_for_pause(&mut self, id: ConnId, route: Route, request: &Request) -> bool {
-        let Some(Pause { writes_only, .. }) = self.clients.pause() else {
+        let Some(Pause { writes_only }) = self.clients.pause() else {
             return false;
         };
         let is_rejected = matches!(route, Route::Unresolved | Route::Moved | Route::CrossSlot);

@@ -4,7 +4,7 @@
 pub use crate::compat::messages::MeshMessage;
 use crate::exec::blocking::WaitStep;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
-use crate::psync::primary::PsyncMessage;
+use crate::psync::primary::Message as PsyncMessage;
 use crate::pubsub::Publication;
 use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};

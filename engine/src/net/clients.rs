@@ -23,10 +23,9 @@ const AHEAD_CLIENTS_MIN: usize = 2;
 /// The most connections that a periodic tick closes for idleness, and for an expired login.
 const CLOSED_PER_TICK_MAX: usize = 1024;
 
-/// `CLIENT PAUSE`.
+/// Which commands a pause holds back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
-    pub(crate) until: MonotonicNs,
     pub(crate) writes_only: bool,
 }
 
@@ -46,7 +45,12 @@ pub(crate) struct Clients {
     backpressured: Vec<ConnId>,
     /// Connections stalled by backpressure from the mesh, by the core that they need.
     awaiting_cores: BTreeMap<CoreId, Vec<ConnId>>,
+    /// The pause in force, for either of the next two reasons.
     pause: Option<Pause>,
+    /// The end of the pause that `CLIENT PAUSE` or a final save has requested.
+    paused_until: Option<MonotonicNs>,
+    /// `FAILOVER` pauses writes until it ends.
+    is_failing_over: bool,
     /// The active connections, and some that were closed since the last periodic tick. The census
     /// has all others.
     active: Vec<ConnId>,
@@ -305,16 +309,33 @@ impl Clients {
 
     /// Starts a pause. As in Redis, a second pause can only make the first longer and stricter.
     pub(crate) fn extend_pause(&mut self, until: MonotonicNs, writes_only: bool) {
-        let before = self.pause.unwrap_or(Pause { until, writes_only });
+        self.paused_until = self.paused_until.max(Some(until));
         self.pause = Some(Pause {
-            until: until.max(before.until),
-            writes_only: writes_only && before.writes_only,
+            writes_only: writes_only && self.pause.is_none_or(|before| before.writes_only),
         });
     }
 
-    /// Ends the pause and resumes the connections that waited for it.
+    /// Whether it is time for [`Clients::end_pause`].
+    pub(crate) fn is_pause_over(&self, now: MonotonicNs) -> bool {
+        self.paused_until.is_some_and(|until| until <= now)
+    }
+
+    pub(crate) fn is_failing_over(&self) -> bool {
+        self.is_failing_over
+    }
+
+    /// Starts or ends the write pause of a failover, which is independent of any other.
+    pub(crate) fn set_failing_over(&mut self, is_failing_over: bool) {
+        self.is_failing_over = is_failing_over;
+        if self.paused_until.is_none() {
+            self.end_pause();
+        }
+    }
+
+    /// Ends the pause, unless a failover needs it, and retries the connections that waited for it.
     pub(crate) fn end_pause(&mut self) {
-        self.pause = None;
+        self.paused_until = None;
+        self.pause = self.is_failing_over.then_some(Pause { writes_only: true });
         self.ids_where(|conn| conn.stalls.has(Stalls::PAUSE))
             .into_iter()
             .for_each(|id| self.unstall(id, Stalls::PAUSE));

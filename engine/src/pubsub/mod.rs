@@ -122,6 +122,11 @@ impl Publication {
         Some(Publication::new(*kind == 1, channel, message))
     }
 
+    /// The arguments of [`Publication::new`].
+    pub(crate) fn parts(&self) -> (bool, &[u8], &[u8]) {
+        (self.is_shard, self.channel(), self.message())
+    }
+
     fn channel(&self) -> &[u8] {
         &self.bytes[..self.channel_bytes]
     }

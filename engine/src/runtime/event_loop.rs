@@ -301,6 +301,9 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_transferred() {
             self.transfer.mark_behind();
         } else {
+            if self.replication.is_draining() {
+                self.poll_drain();
+            }
             self.replicate();
             self.poll_snapshot();
         }
@@ -446,7 +449,11 @@ impl<K: Kernel> Core<K> {
                 .unwrap_or(due),
         );
         let mut until_ns = self.recovery.as_ref().map_or(u64::MAX, Recovery::wait_ns);
-        if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
+        if self.auth.is_verifying()
+            || !self.migrations.is_empty()
+            || !self.promotions.is_empty()
+            || self.replication.is_changing_role()
+        {
             until_ns = until_ns.min(THREAD_POLL_NS);
         }
         until_ns = until_ns.min(
@@ -587,9 +594,7 @@ impl<K: Kernel> Core<K> {
             self.with_regions(|regions| regions.maintain());
         }
         self.poll_final_save();
-        if let Some(pause) = self.clients.pause()
-            && pause.until <= self.now.monotonic
-        {
+        if self.clients.is_pause_over(self.now.monotonic) {
             self.clients.end_pause();
         }
         if self.id == CoreId(0) && self.recovery.is_none() && self.stop == Stop::Running {

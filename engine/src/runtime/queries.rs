@@ -107,8 +107,12 @@ impl<K: Kernel> Core<K> {
                 self.client_memory =
                     ClientMemory::measure_all(&self.clients, bytes_max, self.id, &self.shared);
                 self.evict_clients();
+                self.with_psync(|psync| psync.propagate_definitions());
             }
-            CoreQuery::Users => self.refresh_users(),
+            CoreQuery::Users => {
+                self.refresh_users();
+                self.with_psync(|psync| psync.propagate_definitions());
+            }
             CoreQuery::Ping => {}
             CoreQuery::Unpause => self.unpause_clients(),
             CoreQuery::Pause {
@@ -116,11 +120,7 @@ impl<K: Kernel> Core<K> {
                 writes_only,
             } => {
                 // Another core may have seen the previous pause end first.
-                if self
-                    .clients
-                    .pause()
-                    .is_some_and(|pause| pause.until <= self.now.monotonic)
-                {
+                if self.clients.is_pause_over(self.now.monotonic) {
                     self.unpause_clients();
                 }
                 if *until_ns > self.now.monotonic.0 {

@@ -19,7 +19,7 @@ pub(crate) use commands::DemandOf;
 
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
-use crate::psync::primary::{Effects, PsyncMessage};
+use crate::psync::primary::{Effects, Message as PsyncMessage};
 use crate::runtime::core::Core;
 use crate::txn::scratch_shard::empty_shard;
 use base::fault_injection::{CrossCoreBug, cross_core_bug};

@@ -33,6 +33,10 @@ fn replica_is_read_only() {
             = -READONLY You can't write against a read only replica.
             a> FLUSHALL
             = -READONLY You can't write against a read only replica.
+            a> NAMESPACE DROP 0
+            = -READONLY You can't write against a read only replica.
+            a> NAMESPACE ERASE 0 k
+            = -READONLY You can't write against a read only replica.
             a> FUNCTION FLUSH
             = -READONLY You can't write against a read only replica.
             a> GET k

@@ -586,7 +586,6 @@ fn partial_resync_works_within_the_backlog() {
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         for (line, rejection) in [
-            ("FAILOVER", "-ERR coordinated failover is not supported"),
             (
                 "FAILOVER TO 10.1.1.1 7",
                 "-ERR FAILOVER target HOST and PORT is not a replica.",

@@ -61,6 +61,7 @@ const PURE: &[Pure] = &[
             "engine/src/bin/corewheel/force_recover.rs",
             "engine/src/bin/corewheel/healthcheck.rs",
             "engine/src/bin/corewheel/hot_restart.rs",
+            "engine/src/bin/corewheel/hot_restart/spool.rs",
             "engine/src/bin/corewheel/import_expiry.rs",
             "engine/src/bin/corewheel/main.rs",
             "engine/config/src/args/mod.rs",

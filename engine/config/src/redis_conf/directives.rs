@@ -159,8 +159,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "rdma-completion-vector",
     "rdma-rx-size",
     "repl-mptcp",
-    "replica-announce-ip",
-    "replica-announce-port",
     "replica-full-sync-buffer-limit",
     "server-cpulist",
     "set-proc-title",

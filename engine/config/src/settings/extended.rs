@@ -15,8 +15,14 @@ use std::str::FromStr;
 pub const DISK_LIMIT_PER_CORE_MIN: u64 = 8 << 20;
 
 /// The values of the settings that have no field in [`Settings`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExtendedSettings {
+    /// `replica-announce-ip`; empty for the address that the primary sees.
+    pub announced_host: String,
+    /// `replica-announce-port`; 0 for the listening port.
+    pub announced_port: u16,
+    /// `replica-announced`.
+    pub is_announced: bool,
     /// `connection-migration`.
     pub migrates_connections: bool,
     /// `disk-limit`. `None` if it was not configured: the data directory's value then applies,
@@ -49,6 +55,9 @@ pub struct ExtendedSettings {
 impl Default for ExtendedSettings {
     fn default() -> ExtendedSettings {
         ExtendedSettings {
+            announced_host: String::new(),
+            announced_port: 0,
+            is_announced: true,
             migrates_connections: true,
             disk_limit: None,
             is_cache: false,

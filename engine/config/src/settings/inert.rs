@@ -112,7 +112,6 @@ pub(crate) const INERT: &[Inert] = &[
         "0",
         Some(Count(0, I32_MAX, "")),
     ),
-    Inert("replica-announced", "yes", Some(Switch)),
     Inert("replica-ignore-maxmemory", "yes", Some(Word(&["yes"]))),
     Inert("replica-lazy-flush", "no", Some(Switch)),
     Inert(
@@ -137,6 +136,8 @@ pub(super) const OLD_NAMES: &[(&str, &str)] = &[
     ("min-slaves-max-lag", "min-replicas-max-lag"),
     ("min-slaves-to-write", "min-replicas-to-write"),
     ("repl-ping-slave-period", "repl-ping-replica-period"),
+    ("slave-announce-ip", "replica-announce-ip"),
+    ("slave-announce-port", "replica-announce-port"),
     ("slave-ignore-maxmemory", "replica-ignore-maxmemory"),
     ("slave-lazy-flush", "replica-lazy-flush"),
     ("slave-priority", "replica-priority"),

@@ -20,6 +20,8 @@ use shards::events::Classes;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
+const HOST_BYTES_MAX: usize = 255;
+
 pub(super) const OTLP_INTERVAL: Kind = Count(0, 86_400, "seconds");
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
@@ -655,6 +657,37 @@ pub static SETTINGS: &[Setting] = &[
         Count(1, U32_MAX, "seconds")
     )
     .summary("Disconnect a replica that has been silent for this long."),
+    Setting {
+        name: "replica-announce-ip",
+        summary: "The address that a replica gives its primary and Sentinel, as behind NAT; empty \
+            for the one that it connects from. Applies from the next connection.",
+        kind: Text("a host name or IP address"),
+        get: |s| s.extended().announced_host,
+        set: Some(|s, text| {
+            // It becomes a value in a comma-separated line of the primary's INFO.
+            let is_plain = |byte: u8| byte.is_ascii_graphic() && !b",=".contains(&byte);
+            if text.len() > HOST_BYTES_MAX || !text.bytes().all(is_plain) {
+                return Err("expected a host name or IP address".into());
+            }
+            s.put_extended(|to| &mut to.announced_host, text)
+        }),
+    },
+    Setting {
+        name: "replica-announce-port",
+        summary: "The port that goes with replica-announce-ip; 0 for the listening port.",
+        kind: Count(0, 65_535, ""),
+        get: |s| s.extended().announced_port.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.announced_port, text)),
+    },
+    Setting {
+        name: "replica-announced",
+        summary: "Let Sentinel list this replica to clients. It can be promoted either way.",
+        kind: Switch,
+        get: |s| yes(s.extended().is_announced),
+        set: Some(|s, text| {
+            s.change_extended(|extended| keep(&mut extended.is_announced, text == "yes"))
+        }),
+    },
     field!("replica-priority", replica_priority, Count(0, I32_MAX, ""))
         .summary("Sentinel promotion priority. Lower values are preferred; 0 prevents promotion."),
     switch!("replica-read-only", replica_read_only).summary("Reject client writes on a replica."),

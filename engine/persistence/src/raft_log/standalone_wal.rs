@@ -72,9 +72,9 @@ impl StandaloneWal {
             batch,
             &(0..PARTITION_COUNT),
             &mut positions,
-            |NewEntry {
-                 entry, is_new_to, ..
-             }| {
+            &mut |NewEntry {
+                      entry, is_new_to, ..
+                  }: NewEntry<'_>| {
                 let partitions = if entry.partition == PARTITION_ALL {
                     0..PARTITION_COUNT
                 } else {

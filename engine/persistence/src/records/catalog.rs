@@ -1,8 +1,8 @@
 //! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links
 //! and sinks, which all cores share and which are persisted as system records.
 
-use crate::records::SystemRecordError;
 use crate::records::fork::Fork;
+use crate::records::{FORMAT_VERSION, SystemRecordError};
 use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
 use search::{Error, Lexicon, Schema};
 use shards::Db;
@@ -195,6 +195,24 @@ impl Catalog {
 
     /// The system records, without their version byte and without [`Fork::records`].
     pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        let stores = self.store_counts.iter().map(|(db, count)| {
+            (
+                [STORES_PREFIX, db.0.to_string().as_bytes()].concat(),
+                count.to_string().into(),
+            )
+        });
+        let changes = self.changes.iter().map(|(db, changes)| {
+            (
+                [CHANGES_PREFIX, db.0.to_string().as_bytes()].concat(),
+                changes.encode(),
+            )
+        });
+        self.search_records().chain(stores).chain(changes)
+    }
+
+    /// Those of the [`Catalog::records`] that hold indexes, aliases, synonyms and dictionaries.
+    #[doc(hidden)]
+    pub fn search_records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let record = |prefix: &[u8], (db, name): &(Db, Vec<u8>), value: &[u8]| {
             (
                 [prefix, format!("{}/", db.0).as_bytes(), name].concat(),
@@ -209,23 +227,29 @@ impl Catalog {
             .lexicons
             .iter()
             .map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
-        let stores = self.store_counts.iter().map(|(db, count)| {
-            (
-                [STORES_PREFIX, db.0.to_string().as_bytes()].concat(),
-                count.to_string().into(),
-            )
-        });
-        let changes = self.changes.iter().map(|(db, changes)| {
-            (
-                [CHANGES_PREFIX, db.0.to_string().as_bytes()].concat(),
-                changes.encode(),
-            )
-        });
-        indexes.chain(stores).chain(changes).chain(lexicons).chain(
-            self.aliases
-                .iter()
-                .map(move |(key, target)| record(ALIAS_PREFIX, key, target)),
-        )
+        let aliases = self
+            .aliases
+            .iter()
+            .map(move |(key, target)| record(ALIAS_PREFIX, key, target));
+        indexes.chain(lexicons).chain(aliases)
+    }
+
+    /// Replaces the [`Catalog::search_records`]. Changes nothing if one is invalid.
+    #[doc(hidden)]
+    pub fn set_search_records(&mut self, mut records: Records) -> Result<(), SystemRecordError> {
+        records.retain(|name, _| name.starts_with(RECORD_PREFIX));
+        records
+            .values_mut()
+            .for_each(|value| value.insert(0, FORMAT_VERSION));
+        let mut next = Catalog::from_records(&records)?;
+        let Catalog {
+            indexes, aliases, ..
+        } = &mut next;
+        aliases.retain(|(db, _), target| indexes.contains_key(&(*db, target.clone())));
+        self.indexes = next.indexes;
+        self.aliases = next.aliases;
+        self.lexicons = next.lexicons;
+        Ok(())
     }
 
     /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.

@@ -697,7 +697,11 @@ impl Recovery {
         let (done, total) = loading.progress();
         let seconds = cx.now.monotonic.since(self.started) as f64 / 1e9;
         let entries = loading.entries_done();
-        if is_over {
+        let is_streamed = cx.server.raft().is_some_and(|raft| raft.stream().is_some());
+        if is_over && is_streamed {
+            // Its data came from another member, which logs no entries here.
+            tracing::info!("serving after {seconds:.1} s");
+        } else if is_over {
             tracing::info!(
                 "serving: loaded {entries} entries ({}) in {seconds:.1} s",
                 human_bytes(done)

@@ -3,7 +3,8 @@
 //! The socket applies backpressure to the scan. The stream is buffered until the replica
 //! acknowledges the file, up to `client-output- buffer-limit replica`.
 
-use super::{Action, COORDINATOR_CORE, Context, PsyncMessage, RdbContents, ReplicaId, Replication};
+use super::{Action, COORDINATOR_CORE, Context, Message, RdbContents, ReplicaId, Replication};
+use crate::psync::notes;
 use base::slot_map::CoreId;
 use config::settings::{ClientClass, Settings};
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -65,6 +66,8 @@ pub(crate) struct Handshake {
     pub(crate) is_recent: bool,
     /// It announced `capa any-listpack`, as Corewheel does.
     pub(crate) reads_any_listpack: bool,
+    /// It announced [`notes::CAPABILITY`].
+    pub(crate) reads_notes: bool,
 }
 
 impl Handshake {
@@ -226,7 +229,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let mut random = || self.kernel.entropy();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let seconds = (self.now.wall.0 / 1000).to_string();
-        let about = [
+        let mut about = vec![
             ("redis-ver", self.redis_version),
             ("redis-bits", "64"),
             ("ctime", &seconds),
@@ -234,6 +237,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let Some(replica) = self.replica(conn) else {
             return;
         };
+        if replica.handshake.reads_notes {
+            about.push((notes::MID_SCAN_FIELD, "1"));
+        }
         let mut head = Vec::new();
         if !replica.handshake.is_plain {
             head.extend_from_slice(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());
@@ -309,7 +315,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             }
             Step::Following => {}
         }
-        self.send(COORDINATOR_CORE, PsyncMessage::Acked(id, offset));
+        self.send(COORDINATOR_CORE, Message::Acked(id, offset));
     }
 
     /// Fills the output of this core's replicas, up to what their sockets accept.
@@ -401,10 +407,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                     .set_close_after_reply(id.conn, replica.handshake.keys_only);
             }
             for (core, number, bytes) in taken {
-                self.send(core, PsyncMessage::Taken(number, bytes));
+                self.send(core, Message::Taken(number, bytes));
             }
             match outcome {
-                Some(Ok(())) => self.send(COORDINATOR_CORE, PsyncMessage::Acked(id, 0)),
+                Some(Ok(())) => self.send(COORDINATOR_CORE, Message::Acked(id, 0)),
                 Some(Err(why)) => self.drop_replica(id.conn, why),
                 None => {}
             }
@@ -412,7 +418,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     }
 
     /// Disconnects slow or silent replicas and sends keepalives. Runs ten times per second.
-    pub(crate) fn check_replicas(&mut self) {
+    pub(super) fn check_replicas(&mut self) {
         let now = self.now.monotonic;
         let settings = self.settings;
         let limit = settings.output_limit(ClientClass::Replica);
@@ -478,7 +484,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
             let id = replicas.swap_remove(position).id(self.id);
             tracing::info!("replica disconnected");
-            self.send(COORDINATOR_CORE, PsyncMessage::Gone(id));
+            self.send(COORDINATOR_CORE, Message::Gone(id));
         }
     }
 

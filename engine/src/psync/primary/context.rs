@@ -2,14 +2,21 @@
 //! the coordinator.
 
 use super::connection::Sent;
+use super::coordinator::Event;
+use super::effects::Piece;
 use super::{
-    COORDINATOR_CORE, Connections, Effects, Piece, PsyncMessage, Replication, SyncRequest,
+    COORDINATOR_CORE, Connections, Drain, Effects, FailoverOptions, Message, Replication,
+    SyncRequest,
 };
+use crate::psync::notes::shared_definitions;
+use crate::psync::replica::{FailoverState, LinkUpdate, ReplicaControl};
 use base::request::ReplyHandle;
 use base::slot_map::{CoreId, SlotMap};
+use config::settings::Origin;
 use config::settings::Settings;
 use netio::{ConnId, Kernel, Now};
 use persistence::commit::CommitLog;
+use persistence::records::catalog::SharedCatalog;
 use persistence::scan_lock::ScanLock;
 use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
@@ -19,20 +26,28 @@ use telemetry::metrics::Metrics;
 /// actions.
 pub(crate) trait Queues {
     fn has_capacity(&mut self, to: CoreId) -> bool;
-    fn send(&mut self, to: CoreId, message: PsyncMessage);
+    fn send(&mut self, to: CoreId, message: Message);
 }
 
 /// What the event loop must do after a call.
 pub(crate) enum Action {
     Close(ConnId),
     /// Deliver a message from this sender again once the shard is back.
-    Defer(CoreId, PsyncMessage),
+    Defer(CoreId, Message),
     /// Update the reply of a `WAIT`, and send it now if enough replicas have the writes.
     ReportReplicas {
         handle: ReplyHandle,
         replicas: u64,
         is_enough: bool,
     },
+    /// Finish the oldest promotion that waits for the coordinator.
+    Promoted,
+    /// Replicate from this server, for a failover.
+    HandOver(Origin),
+    /// Become a primary again, and then call [`Context::finish_revert`].
+    Revert,
+    /// Apply the latest settings, and pause writes if a failover is in progress.
+    Refresh,
 }
 
 /// One core's part of the primary side, for the duration of a call.
@@ -50,6 +65,8 @@ pub(crate) struct Context<'a, K, C> {
     pub(crate) scan_lock: &'a mut ScanLock,
     pub(crate) metrics: &'a mut Metrics,
     pub(crate) settings: &'a Settings,
+    pub(crate) catalog: &'a SharedCatalog,
+    pub(crate) link: &'a ReplicaControl,
     /// The version that RDB files announce.
     pub(crate) redis_version: &'static str,
     pub(crate) has_wal: bool,
@@ -66,7 +83,10 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     pub(crate) fn poll(&mut self) {
         if !self.effects.is_empty() && self.can_send_to(COORDINATOR_CORE) {
             let pieces = self.effects.take();
-            self.send_after_commit(COORDINATOR_CORE, PsyncMessage::Effects(pieces));
+            self.send_after_commit(COORDINATOR_CORE, Message::Effects(pieces));
+        }
+        if self.can_send_to(COORDINATOR_CORE) {
+            self.send_publications();
         }
         self.step_full_sync();
         while self.state.has_committed_message(self.wal)
@@ -74,15 +94,108 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         {
             self.send(to, message);
         }
+        self.take_link_updates();
         if let Some(coordinator) = &mut self.state.coordinator {
             coordinator.poll(self.now.monotonic);
+            self.handle_events();
             self.empty_outbox();
         }
         self.feed_replicas();
     }
 
+    /// The periodic tick, after the coordinator's.
+    pub(crate) fn tick(&mut self) {
+        self.check_replicas();
+        self.propagate_definitions();
+        self.take_link_updates();
+        self.handle_events();
+        self.publish_previous_id();
+    }
+
+    fn send_publications(&mut self) {
+        if !self.state.publications.is_empty() {
+            let commands = std::mem::take(&mut self.state.publications);
+            self.send(COORDINATOR_CORE, Message::Publish(commands));
+        }
+    }
+
+    fn take_link_updates(&mut self) {
+        if let Some(coordinator) = &mut self.state.coordinator {
+            let updates = self.link.take_updates().into_iter();
+            updates.for_each(|update| coordinator.on_link_update(update));
+            if self.settings.origin.is_none() {
+                // Only a promotion continues the relayed stream, and a changed setting is none.
+                coordinator.on_link_update(LinkUpdate::Diverged);
+            }
+        }
+    }
+
+    fn publish_previous_id(&self) {
+        if let Some(coordinator) = &self.state.coordinator {
+            self.link.set_previous_id(coordinator.previous_id());
+        }
+    }
+
+    fn handle_events(&mut self) {
+        let Some(coordinator) = &mut self.state.coordinator else {
+            return;
+        };
+        for event in coordinator.take_events() {
+            match event {
+                Event::Demoted(position, definitions) => {
+                    self.link.finish_demotion(position, definitions)
+                }
+                Event::HandOver(origin) => {
+                    self.link.set_failover_state(FailoverState::HandingOver);
+                    self.actions.push(Action::HandOver(origin));
+                }
+                Event::Branched => self.publish_previous_id(),
+                Event::Revert => self.actions.push(Action::Revert),
+                Event::FailoverEnded => {
+                    self.link.set_failover_state(FailoverState::None);
+                    self.refresh_cores();
+                }
+            }
+        }
+    }
+
+    /// Makes every core apply the latest settings and failover state.
+    pub(crate) fn refresh_cores(&mut self) {
+        for core in self.placement.cores() {
+            self.send(core, Message::Refresh);
+        }
+    }
+
+    /// Adds changed namespaces and index definitions to the stream, if a replica uses them.
+    pub(crate) fn propagate_definitions(&mut self) {
+        let coordinator = self.state.coordinator.as_ref();
+        if !coordinator.is_some_and(|coordinator| coordinator.sends_notes()) {
+            return;
+        }
+        let is_current =
+            self.state
+                .seen_definitions
+                .as_ref()
+                .is_some_and(|(version, namespaces)| {
+                    *version == self.catalog.version() && *namespaces == self.settings.namespaces
+                });
+        if !is_current {
+            self.read_definitions();
+        }
+    }
+
+    fn read_definitions(&mut self) {
+        // The version comes first, so that a concurrent change is read again.
+        let version = self.catalog.version();
+        let namespaces = &self.settings.namespaces;
+        self.state.seen_definitions = Some((version, namespaces.clone()));
+        if let Some(coordinator) = &mut self.state.coordinator {
+            coordinator.set_definitions(shared_definitions(namespaces, &self.catalog.get()));
+        }
+    }
+
     /// Sends a message to a core, or handles it directly if that is this core.
-    pub(super) fn send(&mut self, to: CoreId, message: PsyncMessage) {
+    pub(super) fn send(&mut self, to: CoreId, message: Message) {
         if to == self.id {
             self.on_message(to, message)
         } else {
@@ -91,7 +204,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     }
 
     /// Queues a message that reveals this shard's data, until a client could see that data too.
-    pub(super) fn send_after_commit(&mut self, to: CoreId, message: PsyncMessage) {
+    pub(super) fn send_after_commit(&mut self, to: CoreId, message: Message) {
         let until = self
             .wal
             .lsn_to_await(self.wal.durability_policy().strongest(), self.wal.last());
@@ -121,35 +234,36 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     }
 
     /// Handles a replication message from any core, including this one.
-    pub(crate) fn on_message(&mut self, from: CoreId, message: PsyncMessage) {
+    pub(crate) fn on_message(&mut self, from: CoreId, message: Message) {
         if self.is_shard_transferred {
             return self.actions.push(Action::Defer(from, message));
         }
         match message {
-            PsyncMessage::Prepare(number) => {
-                self.shard.note_victims(true);
-                self.shard.note_expired(true);
+            Message::Record => self.begin_recording(),
+            Message::Prepare(number) => {
+                self.begin_recording();
                 let first = self.placement.partitions_of(self.id).start;
                 self.effects.prepare(number, first);
             }
-            PsyncMessage::Go {
+            Message::Go {
                 number,
                 to,
                 walks,
                 libraries,
             } => self.begin_full_sync(number, to, walks, libraries),
-            PsyncMessage::Cancel(_) => self.cancel_full_sync(),
-            PsyncMessage::Off => {
+            Message::Cancel(_) => self.cancel_full_sync(),
+            Message::Off => {
                 self.effects.turn_off();
+                self.state.is_streaming = false;
                 self.shard.note_expired(self.has_wal);
                 // The WAL still needs evictions.
                 self.shard.note_victims(self.has_wal);
             }
-            PsyncMessage::Begin { conn, id, offset } => self.begin_rdb(conn, &id, offset),
-            PsyncMessage::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
-            PsyncMessage::Stream { conn, bytes } => self.on_stream(conn, bytes),
-            PsyncMessage::Drop { conn, why } => self.drop_replica(conn, why),
-            PsyncMessage::Leaf {
+            Message::Begin { conn, id, offset } => self.begin_rdb(conn, &id, offset),
+            Message::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
+            Message::Stream { conn, bytes } => self.on_stream(conn, bytes),
+            Message::Drop { conn, why } => self.drop_replica(conn, why),
+            Message::Leaf {
                 conn,
                 number,
                 bytes,
@@ -167,9 +281,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                     is_last,
                 );
             }
-            PsyncMessage::Taken(number, bytes) => self.on_fragment_written(number, bytes),
-            PsyncMessage::Mark(handle) => self.effects.push(Piece::Mark(from, handle)),
-            PsyncMessage::Reached {
+            Message::Taken(number, bytes) => self.on_fragment_written(number, bytes),
+            Message::Mark(handle) => self.effects.push(Piece::Mark(from, handle)),
+            Message::Reached {
                 ticket: handle,
                 replicas,
                 is_enough,
@@ -180,30 +294,69 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                     is_enough,
                 });
             }
-            for_coordinator => self.on_coordinator_message(from, for_coordinator),
+            Message::Fence => self.effects.push(Piece::Fenced),
+            Message::Drain(number) => {
+                self.state.drain = Some(Drain {
+                    number,
+                    unfinished: None,
+                });
+            }
+            Message::Promoted => self.actions.push(Action::Promoted),
+            Message::Refresh => self.actions.push(Action::Refresh),
+            for_coordinator => {
+                self.on_coordinator_message(from, for_coordinator);
+                self.handle_events();
+            }
         }
     }
 
-    fn on_coordinator_message(&mut self, from: CoreId, message: PsyncMessage) {
-        let mut random = || self.kernel.entropy();
+    fn begin_recording(&mut self) {
+        self.shard.note_victims(true);
+        self.shard.note_expired(true);
+        self.effects.turn_on();
+        self.state.is_streaming = true;
+    }
+
+    fn on_coordinator_message(&mut self, from: CoreId, message: Message) {
+        match &message {
+            Message::Wish(request) => {
+                self.take_link_updates();
+                if request.reads_notes {
+                    self.read_definitions();
+                }
+            }
+            Message::Promote | Message::Demote { .. } => self.take_link_updates(),
+            // The definitions that the client has changed are among its writes.
+            Message::Wait(..) | Message::Failover(_) => self.propagate_definitions(),
+            _ => {}
+        }
+        let mut fresh_id = || {
+            let mut random = || self.kernel.entropy();
+            format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32)
+        };
         let Some(coordinator) = &mut self.state.coordinator else {
             unreachable!("only core 0 receives {message:?}")
         };
         match message {
-            PsyncMessage::Wish(mut request) => {
+            Message::Wish(mut request) => {
                 request
                     .known
                     .take_if(|(_, offset)| *offset < self.state.resume_offset_min);
-                coordinator.on_sync_request(
-                    request,
-                    format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32),
-                );
+                coordinator.on_sync_request(request, fresh_id());
             }
-            PsyncMessage::Acked(id, offset) => coordinator.on_ack(id, offset),
-            PsyncMessage::Gone(id) => coordinator.on_disconnect(id),
-            PsyncMessage::Effects(pieces) => coordinator.on_pieces(from, pieces),
-            PsyncMessage::Wait(handle, replicas) => coordinator.on_wait(from, handle, replicas),
-            PsyncMessage::Unwait(handle) => coordinator.on_unwait(from, handle),
+            Message::Acked(id, offset) => coordinator.on_ack(id, offset),
+            Message::Gone(id) => coordinator.on_disconnect(id),
+            Message::Effects(pieces) => coordinator.on_pieces(from, pieces),
+            Message::Wait(handle, replicas) => coordinator.on_wait(from, handle, replicas),
+            Message::Unwait(handle) => coordinator.on_unwait(from, handle),
+            Message::Publish(commands) => coordinator.on_publish(commands),
+            Message::Drained(number) => coordinator.on_drained(number),
+            Message::Demote { is_writable } => coordinator.demote(is_writable),
+            Message::Promote => coordinator.promote(from, fresh_id()),
+            // REPLICAOF may have overtaken the command.
+            Message::Failover(_) if self.settings.origin.is_some() => coordinator.finish_revert(),
+            Message::Failover(options) => coordinator.begin_failover(options),
+            Message::AbortFailover => coordinator.abort_failover("FAILOVER ABORT"),
             other => unreachable!("not a coordinator message: {other:?}"),
         }
     }
@@ -212,19 +365,55 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     /// earlier writes of all cores.
     pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
         self.state.waiting.push(handle);
+        self.send_publications();
         for core in self.placement.cores() {
-            self.send(core, PsyncMessage::Mark(handle));
+            self.send(core, Message::Mark(handle));
         }
-        self.send(COORDINATOR_CORE, PsyncMessage::Wait(handle, replicas));
+        self.send(COORDINATOR_CORE, Message::Wait(handle, replicas));
     }
 
     /// Cancels the coordinator's waiter for a client that no longer waits.
     pub(crate) fn cancel_wait(&mut self, handle: ReplyHandle) {
-        self.send(COORDINATOR_CORE, PsyncMessage::Unwait(handle));
+        self.send(COORDINATOR_CORE, Message::Unwait(handle));
+    }
+
+    /// Reports the end of the drain that [`Replication::finish_drain`] returned.
+    pub(crate) fn report_drained(&mut self, number: u64) {
+        self.send_publications();
+        self.send(COORDINATOR_CORE, Message::Drained(number));
+    }
+
+    /// On core 0, ends this server's own stream. The link waits for its last offset.
+    pub(crate) fn demote(&mut self, is_writable: bool) {
+        self.link.begin_demotion();
+        self.send(COORDINATOR_CORE, Message::Demote { is_writable });
+    }
+
+    /// Asks the coordinator to continue the former primary's stream. [`Action::Promoted`] follows.
+    pub(crate) fn promote(&mut self) {
+        self.send(COORDINATOR_CORE, Message::Promote);
+    }
+
+    /// Pauses writes and starts a failover. The caller has set the failover state.
+    pub(crate) fn begin_failover(&mut self, options: FailoverOptions) {
+        self.refresh_cores();
+        self.send(COORDINATOR_CORE, Message::Failover(options));
+    }
+
+    pub(crate) fn abort_failover(&mut self) {
+        self.send(COORDINATOR_CORE, Message::AbortFailover);
+    }
+
+    /// On core 0, ends a failover after [`Action::Revert`].
+    pub(crate) fn finish_revert(&mut self) {
+        if let Some(coordinator) = &mut self.state.coordinator {
+            coordinator.finish_revert();
+        }
+        self.handle_events();
     }
 
     /// Forwards a replica's sync request to the coordinator.
     pub(crate) fn request_sync(&mut self, request: SyncRequest) {
-        self.send(COORDINATOR_CORE, PsyncMessage::Wish(request));
+        self.send(COORDINATOR_CORE, Message::Wish(request));
     }
 }

@@ -2,16 +2,29 @@
 //! time. Runs on core 0.
 //!
 //! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once
-//! every core has executed its part. The [`Backlog`] allows partial resynchronization. Outgoing
+//! every core has executed its part. The [`History`] allows partial resynchronization. Outgoing
 //! messages are queued per core, up to each replica's output limit.
 
+mod failover;
+mod fence;
+mod roles;
+
+pub(crate) use failover::FailoverOptions;
+pub(super) use roles::Event;
+
 use super::effects::{Chunk, Piece, put_array};
-use super::{PsyncMessage, ReplicaId, SyncRequest};
+use super::history::History;
+use super::{Message, ReplicaId, SyncRequest};
+use crate::psync::notes::{DefinitionChanges, Note};
 use base::request::{ReplyHandle, TxnId};
 use base::slot_map::CoreId;
+use failover::Failover;
+use fence::{AfterFence, Fences};
 use netio::MonotonicNs;
+use roles::Demotion;
 use shards::Db;
 use shards::number::Digits;
+use shards::system::Records;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -20,9 +33,6 @@ const REPLICAS_MAX: usize = 32;
 
 /// Maximum bytes queued at a barrier while other cores have yet to reach it.
 const BEHIND_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Memory overhead per backlog entry.
-const PIECE_BYTES: usize = 48;
 
 /// Replication settings.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +94,19 @@ pub struct ReplicaStatus {
     no_libraries: bool,
     /// Stream bytes queued in the outbox for this replica.
     waiting_bytes: usize,
+    /// It uses the notes in the stream.
+    reads_notes: bool,
+    /// It gets [`Coordinator::relayed`] instead of this server's own stream.
+    is_relayed: bool,
+    /// Added to the offsets that it reports, because a promotion has renumbered the stream.
+    offset_shift: i64,
+}
+
+impl ReplicaStatus {
+    /// Whether new stream bytes are sent to it.
+    fn is_streaming(&self) -> bool {
+        !self.keys_only && self.stage != Stage::Waiting
+    }
 }
 
 /// A replica's synchronization state.
@@ -111,6 +134,7 @@ struct Inbox {
 struct Sync {
     number: u64,
     to: ReplicaId,
+    is_keys_only: bool,
     /// Cores that have not prepared.
     preparing: u16,
     /// Cores that have not finished their scan.
@@ -132,44 +156,6 @@ struct Waiter {
     offset: u64,
 }
 
-#[derive(Debug, Default)]
-struct Backlog {
-    pieces: VecDeque<Arc<[u8]>>,
-    bytes: usize,
-}
-
-impl Backlog {
-    fn push(&mut self, piece: Arc<[u8]>, bytes_max: usize) {
-        self.bytes += piece.len();
-        self.pieces.push_back(piece);
-        while self.bytes + self.pieces.len() * PIECE_BYTES > bytes_max {
-            let Some(oldest) = self.pieces.pop_front() else {
-                break;
-            };
-            self.bytes -= oldest.len();
-        }
-    }
-
-    /// The last `bytes` bytes, which the backlog must hold.
-    fn newest(&self, bytes: usize) -> Vec<Arc<[u8]>> {
-        let mut skip = self.bytes - bytes;
-        let mut newest = Vec::new();
-        for piece in &self.pieces {
-            if skip >= piece.len() {
-                skip -= piece.len();
-            } else {
-                newest.push(if skip == 0 {
-                    piece.clone()
-                } else {
-                    piece[skip..].into()
-                });
-                skip = 0;
-            }
-        }
-        newest
-    }
-}
-
 /// The replication stream and its replicas.
 #[derive(Debug)]
 pub(super) struct Coordinator {
@@ -177,14 +163,21 @@ pub(super) struct Coordinator {
     limits: Limits,
     /// Whether cores record their writes.
     on: bool,
-    id: String,
-    /// The replication offset, excluding `unflushed`.
-    offset: u64,
+    /// The stream of this server's writes, without `unflushed`.
+    own: History,
+    /// On a replica, its primary's stream, byte for byte.
+    relayed: Option<History>,
     /// Stream bytes not yet in the backlog or the outbox.
     unflushed: Vec<u8>,
     /// The stream's selected database. `None` forces a `SELECT`, which a new replica needs.
     db: Option<Db>,
-    backlog: Backlog,
+    /// The definitions that the stream has carried. `None` until a replica that uses notes
+    /// connects.
+    definitions: Option<Records>,
+    fences: Fences,
+    demotion: Option<Demotion>,
+    failover: Option<Failover>,
+    events: Vec<Event>,
     inboxes: Vec<Inbox>,
     /// The number of cores that have reached each barrier.
     arrived: HashMap<TxnId, u16>,
@@ -214,11 +207,15 @@ impl Coordinator {
             core_count,
             limits,
             on: false,
-            id,
-            offset: 0,
+            own: History::new(id, 0),
+            relayed: None,
             unflushed: Vec::new(),
             db: None,
-            backlog: Backlog::default(),
+            definitions: None,
+            fences: Fences::default(),
+            demotion: None,
+            failover: None,
+            events: Vec::new(),
             inboxes: (0..core_count).map(|_| Inbox::default()).collect(),
             arrived: HashMap::new(),
             followers: Vec::new(),
@@ -258,7 +255,8 @@ impl Coordinator {
     /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
     #[inline]
     pub(super) fn needs_poll(&mut self, now: MonotonicNs) -> bool {
-        let has_work = self.has_work();
+        // The link thread's updates arrive without a message.
+        let has_work = self.has_work() || self.relayed.is_some();
         if !has_work {
             self.now = now;
         }
@@ -276,11 +274,15 @@ impl Coordinator {
 
     /// The replication status.
     pub(super) fn status(&self) -> PrimaryStatus {
+        let history = self.relayed.as_ref().unwrap_or(&self.own);
         PrimaryStatus {
-            id: self.id.clone(),
-            offset: self.end_offset(),
-            is_kept: self.on,
-            kept_bytes: self.backlog.bytes as u64,
+            id: history.id().to_owned(),
+            offset: self
+                .relayed
+                .as_ref()
+                .map_or(self.end_offset(), History::offset),
+            is_kept: self.on || self.relayed.is_some(),
+            kept_bytes: history.backlog_bytes() as u64,
             followers: self.followers.clone(),
             counts: self.counts,
         }
@@ -291,15 +293,16 @@ impl Coordinator {
         let behind: usize = self.inboxes.iter().map(|inbox| inbox.bytes).sum();
         behind
             + self.unflushed.capacity()
-            + self.backlog.bytes
-            + self.backlog.pieces.len() * PIECE_BYTES
+            + self.fences.publication_bytes()
+            + self.own.memory_bytes()
+            + self.relayed.as_ref().map_or(0, History::memory_bytes)
     }
 
     /// Pops the oldest message for a core.
-    pub(super) fn next(&mut self, core: CoreId) -> Option<PsyncMessage> {
+    pub(super) fn next(&mut self, core: CoreId) -> Option<Message> {
         let message = self.outbox.queues[usize::from(core.0)].pop_front()?;
         self.outbox.len -= 1;
-        if let PsyncMessage::Stream { conn, bytes } = &message
+        if let Message::Stream { conn, bytes } = &message
             && let Some(follower) = self
                 .followers
                 .iter_mut()
@@ -320,16 +323,18 @@ impl Coordinator {
             keys_only,
             no_keys,
             no_libraries,
+            reads_notes,
             known,
         } = request;
-        if self.followers.len() >= REPLICAS_MAX {
-            return self.send(
-                id.home,
-                PsyncMessage::Drop {
-                    conn: id.conn,
-                    why: "there are too many replicas",
-                },
-            );
+        let refusal = if self.followers.len() >= REPLICAS_MAX {
+            Some("there are too many replicas")
+        } else {
+            // The command checks this too, but the request may have been on its way.
+            (self.failover.is_some() || self.demotion.is_some())
+                .then_some("this server is becoming a replica")
+        };
+        if let Some(why) = refusal {
+            return self.send(id.home, Message::Drop { conn: id.conn, why });
         }
         let mut follower = ReplicaStatus {
             id,
@@ -342,46 +347,94 @@ impl Coordinator {
             no_keys,
             no_libraries,
             waiting_bytes: 0,
+            reads_notes,
+            is_relayed: false,
+            offset_shift: 0,
         };
-        if let Some((name, from)) = known {
+        if let Some((known_id, from)) = known {
             self.flush();
-            let missing = (self.on && name == self.id)
-                .then(|| self.offset.checked_sub(from))
-                .flatten();
-            if let Some(missing) = missing.filter(|missing| *missing <= self.backlog.bytes as u64) {
+            let relayed = self.relayed.iter().map(|history| (history, true));
+            let own = self.on.then_some((&self.own, false));
+            let resumed = relayed.chain(own).find_map(|(history, is_relayed)| {
+                let message = Message::Continue {
+                    conn: id.conn,
+                    id: history.id().to_owned(),
+                    chunks: history.after(&known_id, from)?,
+                };
+                Some((message, is_relayed))
+            });
+            if let Some((message, is_relayed)) = resumed {
                 self.counts.partial += 1;
                 follower.stage = Stage::Online;
                 follower.acked = from;
+                follower.is_relayed = is_relayed;
                 self.followers.push(follower);
-                let chunks = self.backlog.newest(missing as usize);
-                return self.send(
-                    id.home,
-                    PsyncMessage::Continue {
-                        conn: id.conn,
-                        id: self.id.clone(),
-                        chunks,
-                    },
-                );
+                self.send(id.home, message);
+                if reads_notes && !is_relayed {
+                    self.restate_notes();
+                }
+                return;
             }
             self.counts.partial_refused += 1;
         }
         self.followers.push(follower);
         if !self.on {
-            self.id = fresh_id;
+            self.own = History::new(fresh_id, self.own.offset());
         }
         self.begin_sync();
+    }
+
+    /// Whether [`Coordinator::set_definitions`] must be called when they change.
+    pub(super) fn sends_notes(&self) -> bool {
+        self.definitions.is_some()
+    }
+
+    /// Propagates the changes since the last call.
+    pub(super) fn set_definitions(&mut self, definitions: Records) {
+        let changes = self.definitions.as_ref();
+        let changes = changes.map(|before| DefinitionChanges::between(before, &definitions));
+        if let Some(changes) = changes.filter(|changes| !changes.records.is_empty()) {
+            self.put_note(&Note::Definitions(changes));
+        }
+        self.definitions = Some(definitions);
+    }
+
+    /// Repeats the state that notes convey, for a replica that has just connected.
+    fn restate_notes(&mut self) {
+        if self.is_scanning() {
+            self.put_note(&Note::ScanBegins);
+        }
+        if let Some(definitions) = &self.definitions {
+            self.put_note(&Note::Definitions(DefinitionChanges::complete(definitions)));
+        }
+    }
+
+    fn put_note(&mut self, note: &Note) {
+        if self.on && self.sends_notes() {
+            note.put(&mut self.unflushed);
+        }
+    }
+
+    /// Whether the cores are scanning for a replica that also gets the stream.
+    fn is_scanning(&self) -> bool {
+        let is_scanned_for = |sync: &Sync| sync.preparing == 0 && !sync.is_keys_only;
+        self.sync.as_ref().is_some_and(is_scanned_for)
     }
 
     /// Records a replica's acknowledged offset.
     pub(super) fn on_ack(&mut self, id: ReplicaId, offset: u64) {
         let now = self.now;
-        let end_offset = self.end_offset();
+        let own_offset = self.end_offset();
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
+            let relayed = self.relayed.as_ref().filter(|_| follower.is_relayed);
+            let end_offset = relayed.map_or(own_offset, History::offset);
+            let offset = offset.saturating_add_signed(follower.offset_shift);
             follower.stage = Stage::Online;
             follower.acked = offset.min(end_offset).max(follower.acked);
             follower.acked_at = now;
         }
         self.answer_waiters();
+        self.advance_failover();
     }
 
     /// Removes a disconnected replica.
@@ -395,7 +448,14 @@ impl Coordinator {
 
     /// Registers a `WAIT`.
     pub(super) fn on_wait(&mut self, client_core: CoreId, handle: ReplyHandle, replicas: u64) {
-        self.waiter(client_core, handle).wanted = Some(replicas);
+        let covers_publications = self.fences.publication_bytes() > 0;
+        let waiter = self.waiter(client_core, handle);
+        waiter.wanted = Some(replicas);
+        if covers_publications {
+            // They enter the stream only after their fence, so one more mark must follow them.
+            waiter.unmarked += 1;
+            self.after_fence(AfterFence::Mark(client_core, handle));
+        }
         self.answer_waiters();
     }
 
@@ -459,6 +519,7 @@ impl Coordinator {
                     chunk,
                 } => self.reach_barrier(index, txn, swaps, &chunk),
                 Piece::Mark(client_core, handle) => self.mark(client_core, handle),
+                Piece::Fenced => self.on_fenced(),
                 Piece::Prepared(number) => self.note_prepared(number),
                 Piece::Walked(number) => self.note_scanned(number),
                 Piece::Failed(number, why) => self.fail_sync(number, why),
@@ -506,7 +567,7 @@ impl Coordinator {
     }
 
     fn end_offset(&self) -> u64 {
-        self.offset + self.unflushed.len() as u64
+        self.own.offset() + self.unflushed.len() as u64
     }
 
     fn mark(&mut self, client_core: CoreId, handle: ReplyHandle) {
@@ -542,7 +603,7 @@ impl Coordinator {
                 waiter.reported = replicas;
                 outbox.push(
                     waiter.client_core,
-                    PsyncMessage::Reached {
+                    Message::Reached {
                         ticket: waiter.handle,
                         replicas,
                         is_enough,
@@ -569,6 +630,7 @@ impl Coordinator {
         self.sync = Some(Sync {
             number: self.sync_number,
             to,
+            is_keys_only: keys_only,
             preparing,
             scanning: self.core_count,
         });
@@ -576,7 +638,7 @@ impl Coordinator {
             return self.start_scan();
         }
         self.on = true;
-        self.send_all(PsyncMessage::Prepare);
+        self.send_all(Message::Prepare);
     }
 
     fn note_prepared(&mut self, number: u64) {
@@ -594,6 +656,9 @@ impl Coordinator {
         let Some(Sync { to, .. }) = self.sync else {
             return;
         };
+        if self.is_scanning() {
+            self.put_note(&Note::ScanBegins);
+        }
         // Earlier bytes are not for this replica: its stream starts at the offset sent below.
         self.flush();
         self.db = None;
@@ -605,15 +670,19 @@ impl Coordinator {
         follower.acked_at = self.now;
         let walks = !follower.no_keys;
         let libraries = !follower.no_libraries;
+        let reads_notes = follower.reads_notes;
         self.send(
             to.home,
-            PsyncMessage::Begin {
+            Message::Begin {
                 conn: to.conn,
-                id: self.id.clone(),
-                offset: self.offset,
+                id: self.own.id().to_owned(),
+                offset: self.own.offset(),
             },
         );
-        self.send_all(|number| PsyncMessage::Go {
+        if reads_notes {
+            self.restate_notes();
+        }
+        self.send_all(|number| Message::Go {
             number,
             to,
             walks,
@@ -627,9 +696,16 @@ impl Coordinator {
         };
         sync.scanning -= 1;
         if sync.scanning == 0 {
-            self.sync = None;
-            self.begin_sync();
+            self.begin_next_sync();
         }
+    }
+
+    fn begin_next_sync(&mut self) {
+        if self.is_scanning() {
+            self.put_note(&Note::ScanEnds);
+        }
+        self.sync = None;
+        self.begin_sync();
     }
 
     /// Disconnects the replica of a failed full sync.
@@ -641,40 +717,39 @@ impl Coordinator {
     }
 
     fn end_sync(&mut self) {
-        self.send_all(PsyncMessage::Cancel);
-        self.sync = None;
-        self.begin_sync();
+        self.send_all(Message::Cancel);
+        self.begin_next_sync();
     }
 
     fn drop_follower(&mut self, id: ReplicaId, why: &'static str) {
-        self.send(id.home, PsyncMessage::Drop { conn: id.conn, why });
+        self.send(id.home, Message::Drop { conn: id.conn, why });
         self.on_disconnect(id);
+    }
+
+    /// Disconnects the replicas that `is_dropped` selects.
+    fn drop_followers(&mut self, why: &'static str, is_dropped: impl Fn(&ReplicaStatus) -> bool) {
+        // All are removed first, so that ending one's full sync starts no other's.
+        let dropped: Vec<ReplicaId> = self
+            .followers
+            .extract_if(.., |follower| is_dropped(follower))
+            .map(|follower| follower.id)
+            .collect();
+        dropped
+            .into_iter()
+            .for_each(|id| self.drop_follower(id, why));
     }
 
     /// Handles a gap in the stream: every replica must do a full sync.
     fn abort_stream(&mut self, why: &'static str) {
-        let (kept, dropped): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self
-            .followers
-            .drain(..)
-            .partition(|follower| follower.keys_only);
-        self.followers = kept;
         self.turn_off();
-        dropped.iter().for_each(|ReplicaStatus { id, .. }| {
-            self.send(id.home, PsyncMessage::Drop { conn: id.conn, why })
-        });
-        if self
-            .sync
-            .as_ref()
-            .is_some_and(|sync| dropped.iter().any(|follower| follower.id == sync.to))
-        {
-            self.end_sync();
-        }
+        self.drop_followers(why, |follower| !follower.keys_only && !follower.is_relayed);
     }
 
     fn turn_off(&mut self) {
         self.on = false;
         self.unflushed.clear();
-        self.backlog = Backlog::default();
+        self.own = History::new(self.own.id().to_owned(), self.own.offset());
+        self.definitions = None;
         for inbox in &mut self.inboxes {
             // Control messages are processed even without replicas.
             inbox
@@ -682,7 +757,7 @@ impl Coordinator {
                 .retain(|piece| !matches!(piece, Piece::Commands(_)));
             inbox.bytes = inbox.pieces.iter().map(Piece::bytes).sum();
         }
-        self.send_all(|_| PsyncMessage::Off);
+        self.send_all(|_| Message::Off);
     }
 
     /// Moves new stream bytes to the backlog and the outbox, batched into about one chunk per
@@ -692,11 +767,15 @@ impl Coordinator {
             return;
         }
         let bytes: Arc<[u8]> = std::mem::take(&mut self.unflushed).into();
-        self.offset += bytes.len() as u64;
-        self.backlog.push(bytes.clone(), self.limits.backlog_bytes);
+        self.own.push(bytes.clone(), self.limits.backlog_bytes);
+        self.send_stream(&bytes, false);
+    }
+
+    /// Queues bytes for the replicas of the relayed stream, or for those of this server's own.
+    fn send_stream(&mut self, bytes: &Arc<[u8]>, is_relayed: bool) {
         let mut slow = Vec::new();
         for follower in &mut self.followers {
-            if follower.keys_only || follower.stage == Stage::Waiting {
+            if !follower.is_streaming() || follower.is_relayed != is_relayed {
                 continue;
             }
             follower.waiting_bytes += bytes.len();
@@ -705,7 +784,7 @@ impl Coordinator {
             {
                 slow.push(follower.id);
             }
-            let message = PsyncMessage::Stream {
+            let message = Message::Stream {
                 conn: follower.id.conn,
                 bytes: bytes.clone(),
             };
@@ -720,7 +799,7 @@ impl Coordinator {
         self.now = now;
         if std::mem::take(&mut self.needs_getack)
             && self.has_streaming_replicas()
-            && !self.waiters.is_empty()
+            && (!self.waiters.is_empty() || self.failover.is_some())
         {
             put_array(&[b"REPLCONF", b"GETACK", b"*"], &mut self.unflushed);
         }
@@ -731,11 +810,18 @@ impl Coordinator {
     pub(super) fn round(&mut self, now: MonotonicNs) {
         self.now = now;
         let after_s = |since: MonotonicNs, s: u32| now.since(since) >= u64::from(s) * 1_000_000_000;
-        if self.has_streaming_replicas() && after_s(self.pinged_at, self.limits.ping_s) {
+        // A ping would take this server's offset beyond that of its successor.
+        let is_stepping_down = self.failover.is_some() || self.demotion.is_some();
+        let is_ping_due = after_s(self.pinged_at, self.limits.ping_s);
+        if self.has_streaming_replicas() && is_ping_due && !is_stepping_down {
             self.pinged_at = now;
             put_array(&[b"PING"], &mut self.unflushed);
         }
-        if self.followers.iter().any(|follower| !follower.keys_only) {
+        self.advance_failover();
+        self.expire_demotion();
+        let uses_own_stream =
+            |follower: &ReplicaStatus| !follower.keys_only && !follower.is_relayed;
+        if self.followers.iter().any(uses_own_stream) {
             self.last_replica_at = now;
         } else if self.on
             && self.limits.backlog_ttl_s > 0
@@ -754,14 +840,14 @@ impl Coordinator {
             && self
                 .followers
                 .iter()
-                .any(|follower| !follower.keys_only && follower.stage != Stage::Waiting)
+                .any(|follower| follower.is_streaming() && !follower.is_relayed)
     }
 
-    fn send(&mut self, core: CoreId, message: PsyncMessage) {
+    fn send(&mut self, core: CoreId, message: Message) {
         self.outbox.push(core, message);
     }
 
-    fn send_all(&mut self, message: impl Fn(u64) -> PsyncMessage) {
+    fn send_all(&mut self, message: impl Fn(u64) -> Message) {
         let number = self.sync.as_ref().map_or(0, |sync| sync.number);
         (0..self.outbox.queues.len() as u16)
             .for_each(|core| self.send(CoreId(core), message(number)));
@@ -771,12 +857,12 @@ impl Coordinator {
 /// The messages for each core. Every iteration tests their total.
 #[derive(Debug)]
 struct Outbox {
-    queues: Vec<VecDeque<PsyncMessage>>,
+    queues: Vec<VecDeque<Message>>,
     len: usize,
 }
 
 impl Outbox {
-    fn push(&mut self, core: CoreId, message: PsyncMessage) {
+    fn push(&mut self, core: CoreId, message: Message) {
         self.queues[usize::from(core.0)].push_back(message);
         self.len += 1;
     }

@@ -46,6 +46,8 @@ pub enum Piece {
     },
     /// A `WAIT` marker: all earlier writes of this core precede it.
     Mark(CoreId, ReplyHandle),
+    /// The reply to a fence: all earlier writes of this core precede it.
+    Fenced,
     /// This core records all writes from here on, for the full sync with this number.
     Prepared(u64),
     /// This core has finished its scan for the full sync with this number.
@@ -173,6 +175,12 @@ impl Effects {
             known: HashSet::new(),
         });
         self.push(Piece::Prepared(sync));
+        self.update_active();
+    }
+
+    /// Starts recording for replicas that need no full sync.
+    pub(super) fn turn_on(&mut self) {
+        self.on = true;
         self.update_active();
     }
 
@@ -663,7 +671,7 @@ pub(super) fn put_array(arguments: &[&[u8]], out: &mut Vec<u8>) {
         .for_each(|argument| put_bulk(argument, out));
 }
 
-fn put_args(args: Args<'_>, out: &mut Vec<u8>) {
+pub(super) fn put_args(args: Args<'_>, out: &mut Vec<u8>) {
     put_head(b'*', args.len(), out);
     args.iter_from(0)
         .for_each(|argument| put_bulk(argument, out));

@@ -1,7 +1,8 @@
 //! Scans one core's keys for a full sync, partition by partition, between commands and under
 //! backpressure from the replica.
 
-use super::{Connections, Context, Piece, PsyncMessage, RdbContents, ReplicaId};
+use super::effects::Piece;
+use super::{Connections, Context, Message, RdbContents, ReplicaId};
 use netio::Kernel;
 use persistence::scan_lock::Scanner;
 use shards::change_index::is_index;
@@ -190,7 +191,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let bytes = full_sync.leaf.take();
         let is_open = full_sync.leaf.is_open() || !full_sync.leaf.is_empty();
         full_sync.in_flight_bytes += bytes.len();
-        let message = PsyncMessage::Leaf {
+        let message = Message::Leaf {
             conn: full_sync.to.conn,
             number: full_sync.number,
             bytes,

@@ -8,17 +8,24 @@
 mod connection;
 mod context;
 mod coordinator;
-
 mod effects;
 mod full_sync;
+mod history;
+mod message;
 
+#[doc(hidden)]
+pub use crate::compat::in_psync_primary::{Piece, PsyncMessage};
 pub(crate) use connection::{Connections, Handshake, Socket};
 pub(crate) use context::{Action, Context, Queues};
+pub(crate) use coordinator::FailoverOptions;
 pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
-pub use effects::{Chunk, Effects, Piece};
+pub(crate) use effects::Piece as CurrentPiece;
+pub use effects::{Chunk, Effects};
+pub(crate) use message::Message;
 
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
+use config::namespaces::Namespaces;
 use config::settings::{ClientClass, Settings};
 use connection::Replica;
 use coordinator::{Coordinator, Limits};
@@ -28,7 +35,6 @@ use persistence::commit::CommitLog;
 use persistence::wal::buffer::WalBuffer;
 use shards::wal::Lsn;
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 
 /// A replica's connection, and the core it is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,106 +65,10 @@ pub struct SyncRequest {
     pub(crate) no_keys: bool,
     /// The RDB file omits function libraries.
     pub(crate) no_libraries: bool,
+    /// It uses the [notes](crate::psync::notes) in the stream.
+    pub(crate) reads_notes: bool,
     /// The replication ID and offset to resume from.
     pub(crate) known: Option<(String, u64)>,
-}
-
-/// Replication messages between cores.
-#[derive(Debug)]
-pub enum PsyncMessage {
-    /// To the coordinator: a replica requests a sync.
-    Wish(SyncRequest),
-    /// A replica acknowledged this offset.
-    Acked(ReplicaId, u64),
-    /// A replica disconnected.
-    Gone(ReplicaId),
-    /// A core's recorded writes.
-    Effects(Vec<Piece>),
-    /// A client waits for this many replicas.
-    Wait(ReplyHandle, u64),
-    /// The client no longer waits.
-    Unwait(ReplyHandle),
-
-    /// From the coordinator to every core: start recording writes for this full sync.
-    Prepare(u64),
-    /// Start the scan.
-    Go {
-        /// The full sync's number.
-        number: u64,
-        /// The destination replica.
-        to: ReplicaId,
-        /// Whether to include keys.
-        walks: bool,
-        /// Whether to include function libraries.
-        libraries: bool,
-    },
-    /// Cancel this full sync.
-    Cancel(u64),
-    /// Stop recording writes.
-    Off,
-
-    /// From the coordinator to a replica's core: a full sync starts, and the stream follows from
-    /// `offset`.
-    Begin {
-        /// The replica's connection.
-        conn: ConnId,
-        /// The replication ID.
-        id: String,
-        /// The replication offset.
-        offset: u64,
-    },
-    /// A partial resync was accepted.
-    Continue {
-        /// The replica's connection.
-        conn: ConnId,
-        /// The replication ID.
-        id: String,
-        /// The missed part of the stream.
-        chunks: Vec<Arc<[u8]>>,
-    },
-    /// More of the replication stream.
-    Stream {
-        /// The replica's connection.
-        conn: ConnId,
-        /// The next bytes.
-        bytes: Arc<[u8]>,
-    },
-    /// Disconnect the replica.
-    Drop {
-        /// The replica's connection.
-        conn: ConnId,
-        /// The reason, for the log.
-        why: &'static str,
-    },
-    /// From any core: an RDB fragment.
-    Leaf {
-        /// The replica's connection.
-        conn: ConnId,
-        /// The full sync's number.
-        number: u64,
-        /// A piece of an RDB file.
-        bytes: Vec<u8>,
-        /// The last key continues in this core's next fragment, so no other core's fragment may
-        /// come between.
-        is_open: bool,
-        /// This is the core's last fragment.
-        is_last: bool,
-    },
-    /// To the core that sent fragments: this many bytes were written out.
-    Taken(u64, usize),
-
-    /// To every core, from a core whose client is in `WAIT`: queue a marker after all earlier
-    /// writes.
-    Mark(ReplyHandle),
-    /// From the coordinator to that core: the number of replicas that have those writes.
-    Reached {
-        /// The client's reply handle.
-        ticket: ReplyHandle,
-        /// The number of replicas.
-        replicas: u64,
-        /// Whether that satisfies the request.
-        is_enough: bool,
-    },
 }
 
 /// One core's replication state.
@@ -174,9 +84,23 @@ pub(crate) struct Replication {
     shutdown_phase: ShutdownPhase,
     /// Messages with data, each with the LSN that must commit before it is sent. WAL backpressure
     /// bounds them.
-    uncommitted: VecDeque<(Lsn, CoreId, PsyncMessage)>,
+    uncommitted: VecDeque<(Lsn, CoreId, Message)>,
     /// A replica may resume only from this offset on.
     resume_offset_min: u64,
+    /// Whether the coordinator has a stream. [`Effects`] has it too, but leaves with the shard.
+    is_streaming: bool,
+    /// `PUBLISH` commands that have yet to be sent to the coordinator.
+    publications: Vec<u8>,
+    drain: Option<Drain>,
+    /// On core 0, the catalog's version and the namespaces that the coordinator last got.
+    seen_definitions: Option<(u64, Namespaces)>,
+}
+
+/// A [`Message::Drain`] that this core has yet to answer.
+struct Drain {
+    number: u64,
+    /// The requests that were admitted earlier. `None` until this core refuses writes.
+    unfinished: Option<Vec<ReplyHandle>>,
 }
 
 /// Progress of flushing the replication stream at shutdown.
@@ -208,6 +132,7 @@ impl Replication {
             || self.full_sync.is_some()
             || !self.uncommitted.is_empty()
             || !self.replicas.is_empty()
+            || !self.publications.is_empty()
             || self
                 .coordinator
                 .as_mut()
@@ -225,7 +150,8 @@ impl Replication {
     ) -> bool {
         // Without capacity, this core is woken when there is some again.
         let mut can_send_to = |core| core == me || queues.has_capacity(core);
-        (!effects.is_empty() && can_send_to(COORDINATOR_CORE))
+        let has_unsent = !effects.is_empty() || !self.publications.is_empty();
+        (has_unsent && can_send_to(COORDINATOR_CORE))
             || self.has_committed_message(wal)
             || self.full_sync.as_ref().is_some_and(FullSync::has_work)
             || self.coordinator.as_ref().is_some_and(|coordinator| {
@@ -238,6 +164,48 @@ impl Replication {
         self.uncommitted
             .front()
             .is_some_and(|(until, ..)| *until <= wal.committed())
+    }
+
+    /// Queues a `PUBLISH` or `SPUBLISH` for the replicas, if there are any. Like a slow
+    /// subscriber's messages, it is dropped if too many are waiting.
+    #[inline]
+    pub(crate) fn publish(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
+        if self.is_streaming && self.publications.len() < PUBLICATION_BYTES_MAX {
+            let command: &[u8] = if is_sharded { b"SPUBLISH" } else { b"PUBLISH" };
+            effects::put_array(&[command, channel, message], &mut self.publications);
+        }
+    }
+
+    /// Whether this core waits for its admitted requests, or the coordinator for the link thread.
+    /// Neither wakes the core.
+    pub(crate) fn is_changing_role(&self) -> bool {
+        let coordinator = self.coordinator.as_deref();
+        self.drain.is_some() || coordinator.is_some_and(Coordinator::is_failing_over)
+    }
+
+    #[inline]
+    pub(crate) fn is_draining(&self) -> bool {
+        self.drain.is_some()
+    }
+
+    /// Ends the drain if its requests have finished, and returns its number. The first call lists
+    /// them with `admitted`, so this core must refuse writes by then.
+    pub(crate) fn finish_drain(
+        &mut self,
+        admitted: impl FnOnce() -> Vec<ReplyHandle>,
+        is_running: impl Fn(&ReplyHandle) -> bool,
+    ) -> Option<u64> {
+        let unfinished = self.drain.as_mut()?.unfinished.get_or_insert_with(admitted);
+        unfinished.retain(is_running);
+        if !unfinished.is_empty() {
+            return None;
+        }
+        self.drain.take().map(|drain| drain.number)
+    }
+
+    /// Ends a drain whose failover or demotion was cancelled.
+    pub(crate) fn cancel_drain(&mut self) {
+        self.drain = None;
     }
 
     /// Runs the coordinator's periodic tick, if it is on this core. Returns the number of replicas
@@ -327,6 +295,10 @@ impl Replication {
             shutdown_phase: ShutdownPhase::default(),
             uncommitted: VecDeque::new(),
             resume_offset_min: 0,
+            is_streaming: false,
+            publications: Vec::new(),
+            drain: None,
+            seen_definitions: None,
         }
     }
 
@@ -365,6 +337,8 @@ impl Replication {
 
 /// The core that runs the coordinator.
 pub(crate) const COORDINATOR_CORE: CoreId = CoreId(0);
+/// The limit on `PUBLISH` commands that wait on a core, and at the coordinator.
+const PUBLICATION_BYTES_MAX: usize = 64 << 20;
 /// As in Redis, a smaller `repl-backlog-size` is accepted and has this effect.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
 

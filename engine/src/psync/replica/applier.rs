@@ -231,6 +231,10 @@ impl Applier {
         self.report_skipped(name, why, "from the primary");
     }
 
+    pub(super) fn has_skipped(&self) -> bool {
+        !self.logged.is_empty()
+    }
+
     /// Logs the first skipped item of each kind and reason.
     pub(super) fn report_skipped(&mut self, name: &str, why: &str, location: &str) {
         if self.logged.len() < LOGGED_MAX && self.logged.insert(format!("{name} {why}")) {

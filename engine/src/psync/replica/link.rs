@@ -6,7 +6,9 @@
 use super::applier::Applier;
 use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
 use super::read_ahead::ReadAhead;
-use super::{Config, Server, Stage, now_ms};
+use super::relay::Relay;
+use super::{Config, FailoverState, LinkUpdate, ReplicaControl, Server, Stage, now_ms};
+use crate::psync::notes;
 use persistence::replica_state::StateFile;
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use std::io::{self, BufRead, BufReader, Write};
@@ -32,6 +34,10 @@ const PERMANENT_FAILURE_PAUSE: Duration = Duration::from_secs(3600);
 const READ_AHEAD_BYTES: usize = 256 * 1024 * 1024;
 /// The longest delay after failed full syncs. Each attempt makes the primary fork.
 const SYNC_DELAY_MAX: Duration = Duration::from_secs(300);
+/// How long writes stay paused for the target of a failover that does not answer.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The reply to `PSYNC ... FAILOVER` from a server that has taken over already.
+const ALREADY_PRIMARY: &str = "can't be sent to a master";
 /// The interval for polling whether all cores have become replicas.
 const CORES_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -48,6 +54,7 @@ pub(crate) fn start(server: &Arc<impl Server>, port: u16, dir: Option<PathBuf>) 
         failed_permanently: false,
         sync_delay: Duration::ZERO,
         sync_failed: false,
+        is_handover_unanswered: false,
     };
     thread::Builder::new()
         .name("follower".into())
@@ -71,6 +78,8 @@ struct Link {
     sync_failed: bool,
     /// The delay after the last failed full sync; it quadruples each time.
     sync_delay: Duration,
+    /// The target of a failover may have taken over, so this server must not resume writes.
+    is_handover_unanswered: bool,
 }
 
 impl Link {
@@ -96,6 +105,10 @@ impl Link {
                 last_logged = String::new();
             }
             if let Err(error) = followed {
+                if self.is_handing_over() && !self.is_handover_unanswered {
+                    let update = LinkUpdate::HandoverFailed(error.text.clone());
+                    self.server.control().update_coordinator(update);
+                }
                 self.server
                     .control()
                     .update_report(|report| report.trouble.clone_from(&error.text));
@@ -117,20 +130,28 @@ impl Link {
         }
     }
 
+    fn is_handing_over(&self) -> bool {
+        self.server.control().failover_state() == FailoverState::HandingOver
+    }
+
     /// Replicates until the connection breaks or the primary changes.
     fn follow(&mut self, config: &Config) -> Result<(), UpstreamError> {
         self.failed_permanently = false;
         self.sync_failed = false;
-        if std::mem::replace(&mut self.primary_epoch, config.primary_epoch) != config.primary_epoch
-        {
-            self.position = None;
-        }
         if self.saved_config != Some(config.number) {
             self.sync_delay = Duration::ZERO;
+            self.is_handover_unanswered = false;
             self.become_replica(config)?;
         }
         let server = self.server.clone();
         let following = server.control();
+        if !following.is_current(config.number) || server.is_stopping() {
+            return Ok(());
+        }
+        if std::mem::replace(&mut self.primary_epoch, config.primary_epoch) != config.primary_epoch
+        {
+            self.position = following.take_own_position();
+        }
         following.update_report(|report| report.stage = Stage::Connecting);
         let mut master = self.connect(config)?;
         if !following.register_stream(
@@ -157,6 +178,13 @@ impl Link {
         };
         let track = match begun {
             SyncStart::Partial(position) => {
+                let is_other_history =
+                    |known: &mut StreamPosition| known.is_mid_scan && known.id != position.id;
+                if self.position.take_if(is_other_history).is_some() {
+                    return Err(UpstreamError::new(
+                        "the primary changed during a full sync, so another one is needed",
+                    ));
+                }
                 tracing::info!(
                     "replicating from {}: partial resync at offset {}",
                     config.origin,
@@ -167,8 +195,9 @@ impl Link {
             }
             SyncStart::Full(mut position) => {
                 self.position = None;
+                following.update_coordinator(LinkUpdate::Diverged);
                 following.update_report(|report| report.stage = Stage::Syncing);
-                let taken = self.load_rdb(config, &mut master, &mut applier, &mut position.db);
+                let taken = self.load_rdb(config, &mut master, &mut applier, &mut position);
                 self.sync_failed = taken.is_err();
                 if !matches!(taken, Ok(true)) {
                     // No command of this sync may be applied after the next step.
@@ -179,6 +208,14 @@ impl Link {
                 OffsetTracker::new(position)
             }
         };
+        // After a hot restart, no other server has this stream.
+        let is_relayed = !config.origin.is_before();
+        if is_relayed {
+            following.update_coordinator(LinkUpdate::Connected {
+                id: track.position.id.clone(),
+                offset: track.position.offset,
+            });
+        }
         following.update_report(|report| {
             report.stage = Stage::Connected;
             report.heard_ms = now_ms();
@@ -188,16 +225,20 @@ impl Link {
         });
         let mut stream = Stream {
             requests: Requests::new(master.input, track.position.offset),
+            relay: is_relayed.then(|| Relay::new(track.position.offset)),
             track,
             applier,
             acknowledged: Instant::now(),
         };
         let result = self.apply_stream(config, &mut stream);
         // Unless every queued command was applied, the position is unknown.
-        self.position = stream
-            .applier
-            .finish()
-            .then(|| stream.track.position.clone());
+        let is_applied = stream.applier.finish();
+        stream.track.position.has_skipped |= stream.applier.has_skipped();
+        self.position = is_applied.then(|| stream.track.position.clone());
+        stream.flush_relay(following);
+        if !self.position.as_ref().is_some_and(StreamPosition::is_exact) {
+            following.update_coordinator(LinkUpdate::Diverged);
+        }
         following.update_report(|report| {
             report.offset = self.position.as_ref().map_or(0, |position| position.offset)
         });
@@ -206,7 +247,7 @@ impl Link {
 
     /// Waits until all cores have recovered and become replicas, then writes the state file.
     fn become_replica(&mut self, config: &Config) -> Result<(), UpstreamError> {
-        while !self.server.all_follow() {
+        while !self.server.all_follow() || self.server.control().is_demoting() {
             if !self.server.control().is_current(config.number) || self.server.is_stopping() {
                 return Ok(());
             }
@@ -215,9 +256,12 @@ impl Link {
         let Some(mut applier) = self.applier(config)? else {
             return Ok(());
         };
-        // Chained replicas reconnect, and must wait until this server has synced.
-        applier.put_command(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
-        applier.drain()?;
+        // Chained replicas reconnect, and must wait until this server has synced. The target of a
+        // failover may still be receiving the end of the stream.
+        if !self.is_handing_over() {
+            applier.put_command(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
+            applier.drain()?;
+        }
         self.save_state(config, self.server.control().is_half())?;
         self.saved_config = Some(config.number);
         drop(applier);
@@ -268,6 +312,13 @@ impl Link {
                 .map(|secret| Password(secret.bytes().to_vec()));
             let tls = config.tls.clone().map_err(UpstreamError::new)?;
             let mut master = Peer::dial("master", &address, config.from, tls.as_ref())?;
+            if self.is_handing_over() {
+                master
+                    .set_silence_max(HANDOVER_TIMEOUT)
+                    .map_err(UpstreamError::step("replication socket"))?;
+                // Any reply shows that it runs.
+                master.call(&[b"PING"])?;
+            }
             // The same text as in the Redis log, which operators search for.
             master
                 .log_in(&address, password.as_ref())
@@ -284,29 +335,50 @@ impl Link {
         master.call(&[
             b"REPLCONF",
             b"listening-port",
-            config.tls_port.unwrap_or(self.port).to_string().as_bytes(),
+            config
+                .announced_port
+                .unwrap_or(self.port)
+                .to_string()
+                .as_bytes(),
         ])?;
+        if !config.announced_host.is_empty() {
+            master.call(&[b"REPLCONF", b"ip-address", config.announced_host.as_bytes()])?;
+        }
         announce_capabilities(&mut master)?;
+        // A hot restart transfers all system records by itself.
+        if !config.origin.is_before() {
+            master.call(&[b"REPLCONF", b"capa", notes::CAPABILITY])?;
+        }
         Ok(master)
     }
 
-    /// Sends `PSYNC`, with the applied position if it is known.
-    fn send_psync(&self, master: &mut Peer) -> Result<SyncStart, UpstreamError> {
-        let mut request = Vec::new();
-        match &self.position {
-            Some(position) => put_request(
-                &mut request,
-                &[
-                    b"PSYNC",
-                    position.id.as_bytes(),
-                    (position.offset + 1).to_string().as_bytes(),
-                ],
-            ),
-            None => put_request(&mut request, &[b"PSYNC", b"?", b"-1"]),
+    /// Sends `PSYNC`, with the applied position if it is known. During a failover, that promotes
+    /// the other server.
+    fn send_psync(&mut self, master: &mut Peer) -> Result<SyncStart, UpstreamError> {
+        let (id, next_offset) = match &self.position {
+            Some(position) => (position.id.clone(), (position.offset + 1).to_string()),
+            None => ("?".to_owned(), "-1".to_owned()),
+        };
+        let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_bytes(), next_offset.as_bytes()];
+        let is_handover = self.is_handing_over();
+        if is_handover {
+            words.push(b"FAILOVER");
         }
+        let mut request = Vec::new();
+        put_request(&mut request, &words);
+        self.is_handover_unanswered = is_handover;
         master.send(&request)?;
         let answer = master.spoken_line()?;
-        SyncStart::of(&answer, self.position.as_ref()).map_err(|why| master.refused(&why))
+        let begun = SyncStart::of(&answer, self.position.as_ref());
+        // If the target is a primary, an earlier attempt or an operator has promoted it.
+        if is_handover && (begun.is_ok() || answer.contains(ALREADY_PRIMARY)) {
+            self.server
+                .control()
+                .update_coordinator(LinkUpdate::HandedOver);
+        } else {
+            self.is_handover_unanswered = false;
+        }
+        begun.map_err(|why| master.refused(&why))
     }
 
     /// Parses up to [`READ_AHEAD_BYTES`] of the primary's snapshot without applying it.
@@ -335,7 +407,7 @@ impl Link {
         config: &Config,
         master: &mut Peer,
         applier: &mut Applier,
-        start_db: &mut u32,
+        start: &mut StreamPosition,
     ) -> Result<bool, UpstreamError> {
         let server = self.server.clone();
         let following = server.control();
@@ -383,7 +455,8 @@ impl Link {
             };
             match item {
                 Item::About { name, value } => {
-                    *start_db = stream_database(name, value).unwrap_or(*start_db)
+                    start.db = stream_database(name, value).unwrap_or(start.db);
+                    start.is_mid_scan |= name == notes::MID_SCAN_FIELD.as_bytes();
                 }
                 Item::Sizes { .. } => {}
                 Item::Library(code) => {
@@ -430,7 +503,7 @@ impl Link {
         let bytes = reader.position().at;
         drop(reader);
         master.end_keys(&head, bytes)?;
-        applier.put_command(&[b"SELECT", start_db.to_string().as_bytes()])?;
+        applier.put_command(&[b"SELECT", start.db.to_string().as_bytes()])?;
         applier.drain()?;
         if config.logs {
             // Otherwise the state file could say "complete" after a crash that loses some keys.
@@ -458,12 +531,16 @@ impl Link {
             let mut next = stream.requests.next_here()?;
             if next == Next::Quiet {
                 // Send the batch before blocking on the primary.
+                stream.flush_relay(following);
                 stream.applier.flush()?;
                 next = stream.requests.read_next()?;
             }
             match next {
                 Next::Command => {
                     stream.take()?;
+                    if stream.relay.as_ref().is_some_and(Relay::is_full) {
+                        stream.flush_relay(following);
+                    }
                     last_received = Instant::now();
                     processed += 1;
                     if !processed.is_multiple_of(CHECK_EVERY)
@@ -528,6 +605,7 @@ struct Stream {
     requests: Requests<BufReader<client::Stream>>,
     track: OffsetTracker,
     applier: Applier,
+    relay: Option<Relay>,
     acknowledged: Instant,
 }
 
@@ -536,15 +614,26 @@ impl Stream {
     fn take(&mut self) -> Result<(), UpstreamError> {
         let raw = self.requests.raw();
         let args = self.requests.args();
-        match self.track.take(raw, args, self.requests.at())? {
+        let action = self.track.take(raw, args, self.requests.at())?;
+        if let Some(relay) = &mut self.relay {
+            relay.push(raw, self.requests.at(), self.track.position.offset);
+        }
+        match action {
             Action::Apply(raw) => self.applier.put(args.get(0), &raw),
             Action::Acknowledge => self.acknowledge(),
+            Action::Define(note) => self.applier.put_command(&[b"REPLCONF", b"note", note]),
             Action::Nothing => Ok(()),
             Action::Skip(why) => {
                 let name = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();
                 self.applier.log_skipped(&name, why);
                 Ok(())
             }
+        }
+    }
+
+    fn flush_relay(&mut self, control: &ReplicaControl) {
+        if let Some(bytes) = self.relay.as_mut().and_then(Relay::take) {
+            control.update_coordinator(LinkUpdate::Received(bytes));
         }
     }
 

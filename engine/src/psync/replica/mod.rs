@@ -8,12 +8,16 @@
 //! [`state_file`] records it across restarts, and a promotion discards the data.
 
 mod applier;
+mod exchange;
 mod link;
 mod offset;
 mod read_ahead;
+mod relay;
 pub(crate) mod state;
 
+pub(crate) use exchange::{FailoverState, LinkUpdate};
 pub(crate) use link::start;
+pub(crate) use offset::StreamPosition;
 #[doc(hidden)]
 pub use persistence::replica_state::{SavedState, StateFile};
 
@@ -80,8 +84,10 @@ struct Config {
     timeout: Duration,
     from: Option<IpAddr>,
     tls: Result<Option<client::TlsConfig>, &'static str>,
-    /// The port announced to the primary when the link uses TLS.
-    tls_port: Option<u16>,
+    /// `replica-announce-ip`.
+    announced_host: String,
+    /// The port announced to the primary, unless that is the plaintext listening port.
+    announced_port: Option<u16>,
     /// The local number of databases.
     db_count: u16,
     /// Whether the local WAL is enabled.
@@ -133,6 +139,7 @@ struct LinkState {
     /// The applier's socket, until core 0 accepts it as a client.
     caller: Option<UnixStream>,
     report: Report,
+    exchange: exchange::Exchange,
 }
 
 /// Set once a promotion has stopped the link.
@@ -169,6 +176,9 @@ impl ReplicaControl {
         state.primary_epoch += u64::from(settings.origin.is_none());
         let number = state.number;
         let primary_epoch = state.primary_epoch;
+        let extended = settings.extended();
+        let configured_port = Some(extended.announced_port).filter(|port| *port != 0);
+        let tls_port = settings.tls.port.filter(|_| settings.tls.replication);
         state.config = settings.origin.clone().map(|origin| Config {
             origin,
             user: settings.origin_user.clone(),
@@ -176,7 +186,8 @@ impl ReplicaControl {
             timeout: Duration::from_secs(settings.replica_timeout_s.into()),
             from: settings.origin_from,
             tls: settings.tls.outgoing(settings.tls.replication),
-            tls_port: settings.tls.port.filter(|_| settings.tls.replication),
+            announced_host: extended.announced_host,
+            announced_port: configured_port.or(tls_port),
             db_count: settings.db_count,
             logs: settings.durability_policy().logs(),
             number,

@@ -1,5 +1,6 @@
 //! Replication offset tracking, `PSYNC` reply parsing and reconnect backoff. Performs no I/O.
 
+use crate::psync::notes::Note;
 use std::borrow::Cow;
 use std::time::Duration;
 use upstream::{CommandClass, UpstreamError, replay_arguments};
@@ -7,13 +8,24 @@ use wire::{Args, put_request};
 
 /// A position from which a partial resync can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct StreamPosition {
+pub(crate) struct StreamPosition {
     /// The replication ID.
-    pub(super) id: String,
+    pub(crate) id: String,
     /// The replication offset.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The database selected at that offset.
-    pub(super) db: u32,
+    pub(crate) db: u32,
+    /// See [`Note::ScanBegins`].
+    pub(crate) is_mid_scan: bool,
+    /// A key or a command of this stream could not be applied.
+    pub(crate) has_skipped: bool,
+}
+
+impl StreamPosition {
+    /// Whether any other replica with this position has the same data.
+    pub(super) fn is_exact(&self) -> bool {
+        !self.is_mid_scan && !self.has_skipped
+    }
 }
 
 /// How a sync begins.
@@ -40,6 +52,8 @@ impl SyncStart {
                     id: (*id).to_owned(),
                     offset,
                     db: 0,
+                    is_mid_scan: false,
+                    has_skipped: false,
                 })),
                 Err(_) => Err(answer.to_owned()),
             },
@@ -57,6 +71,8 @@ pub(super) enum Action<'a> {
     Acknowledge,
     /// Ignore it.
     Nothing,
+    /// Apply this encoded [`Note::Definitions`].
+    Define(&'a [u8]),
     /// Skip it, for this reason.
     Skip(&'static str),
 }
@@ -112,7 +128,14 @@ impl OffsetTracker {
                 Action::Apply(Cow::Owned(gone))
             }
             CommandClass::Acknowledge => Action::Acknowledge,
-            CommandClass::Nothing => Action::Nothing,
+            CommandClass::Nothing => match Note::of(args) {
+                Some(Note::Definitions(_)) => Action::Define(args.get(1)),
+                Some(note) => {
+                    self.position.is_mid_scan = note == Note::ScanBegins;
+                    Action::Nothing
+                }
+                None => Action::Nothing,
+            },
             CommandClass::Unusable(reason) => Action::Skip(reason),
         };
         match &mut self.txn_db {
@@ -151,6 +174,8 @@ mod tests {
             id: id.to_owned(),
             offset,
             db,
+            is_mid_scan: false,
+            has_skipped: false,
         }
     }
 

@@ -5,6 +5,7 @@ use base::request::ReplyHandle;
 use config::settings::Settings;
 use shards::command::properties::Action;
 use shards::command::{Command, Flags};
+use std::collections::VecDeque;
 
 /// The error for a write on a read-only replica.
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
@@ -63,21 +64,54 @@ impl ReadRestriction {
     }
 }
 
-/// `REPLICAOF NO ONE` commands that wait until nothing more can arrive from the former primary.
+/// What has asked for a promotion.
+pub(crate) enum Requester {
+    /// `REPLICAOF NO ONE`.
+    Operator(ReplyHandle),
+    /// `PSYNC ... FAILOVER`, with the former primary's replication ID and offset.
+    FormerPrimary(ReplyHandle, Option<(String, u64)>),
+    /// This server's own failover, which was aborted.
+    Failover,
+}
+
+impl Requester {
+    pub(crate) fn handle(&self) -> Option<ReplyHandle> {
+        match self {
+            Requester::Operator(handle) | Requester::FormerPrimary(handle, _) => Some(*handle),
+            Requester::Failover => None,
+        }
+    }
+}
+
+/// Promotions in progress.
 #[derive(Default)]
-pub(crate) struct Promotions(Vec<(ReplyHandle, Release)>);
+pub(crate) struct Promotions {
+    /// They wait until nothing more can arrive from the former primary.
+    releasing: Vec<(Requester, Release)>,
+    /// They then wait for the coordinator, which answers in order.
+    released: VecDeque<Requester>,
+}
 
 impl Promotions {
-    pub(crate) fn add(&mut self, handle: ReplyHandle, release: Release) {
-        self.0.push((handle, release));
+    pub(crate) fn add(&mut self, requester: Requester, release: Release) {
+        self.releasing.push((requester, release));
     }
 
-    pub(crate) fn take(&mut self) -> Vec<(ReplyHandle, Release)> {
-        std::mem::take(&mut self.0)
+    pub(crate) fn take_releasing(&mut self) -> Vec<(Requester, Release)> {
+        std::mem::take(&mut self.releasing)
     }
 
+    pub(crate) fn push_released(&mut self, requester: Requester) {
+        self.released.push_back(requester);
+    }
+
+    pub(crate) fn pop_released(&mut self) -> Option<Requester> {
+        self.released.pop_front()
+    }
+
+    /// Whether none waits for the link thread.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.releasing.is_empty()
     }
 }

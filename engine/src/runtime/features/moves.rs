@@ -6,6 +6,7 @@ use crate::moves::{self, Context, MoveMessage, Session, Sessions};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
+use crate::txn::Transactions;
 use crate::txn::task::ShardTask;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
@@ -109,18 +110,8 @@ impl<K: Kernel> Core<K> {
                 .into_iter()
                 .for_each(|id| self.unstall(id, Stalls::PAUSE));
         }
-        let admitted = || {
-            self.clients
-                .iter()
-                .flat_map(pending_replies)
-                .chain(self.txn.operation_handles())
-                .collect()
-        };
-        let is_running = |handle: &ReplyHandle| {
-            self.clients.get(handle.conn).is_some_and(|conn| {
-                conn.owes(handle.sequence) && !is_idle_wait(conn, handle.sequence)
-            }) || self.txn.operation_handles().any(|other| other == *handle)
-        };
+        let admitted = || admitted_requests(&self.clients, &self.txn);
+        let is_running = |handle: &_| is_request_running(&self.clients, &self.txn, handle);
         if self.moves.is_drained(admitted, is_running)
             && !retry_unserved_waits(self)
             && let Some((owner, fence)) = self.moves.end_drain()
@@ -208,6 +199,24 @@ impl Sessions for Clients {
             }),
         })
     }
+}
+
+/// The requests of this core's clients that have not finished, and its cross-shard operations.
+pub(super) fn admitted_requests(clients: &Clients, txn: &Transactions) -> Vec<ReplyHandle> {
+    let replies = clients.iter().flat_map(pending_replies);
+    replies.chain(txn.operation_handles()).collect()
+}
+
+/// Whether one of the [`admitted_requests`] may still write.
+pub(super) fn is_request_running(
+    clients: &Clients,
+    txn: &Transactions,
+    handle: &ReplyHandle,
+) -> bool {
+    let is_owed = clients
+        .get(handle.conn)
+        .is_some_and(|conn| conn.owes(handle.sequence) && !is_idle_wait(conn, handle.sequence));
+    is_owed || txn.operation_handles().any(|other| other == *handle)
 }
 
 fn pending_replies(conn: &Connection) -> impl Iterator<Item = ReplyHandle> {

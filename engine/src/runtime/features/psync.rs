@@ -1,16 +1,18 @@
 //! Connects Redis-protocol replication to the event loop.
 
-use crate::commands::REDIS_VERSION;
+use super::moves::{admitted_requests, is_request_running};
+use crate::commands::{CommandContext, REDIS_VERSION, admit_former_primary};
 use crate::exec::blocking::UnblockReason;
+use crate::exec::engine_commands::OnGathered;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::mesh::message::CoreMessage;
 use crate::mesh::scatter_gather::CoreQuery;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
 use crate::psync::primary::{
-    Action, Connections, Context, PsyncMessage, Queues, SharedShutdown, Socket,
+    Action, Connections, Context, Message, Queues, SharedShutdown, Socket,
 };
-use crate::psync::replica::state::{READ_ONLY, ReadRestriction};
+use crate::psync::replica::state::{READ_ONLY, ReadRestriction, Requester};
 use crate::psync::replica::{ReplicaControl, Server};
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
@@ -41,6 +43,8 @@ impl<K: Kernel> Core<K> {
             scan_lock: &mut self.executor.turnstile,
             metrics: &mut self.executor.metrics,
             settings: &self.executor.settings,
+            catalog: &self.shared.catalog,
+            link: &self.shared.following,
             redis_version: REDIS_VERSION,
             has_wal: self.wal.exists(),
             is_shard_transferred: self.transfer.is_transferred(),
@@ -48,7 +52,12 @@ impl<K: Kernel> Core<K> {
             actions: Vec::new(),
         };
         step(&mut context);
-        for action in context.actions {
+        let actions = context.actions;
+        self.run_psync_actions(actions);
+    }
+
+    fn run_psync_actions(&mut self, actions: Vec<Action>) {
+        for action in actions {
             match action {
                 Action::Close(conn) => self.close(conn),
                 Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
@@ -63,6 +72,16 @@ impl<K: Kernel> Core<K> {
                         is_enough,
                     );
                 }
+                Action::Promoted => self.finish_promotion(),
+                Action::HandOver(origin) => {
+                    self.change_primary(Some(origin));
+                    self.with_psync(|psync| psync.refresh_cores());
+                }
+                Action::Revert => {
+                    let release = ReplicaControl::release(&self.shared);
+                    self.promotions.add(Requester::Failover, release);
+                }
+                Action::Refresh => self.refresh_role(),
             }
         }
     }
@@ -82,7 +101,7 @@ impl<K: Kernel> Core<K> {
                         .responsive_members(&self.executor.settings),
             );
         }
-        self.with_psync(|psync| psync.check_replicas());
+        self.with_psync(|psync| psync.tick());
         for handle in self
             .replication
             .take_waits(|handle| !self.commands.is_gathering(handle))
@@ -140,37 +159,86 @@ impl<K: Kernel> Core<K> {
         self.shared
             .publish_follows(self.id, settings.origin.is_some());
         if self.id == CoreId(0) {
+            if begins {
+                self.with_psync(|psync| psync.demote(!settings.replica_read_only));
+            }
             self.shared.following.apply(settings, self.now.wall.0);
         }
     }
 
-    /// Completes pending promotions once nothing more can arrive from the former primary.
+    /// Applies a change of primary that no client has broadcast, and the failover's write pause.
+    fn refresh_role(&mut self) {
+        let latest = self.shared.settings.get(&self.executor.settings);
+        if latest.origin != self.executor.settings.origin {
+            self.apply_settings(latest);
+        }
+        let is_failing_over = self.shared.is_failing_over();
+        self.clients.set_failing_over(is_failing_over);
+    }
+
+    /// Passes promotions to the coordinator once nothing more can arrive from the former primary.
     #[inline(never)]
     pub(crate) fn finish_promotions(&mut self) {
-        for (handle, release) in self.promotions.take() {
+        for (requester, release) in self.promotions.take_releasing() {
             let Some(released) = release.get() else {
-                self.promotions.add(handle, release);
+                self.promotions.add(requester, release);
                 continue;
             };
-            if self.connection(handle.conn).is_none() {
-                // The client disconnected before the reply, so the promotion is cancelled.
-                self.shared.following.resume();
-            } else if let Err(why) = released {
-                self.shared.following.resume();
-                self.complete_reply(handle, format!("-ERR {why}\r\n").as_bytes());
-                self.end_gather_stall(handle.conn);
-            } else {
-                // Complete the reserved reply as empty; the scatter-gather sends the real one after
-                // it.
-                self.complete_reply(handle, b"");
-                tracing::info!(target: "engine::psync::replica::state", "promoted to primary");
-                self.set_primary(handle.conn, None);
+            match released {
+                Ok(()) if !self.has_left(&requester) => {
+                    self.promotions.push_released(requester);
+                    self.with_psync(|psync| psync.promote());
+                }
+                Ok(()) => self.shared.following.resume(),
+                Err(why) => {
+                    self.shared.following.resume();
+                    if let Some(handle) = requester.handle() {
+                        self.complete_reply(handle, format!("-ERR {why}\r\n").as_bytes());
+                        self.end_gather_stall(handle.conn);
+                    } else {
+                        tracing::error!("cannot become a primary again: {why}");
+                        self.with_psync(|psync| psync.finish_revert());
+                    }
+                }
             }
         }
     }
 
-    /// Sets or clears the primary on every core, then replies.
-    pub(crate) fn set_primary(&mut self, id: ConnId, origin: Option<Origin>) {
+    /// Whether the client has disconnected before its reply, which cancels its promotion.
+    fn has_left(&self, requester: &Requester) -> bool {
+        let handle = requester.handle();
+        handle.is_some_and(|handle| self.clients.get(handle.conn).is_none())
+    }
+
+    fn finish_promotion(&mut self) {
+        let requester = self.promotions.pop_released();
+        let requester = requester.expect("the coordinator answers each promotion once");
+        if self.has_left(&requester) {
+            return self.shared.following.resume();
+        }
+        if requester.handle().is_some() {
+            tracing::info!(target: "engine::psync::replica::state", "promoted to primary");
+        }
+        let settings = self.change_primary(None);
+        let (handle, then): (_, OnGathered<K>) = match requester {
+            Requester::Failover => return self.with_psync(|psync| psync.finish_revert()),
+            Requester::Operator(handle) => (handle, Box::new(|_, _, _, reply| reply.ok())),
+            Requester::FormerPrimary(handle, known) => (
+                handle,
+                Box::new(|core, conn, _, _| {
+                    admit_former_primary(&mut CommandContext::new(core, conn), known);
+                    // The stream takes the place of the reply that would resume the connection.
+                    core.end_gather_stall(conn);
+                }),
+            ),
+        };
+        // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
+        self.complete_reply(handle, b"");
+        self.scatter(handle.conn, CoreQuery::Settings(settings), then);
+    }
+
+    /// Sets or clears the primary in the latest settings, which the cores have yet to apply.
+    fn change_primary(&mut self, origin: Option<Origin>) -> Arc<Settings> {
         let change = |now: &Arc<Settings>| {
             Ok::<_, Infallible>(Arc::new(Settings {
                 origin,
@@ -178,11 +246,38 @@ impl<K: Kernel> Core<K> {
             }))
         };
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
+        settings
+    }
+
+    /// Sets the primary on every core, then replies.
+    pub(crate) fn set_primary(&mut self, id: ConnId, origin: Origin) {
+        let settings = self.change_primary(Some(origin));
         self.scatter(
             id,
             CoreQuery::Settings(settings),
             Box::new(|_, _, _, reply| reply.ok()),
         );
+    }
+
+    /// Reports to the coordinator once the requests that may still write have finished.
+    #[cold]
+    pub(crate) fn poll_drain(&mut self) {
+        let latest = self.shared.settings.get(&self.executor.settings);
+        let refuses_writes =
+            self.clients.is_failing_over() || self.executor.settings.origin.is_some();
+        if !refuses_writes {
+            // Either the message that stops writes is on its way, or the drain was cancelled.
+            let is_failing_over = self.shared.is_failing_over();
+            if latest.origin.is_none() && !is_failing_over {
+                self.replication.cancel_drain();
+            }
+            return;
+        }
+        let admitted = || admitted_requests(&self.clients, &self.txn);
+        let is_running = |handle: &_| is_request_running(&self.clients, &self.txn, handle);
+        if let Some(number) = self.replication.finish_drain(admitted, is_running) {
+            self.with_psync(|psync| psync.report_drained(number));
+        }
     }
 
     /// Runs the primary's replication work, once per event-loop iteration.
@@ -253,7 +348,7 @@ impl<W: Wake> Queues for Mesh<W> {
         !self.is_congested(to)
     }
 
-    fn send(&mut self, to: CoreId, message: PsyncMessage) {
+    fn send(&mut self, to: CoreId, message: Message) {
         self.send(to, Channel::REQUESTS, CoreMessage::Psync(Box::new(message)));
     }
 }

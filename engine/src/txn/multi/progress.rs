@@ -464,6 +464,8 @@ impl<K: Kernel> Core<K> {
             }
         }
         for publication in std::mem::take(&mut progress.scope.publications) {
+            let (is_sharded, channel, message) = publication.parts();
+            self.replication.publish(is_sharded, channel, message);
             self.with_pubsub(|pubsub| pubsub.publish_after(progress.until, publication));
         }
         if !progress.scope.metrics.is_empty() {

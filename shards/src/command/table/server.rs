@@ -76,7 +76,8 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Leadership, Attribute::Audited])
         .docs(
             "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
-            "Transfers the leadership of a replica set.",
+            "Swaps the roles of a primary and its replica, or transfers the leadership of a \
+             replica set.",
         ),
     flush("flushall", -1, Shard(keys::flushall))
         .about("1.0.0", "O(1), memory is freed later")

@@ -1,6 +1,7 @@
 //! Tests for merging the cores' writes into one stream, and for the coordinator's messages.
 
 use super::*;
+use crate::psync::replica::LinkUpdate;
 use netio::ConnId;
 
 const LIMITS: Limits = Limits {
@@ -33,6 +34,7 @@ fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
         keys_only: false,
         no_keys: false,
         no_libraries: false,
+        reads_notes: false,
         known: known.map(|(name, offset)| (name.to_owned(), offset)),
     }
 }
@@ -67,26 +69,26 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
     for core in 0..coordinator.core_count {
         while let Some(message) = coordinator.next(CoreId(core)) {
             match message {
-                PsyncMessage::Prepare(number) => arguments.push(format!("{core}:prepare{number}")),
-                PsyncMessage::Go { number, .. } => arguments.push(format!("{core}:go{number}")),
-                PsyncMessage::Cancel(number) => arguments.push(format!("{core}:cancel{number}")),
-                PsyncMessage::Off => arguments.push(format!("{core}:off")),
-                PsyncMessage::Begin { conn, id, offset } => {
+                Message::Prepare(number) => arguments.push(format!("{core}:prepare{number}")),
+                Message::Go { number, .. } => arguments.push(format!("{core}:go{number}")),
+                Message::Cancel(number) => arguments.push(format!("{core}:cancel{number}")),
+                Message::Off => arguments.push(format!("{core}:off")),
+                Message::Begin { conn, id, offset } => {
                     arguments.push(format!("begin{}:{id}@{offset}", conn.index))
                 }
-                PsyncMessage::Continue { conn, chunks, .. } => {
+                Message::Continue { conn, chunks, .. } => {
                     arguments.push(format!(
                         "continue{}:{}",
                         conn.index,
                         String::from_utf8_lossy(&chunks.concat())
                     ));
                 }
-                PsyncMessage::Stream { conn, bytes } if conn.index == 1 => {
+                Message::Stream { conn, bytes } if conn.index == 1 => {
                     stream.extend_from_slice(&bytes)
                 }
-                PsyncMessage::Stream { .. } => {}
-                PsyncMessage::Drop { conn, .. } => arguments.push(format!("drop{}", conn.index)),
-                PsyncMessage::Reached {
+                Message::Stream { .. } => {}
+                Message::Drop { conn, .. } => arguments.push(format!("drop{}", conn.index)),
+                Message::Reached {
                     replicas,
                     is_enough,
                     ..
@@ -94,6 +96,10 @@ fn drain(coordinator: &mut Coordinator) -> (String, String) {
                     "{core}:reached{replicas}{}",
                     if is_enough { "!" } else { "" }
                 )),
+                Message::Fence => arguments.push(format!("{core}:fence")),
+                Message::Record => arguments.push(format!("{core}:record")),
+                Message::Drain(_) => arguments.push(format!("{core}:drain")),
+                Message::Promoted => arguments.push(format!("{core}:promoted")),
                 other => panic!("unexpected message from the coordinator: {other:?}"),
             }
         }
@@ -327,4 +333,81 @@ fn slow_replica_is_dropped_and_idle_backlog_expires() {
     coordinator.round(MonotonicNs(61_000_000_000));
     assert_eq!(drain(&mut coordinator).0, "0:off");
     assert!(!coordinator.status().is_kept);
+}
+
+fn fence(coordinator: &mut Coordinator) {
+    for core in 0..coordinator.core_count {
+        coordinator.on_pieces(CoreId(core), vec![Piece::Fenced]);
+    }
+    coordinator.poll(MonotonicNs(1));
+}
+
+#[test]
+fn publications_follow_the_earlier_writes_of_all_cores_and_share_fences() {
+    let mut coordinator = with_online_replica(2);
+    for message in ["first ", "second ", "third "] {
+        coordinator.on_publish(message.into());
+    }
+    assert_eq!(
+        drain(&mut coordinator),
+        ("0:fence 1:fence".into(), "".into())
+    );
+    coordinator.on_pieces(CoreId(1), writes(0, "earlier "));
+    fence(&mut coordinator);
+    assert_eq!(
+        drain(&mut coordinator),
+        ("0:fence 1:fence".into(), "@0 earlier first ".into())
+    );
+    fence(&mut coordinator);
+    assert_eq!(drain(&mut coordinator), ("".into(), "second third ".into()));
+}
+
+#[test]
+fn a_promotion_continues_the_relayed_stream_without_repeating_its_writes() {
+    let mut coordinator = with_online_replica(2);
+    coordinator.on_link_update(LinkUpdate::Connected {
+        id: "old".into(),
+        offset: 1000,
+    });
+    coordinator.on_link_update(LinkUpdate::Received(b"relayed ".as_slice().into()));
+    coordinator.promote(CoreId(1), "new".into());
+    assert_eq!(
+        drain(&mut coordinator).0,
+        "0:record 0:fence 1:record 1:fence"
+    );
+    // The same write, as this server has recorded it for its chained replica.
+    coordinator.on_pieces(CoreId(1), writes(0, "applied "));
+    fence(&mut coordinator);
+    assert_eq!(
+        drain(&mut coordinator),
+        ("1:promoted".into(), "@0 applied ".into())
+    );
+    assert_eq!(coordinator.previous_id(), Some(("old".into(), 1008)));
+
+    coordinator.on_sync_request(sync_request(2, Some(("old", 1000))), String::new());
+    assert_eq!(drain(&mut coordinator).0, "continue2:relayed ");
+    coordinator.on_pieces(CoreId(0), writes(0, "own "));
+    coordinator.on_sync_request(sync_request(3, Some(("old", 1009))), String::new());
+    assert_eq!(
+        drain(&mut coordinator).0,
+        "0:prepare2 1:prepare2",
+        "it is ahead"
+    );
+}
+
+#[test]
+fn a_failover_waits_for_the_last_admitted_write() {
+    let mut coordinator = with_online_replica(1);
+    coordinator.followers[0].address = "replica".to_owned();
+    coordinator.followers[0].port = 6380;
+    coordinator.begin_failover(FailoverOptions::default());
+    assert_eq!(drain(&mut coordinator).0, "0:drain");
+    coordinator.on_ack(replica(1), u64::MAX);
+    coordinator.on_pieces(CoreId(0), writes(0, "admitted "));
+    coordinator.on_drained(1);
+    fence(&mut coordinator);
+    assert!(coordinator.take_events().is_empty());
+    coordinator.on_ack(replica(1), u64::MAX);
+    let events = coordinator.take_events();
+    assert!(matches!(&events[..], [Event::HandOver(to)] if to.port == 6380));
 }
