@@ -171,7 +171,7 @@ def comparable(value):
             return fields
         if "version" in fields:
             # Valkey 9.1 reports its built-in Lua engine as a module, and Corewheel its search and JSON commands.
-            fields["modules"] = [module for module in fields["modules"] if module[1] not in ("lua", "search", "ReJSON")]
+            fields["modules"] = [module for module in fields["modules"] if module[1] not in ("lua", "search", "ReJSON", "bf")]
             return {name: fields[name] for name in fields if name not in ("version", "id")}
         if "client-info" in fields:
             return {name: fields[name] for name in ("count", "reason", "context", "object", "username")}

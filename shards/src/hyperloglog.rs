@@ -76,7 +76,7 @@ impl Update {
 }
 
 /// MurmurHash64A by Austin Appleby (public domain).
-fn murmur64(bytes: &[u8], seed: u64) -> u64 {
+pub(crate) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
     const MIX: u64 = 0xc6a4_a793_5bd1_e995;
     const SHIFT: u32 = 47;
     let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(MIX);

@@ -69,4 +69,4 @@ pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use storage::arena::Prefaulter;
 pub use storage::table::TableStats;
 #[doc(hidden)]
-pub use value::json;
+pub use value::{bloom, json};

@@ -96,6 +96,34 @@ impl LongDouble {
         })
     }
 
+    /// The largest finite value.
+    pub(crate) const MAX: LongDouble = LongDouble {
+        negative: false,
+        mantissa: u64::MAX,
+        exponent: TOP_BIT_MAX - u64::BITS as i32,
+    };
+
+    pub(crate) fn negated(self) -> LongDouble {
+        LongDouble {
+            negative: !self.negative,
+            ..self
+        }
+    }
+
+    /// Whether it is less than `other`. The two zeros are equal.
+    pub(crate) fn is_below(self, other: LongDouble) -> bool {
+        let rank = |number: LongDouble| {
+            if number.mantissa == 0 && number.is_finite() {
+                return (0, 0, 0);
+            }
+            let sign: i8 = if number.negative { -1 } else { 1 };
+            let exponent = i64::from(sign) * i64::from(number.exponent);
+            let mantissa = i128::from(sign) * i128::from(number.mantissa);
+            (sign, exponent, mantissa)
+        };
+        rank(self) < rank(other)
+    }
+
     /// The nearest `f64`. `None` if that is infinite, or if a nonzero value underflows to zero.
     pub fn to_f64(self) -> Option<f64> {
         // Scale in two steps, because the power of two alone may underflow where the product does

@@ -1,7 +1,7 @@
 //! The RDB serialization format: `DUMP` payloads here, and whole files through [`Reader`] and
 //! [`Writer`].
 //!
-//! Reads Redis' versions 1 to 14 and Valkey's version 80. Writes the plain encodings, which every
+//! Reads Redis' versions 1 to 15 and Valkey's version 80. Writes the plain encodings, which every
 //! server reads; [`Dialect`] covers the exceptions. Input is untrusted: a declared length never
 //! reserves memory, and malformed input never panics.
 
@@ -13,12 +13,14 @@ mod functions;
 pub(crate) mod intset;
 pub(crate) mod listpack;
 mod lzf;
+mod module;
 mod pieces;
 mod reader;
 mod small;
 mod source;
 pub(crate) mod stream;
 mod structure;
+mod template;
 mod usage;
 mod writer;
 pub(crate) mod ziplist;
@@ -39,12 +41,14 @@ pub(crate) use collection::{Form, Since};
 pub use crc64::{crc64, crc64_append};
 pub use dialect::Dialect;
 pub use functions::{decode_functions, encode_functions};
+pub(crate) use module::{MODULE_VERSIONS, ModuleItem, module_id};
 pub use pieces::{Binding, Leaf};
 pub use reader::{Entry, Item, Position, Reader, Value};
 pub use source::ReadError;
 pub use stream::without_active_times;
 pub(crate) use structure::Family;
 pub use structure::OtherKind;
+pub(crate) use template::TemplateForm;
 pub(crate) use usage::COUNTER_START;
 #[doc(hidden)]
 pub use usage::KeyUsage;
@@ -109,8 +113,8 @@ impl RdbError {
 /// The RDB version in the footers that we write. The string encoding has not changed since, so old
 /// servers can restore them.
 pub(crate) const VERSION_WRITTEN: u16 = 9;
-/// Redis 8.8.
-const VERSION_REDIS_MAX: u16 = 14;
+/// Redis 8.10.
+const VERSION_REDIS_MAX: u16 = 15;
 /// Valkey 9, whose RDB version numbers diverge from those of Redis.
 pub(crate) const VERSION_VALKEY: u16 = 80;
 /// A version and a checksum.
@@ -122,8 +126,6 @@ pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 pub(crate) const TYPE_STRING: u8 = 0;
 /// A module's value: its ID, then items that each start with an opcode.
 pub(crate) const TYPE_MODULE: u8 = 7;
-const MODULE_OPCODE_END: usize = 0;
-const MODULE_OPCODE_STRING: usize = 5;
 
 // Length encodings, selected by the top two bits of the first byte.
 const LEN_6_BIT: u8 = 0;
@@ -166,11 +168,10 @@ impl Encoder<'_> {
         let module = with_type!(value_type, T => T::RDB_MODULE);
         if let Some(id) = module {
             self.length(id as usize);
-            self.length(MODULE_OPCODE_STRING);
         }
         with_type!(value_type, T => T::encode_rdb(packed, self));
         if module.is_some() {
-            self.length(MODULE_OPCODE_END);
+            self.module_end();
         }
     }
 
@@ -273,7 +274,9 @@ fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
     if version > VERSION_REDIS_MAX && version != VERSION_VALKEY {
         return Err(RdbError::Footer);
     }
-    if crc64(&payload[..body.len() + 2]).to_le_bytes() != *checksum {
+    // Redis 8.10 leaves it out of the payloads with which it propagates `HIMPORT`.
+    let is_omitted = version == template::VERSION && *checksum == [0; 8];
+    if !is_omitted && crc64(&payload[..body.len() + 2]).to_le_bytes() != *checksum {
         return Err(RdbError::Footer);
     }
     Ok((body, version))
@@ -289,6 +292,12 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
             packed: packed.into_owned(),
         }),
     }
+}
+
+/// Whether `RESTORE` accepts a payload.
+#[doc(hidden)]
+pub fn is_restorable(payload: &[u8]) -> bool {
+    decode_packed(payload).is_ok()
 }
 
 /// Like [`decode`], including the extension types, which [`Decoded`] cannot hold.
@@ -371,7 +380,8 @@ pub(crate) fn is_module_value(payload: &[u8]) -> bool {
 fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let (kind, form) = collection::form_of(number, family)?;
     let mut source = source::Source::without_checksum(encoded);
-    match collection::read(&mut source, kind, form, &mut Vec::new()) {
+    let templates = template::Templates::default();
+    match collection::read(&mut source, kind, form, &templates, &mut Vec::new()) {
         Ok(collection::Read::Packed(packed)) if source.input.is_empty() => {
             Some((Type::of_kind(kind), packed))
         }
@@ -383,26 +393,11 @@ fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type
 }
 
 /// Decodes the module value of an extension type, which must consume all of `encoded`.
-fn decode_module(mut encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
-    let id = decode_length(&mut encoded).ok()? as u64;
-    let value_type = type_of_module(id)?;
-    let data = encoded
-        .strip_prefix(&[MODULE_OPCODE_STRING as u8])?
-        .strip_suffix(&[MODULE_OPCODE_END as u8])?;
-    let data = decode_text(data).ok()?.into_owned();
-    Some((
-        value_type,
-        with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, data))?,
-    ))
-}
-
-/// A module ID ends with the version of its encoding.
-pub(crate) const MODULE_VERSIONS: u64 = 1 << 10;
-
-fn type_of_module(id: u64) -> Option<Type> {
-    Type::ALL.iter().copied().find(|value_type| {
-        with_type!(value_type, T => T::RDB_MODULE).is_some_and(|own| own ^ id < MODULE_VERSIONS)
-    })
+fn decode_module(encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
+    let mut source = source::Source::without_checksum(encoded);
+    let id = source.length().ok()?;
+    let value = module::read(&mut source, id).ok()??;
+    source.input.is_empty().then_some(value)
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {
@@ -641,10 +636,10 @@ mod tests {
     fn malformed_payloads_are_rejected() {
         let good = payload(b"\x00\x03abc", 11);
         assert_eq!(decode(&good), Ok(Decoded::String(b"abc".into())));
-        for version in [0, 6, 12, 13, 14, 80] {
+        for version in [0, 6, 12, 13, 14, 15, 80] {
             assert!(decode(&payload(b"\x00\x03abc", version)).is_ok());
         }
-        for version in [15, 79, 81, u16::MAX] {
+        for version in [16, 79, 81, u16::MAX] {
             assert_eq!(
                 decode(&payload(b"\x00\x03abc", version)),
                 Err(RdbError::Footer)

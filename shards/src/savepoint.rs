@@ -9,6 +9,8 @@ use crate::command::properties::Transfer;
 use crate::command::{Command, Flags, Spread, keys_of, validate};
 use crate::key::Db;
 use crate::shard::Shard;
+use crate::storage::record::Record;
+use crate::value::Type;
 use wire::Args;
 
 impl Savepoint {
@@ -53,7 +55,11 @@ impl Savepoint {
         let Ok(target_db) = validate::target_db(command, args, shard.db_count()) else {
             return true;
         };
-        let overwritten = || (command.properties().overwritten_ranges)(args);
+        let properties = command.properties();
+        let overwritten = |record: Record<'_>| match properties.overwritten_in_filter {
+            Some(ranges) if Type::of(record) == Type::Bloom => Some(ranges(args, record.value())),
+            _ => (properties.overwritten_ranges)(args),
+        };
         let keys = keys_of(command, args).map(|index| args.get(index));
         for key in keys.filter(|key| is_owned(key)) {
             for db in [db].into_iter().chain(target_db) {

@@ -2,12 +2,13 @@
 //!
 //! A record is copied before its first write. The record of a large collection holds only an ID,
 //! and the collection [logs](crate::collection::undo) the elements that change. Partial writes to a
-//! long string save only the bytes that they replace. The cost is therefore proportional to what
-//! the commands change, whatever the size of the values.
+//! long string or Bloom filter save only the bytes that they replace. The cost is therefore
+//! proportional to what the commands change, whatever the size of the values.
 
 use crate::collection::{LargeId, Larges};
 use crate::key::Db;
-use crate::storage::record::{Deadline, Kind, Record};
+use crate::storage::record::{Deadline, Record};
+use crate::value::Type;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -49,15 +50,15 @@ impl BeforeImages {
         &mut self,
         key: DbKey,
         record: Option<Record<'_>>,
-        overwritten: impl FnOnce() -> Option<Vec<Range<usize>>>,
+        overwritten: impl FnOnce(Record<'_>) -> Option<Vec<Range<usize>>>,
     ) -> Option<LargeId> {
         let Some(record) = record else {
             self.records.insert(key, None);
             return None;
         };
-        let is_long_string =
-            record.is(Kind::String) && record.value().len() > COPIED_STRING_BYTES_MAX;
-        if is_long_string && let Some(ranges) = overwritten() {
+        let may_patch = record.value().len() > COPIED_STRING_BYTES_MAX
+            && matches!(Type::of(record), Type::String | Type::Bloom);
+        if may_patch && let Some(ranges) = overwritten(record) {
             self.patches.push(Patch::new(key, record, ranges));
             return None;
         }

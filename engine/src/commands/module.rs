@@ -7,7 +7,7 @@ use netio::Kernel;
 use std::io::Write;
 use wire::Reply;
 
-const BUILT_IN: [&str; 2] = ["search", "ReJSON"];
+const BUILT_IN: [&str; 3] = ["search", "ReJSON", "bf"];
 /// 8.4.0, as Redis numbers the modules that it bundles.
 const VERSION: i64 = 80_400;
 

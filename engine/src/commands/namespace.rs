@@ -258,6 +258,7 @@ struct Erasure {
     prefix: Arc<[u8]>,
     keys: [u64; Kind::ALL.len()],
     documents: u64,
+    filters: u64,
     bytes: u64,
     /// The number of passes over the namespace.
     passes: u64,
@@ -398,12 +399,14 @@ impl Erasure {
 
     fn take(&mut self, erased: &KeysErased) {
         self.documents += erased.documents;
+        self.filters += erased.filters;
         self.keys
             .iter_mut()
             .zip(erased.keys)
             .for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
-        self.matched += erased.locked + erased.documents + erased.keys.iter().sum::<u64>();
+        self.matched +=
+            erased.locked + erased.documents + erased.filters + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
             self.cursors.push((erased.core, erased.next));
         }
@@ -430,7 +433,10 @@ impl Erasure {
             0
         };
         let sums = [
-            ("keys", self.keys.iter().sum::<u64>() + self.documents),
+            (
+                "keys",
+                self.keys.iter().sum::<u64>() + self.documents + self.filters,
+            ),
             ("memory", self.bytes),
             ("passes", self.passes),
             (
@@ -439,7 +445,7 @@ impl Erasure {
             ),
             ("snapshots-until-gone", snapshots),
         ];
-        reply.map(3 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
+        reply.map(4 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
         reply.bulk(b"namespace");
         reply.bulk(settings.namespaces.title(self.db).as_bytes());
         reply.bulk(b"prefix");
@@ -452,7 +458,7 @@ impl Erasure {
             .into_iter()
             .chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys))
             .chain(stores)
-            .chain([("json", self.documents)])
+            .chain([("json", self.documents), ("bloom", self.filters)])
         {
             reply.bulk(name.as_bytes());
             reply.integer(count as i64);

@@ -502,7 +502,9 @@ conversions! {
         ShardResponse::Reply { bytes, .. } => CoreResponse::Reply(bytes),
         ShardResponse::Erased(erased) => {
             let Erased { core, next, keys, bytes, held } = *erased;
-            let erased = KeysErased { core, next, keys, documents: 0, bytes, locked: held };
+            let erased = KeysErased {
+                core, next, keys, documents: 0, filters: 0, bytes, locked: held,
+            };
             CoreResponse::KeysErased(Box::new(erased))
         }
     }

@@ -23,6 +23,8 @@ pub struct KeysErased {
     pub keys: [u64; Kind::ALL.len()],
     /// Erased JSON documents.
     pub documents: u64,
+    /// Erased Bloom filters.
+    pub filters: u64,
     /// The memory that they used.
     pub bytes: u64,
     /// Keys that were skipped because a cross-shard command had locked them.
@@ -51,6 +53,7 @@ impl KeysErased {
                 next,
                 keys: [0; Kind::ALL.len()],
                 documents: 0,
+                filters: 0,
                 bytes: 0,
                 locked: 0,
             },
@@ -74,6 +77,8 @@ impl KeysErased {
             self.keys[index.expect("Kind::ALL lists every kind")] += 1;
         } else if value_type == Type::Json {
             self.documents += 1;
+        } else if value_type == Type::Bloom {
+            self.filters += 1;
         }
     }
 }

@@ -9,9 +9,9 @@ fn hello_negotiates_the_protocol() {
     check(
         r#"
         a> HELLO
-        = ["server" "redis" "version" "7.4.1" "proto" :2 "id" :… "mode" "standalone" "role" "master" "modules" [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []]]]
+        = ["server" "redis" "version" "7.4.1" "proto" :2 "id" :… "mode" "standalone" "role" "master" "modules" [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []] ["name" "bf" "ver" :80400 "path" "" "args" []]]]
         a> hello 3 SETNAME me
-        = {"server" "redis" "version" "7.4.1" "proto" :3 "id" :… "mode" "standalone" "role" "master" "modules" [{"name" "search" …} {"name" "ReJSON" …}]}
+        = {"server" "redis" "version" "7.4.1" "proto" :3 "id" :… "mode" "standalone" "role" "master" "modules" [{"name" "search" …} {"name" "ReJSON" …} {"name" "bf" …}]}
         a> CLIENT GETNAME
         = "me"
         a> GET nothing
@@ -809,7 +809,7 @@ fn server_commands() {
         a> DEBUG DIGEST
         = +0000000000000000000000000000000000000000
         a> MODULE LIST
-        = [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []]]
+        = [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []] ["name" "bf" "ver" :80400 "path" "" "args" []]]
         a> ACL WHOAMI
         = "default"
         a> ACL LIST

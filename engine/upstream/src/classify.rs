@@ -49,7 +49,7 @@ impl<'a> CommandClass<'a> {
             CommandClass::End
         } else if is("REPLCONF") && args.len() > 1 && args.get(1).eq_ignore_ascii_case(b"GETACK") {
             CommandClass::Acknowledge
-        } else if is("PING") || is("REPLCONF") {
+        } else if is("PING") || is("REPLCONF") || is_duplicate_message(args) {
             CommandClass::Nothing
         } else if is("PFCOUNT") {
             // Redis propagates it because it updates the cached cardinality.
@@ -85,51 +85,62 @@ fn is_unreadable_replacement(args: Args<'_>) -> bool {
         && args
             .iter_from(4)
             .any(|word| word.eq_ignore_ascii_case(b"REPLACE"))
-        && shards::json::Document::from_dump(args.get(3)).is_none()
-        && rdb::decode(args.get(3)).is_err()
+        && !rdb::is_restorable(args.get(3))
+}
+
+/// Whether this is an `XADD ... IDMP` that added nothing. Redis propagates one with its `*`, so
+/// that a replica counts the duplicate, and replaces the `*` of any other. Running it would add an
+/// entry if the message's window has passed since.
+fn is_duplicate_message(args: Args<'_>) -> bool {
+    let is = |index: usize, word: &str| is_word(args, index, word);
+    is(0, "XADD")
+        && stream_options(args).any(|at| is(at, "IDMP") || is(at, "IDMPAUTO"))
+        && stream_options(args).last().is_some_and(|id| is(id, "*"))
+}
+
+/// The index of each option of `XADD` or `XTRIM`, and then of the argument after them.
+fn stream_options(args: Args<'_>) -> impl Iterator<Item = usize> {
+    const FLAGS: [&str; 4] = ["NOMKSTREAM", "KEEPREF", "DELREF", "ACKED"];
+    let is = move |index: usize, word: &str| is_word(args, index, word);
+    std::iter::successors(Some(2), move |&at| {
+        let length = if is(at, "IDMP") {
+            3
+        } else if is(at, "IDMPAUTO") || is(at, "LIMIT") {
+            2
+        } else if is(at, "MAXLEN") || is(at, "MINID") {
+            2 + usize::from(is(at + 1, "=") || is(at + 1, "~"))
+        } else if FLAGS.iter().any(|flag| is(at, flag)) {
+            1
+        } else {
+            return None;
+        };
+        Some(at + length)
+    })
+}
+
+fn is_word(args: Args<'_>, index: usize, word: &str) -> bool {
+    index < args.len() && args.get(index).eq_ignore_ascii_case(word.as_bytes())
 }
 
 /// The arguments of a propagated write without the conditions that the source has already
 /// evaluated. `None` if there are none.
 ///
-/// A source propagates `PEXPIREAT ... GT|LT` and `XADD ... IDMP` only when they took effect.
-/// Evaluating them again needs state that a replay lacks: the exact expiry time of an overdue key,
-/// or the producer's recent IDs.
+/// A source propagates `PEXPIREAT ... GT|LT` only when it took effect. Evaluating it again needs
+/// the exact expiry time of an overdue key, which a replay lacks. It makes an approximate trim
+/// exact, but may leave its `LIMIT` in place, which only a replica would accept.
 pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
-    let is = |index: usize, word: &str| {
-        index < args.len() && args.get(index).eq_ignore_ascii_case(word.as_bytes())
-    };
+    let is = |index: usize, word: &str| is_word(args, index, word);
     let dropped = if is(0, "PEXPIREAT") {
-        (3..args.len())
-            .find(|index| is(*index, "GT") || is(*index, "LT"))
-            .map(|index| index..index + 1)?
-    } else if is(0, "XADD") {
-        let mut at = 2;
-        loop {
-            at += if is(at, "IDMP") {
-                break at..at + 3;
-            } else if is(at, "IDMPAUTO") {
-                break at..at + 2;
-            } else if is(at, "MAXLEN") || is(at, "MINID") || is(at, "LIMIT") {
-                2 + usize::from(is(at + 1, "=") || is(at + 1, "~"))
-            } else if ["NOMKSTREAM", "KEEPREF", "DELREF", "ACKED"]
-                .iter()
-                .any(|word| is(at, word))
-            {
-                1
-            } else {
-                return None;
-            };
-        }
+        let at = (3..args.len()).find(|at| is(*at, "GT") || is(*at, "LT"))?;
+        at..at + 1
+    } else if is(0, "XADD") || is(0, "XTRIM") {
+        let at = stream_options(args).find(|at| is(*at, "LIMIT"))?;
+        at..at + 2
     } else {
         return None;
     };
-    Some(
-        (0..args.len())
-            .filter(|index| !dropped.contains(index))
-            .map(|index| args.get(index))
-            .collect(),
-    )
+    let kept = (0..args.len()).filter(|index| !dropped.contains(index));
+    Some(kept.map(|index| args.get(index)).collect())
 }
 
 #[cfg(test)]
@@ -171,7 +182,27 @@ mod tests {
                 "Unusable(\"not a replayable write\")",
             ),
             (&[b"SHUTDOWN"], "Unusable(\"not a replayable write\")"),
-            (&[b"BF.ADD", b"k"], "Unusable(\"unsupported command\")"),
+            (
+                &[b"XADD", b"k", b"IDMP", b"p", b"*", b"1-1", b"f", b"v"],
+                "Change",
+            ),
+            (
+                &[
+                    b"XADD",
+                    b"k",
+                    b"MAXLEN",
+                    b"~",
+                    b"9",
+                    b"IDMPAUTO",
+                    b"p",
+                    b"*",
+                    b"f",
+                    b"v",
+                ],
+                "Nothing",
+            ),
+            (&[b"XADD", b"k", b"*", b"IDMP", b"v"], "Change"),
+            (&[b"TS.ADD", b"k"], "Unusable(\"unsupported command\")"),
             (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),
         ] {
             assert_eq!(classify(args), wanted);

@@ -241,13 +241,20 @@ pub(super) struct KeyFilter {
 /// with an empty list, which would look like an empty database.
 fn type_named(name: &[u8]) -> Result<&'static str, ApiError> {
     const REDIS_TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
+    const FILTER_TYPE: &str = "MBbloom--";
     let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
     if is_named("json") || is_named(DOCUMENT_TYPE) {
         return Ok(DOCUMENT_TYPE);
     }
+    if is_named("bloom") || is_named(FILTER_TYPE) {
+        return Ok(FILTER_TYPE);
+    }
     let known = REDIS_TYPES.into_iter().find(|known| is_named(known));
     known.ok_or_else(|| {
-        ApiError::malformed(format!("type: expected {} or json", REDIS_TYPES.join(", ")))
+        ApiError::malformed(format!(
+            "type: expected {}, bloom or json",
+            REDIS_TYPES.join(", ")
+        ))
     })
 }
 

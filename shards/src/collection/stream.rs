@@ -9,6 +9,7 @@ pub(crate) mod id;
 mod loader;
 mod node;
 mod packed;
+pub(crate) mod producers;
 pub(crate) mod row;
 mod snapshot_cursor;
 #[cfg(test)]
@@ -29,8 +30,10 @@ pub(crate) use value::StreamType;
 use super::Large;
 use super::undo::UndoLog;
 use crate::storage::heap::Heap;
+use producers::{Message, Producers, Window};
 use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use undo::Undo;
 
 /// A stream's entries, metadata and consumer groups.
@@ -45,6 +48,8 @@ pub(crate) struct Stream {
     added: u64,
     groups: BTreeMap<Box<[u8]>, Group>,
     group_bytes: usize,
+    /// `None` until it is first used. A snapshot in progress shares it until the next change.
+    producers: Option<Arc<Producers>>,
     snapshot: Option<Box<SnapshotCursor>>,
     undo: UndoLog<Undo>,
 }
@@ -57,6 +62,7 @@ impl Stream {
             last: self.last,
             last_removed: self.last_removed,
             added: self.added,
+            producers: self.producers.clone(),
             ..Stream::default()
         };
         for (name, group) in self.groups() {
@@ -85,7 +91,8 @@ impl Stream {
     /// Memory used, all outside the heap.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Stream>() + self.entries.bytes() + self.group_bytes
+        let producer_bytes = self.producers().map_or(0, Producers::bytes);
+        size_of::<Stream>() + self.entries.bytes() + self.group_bytes + producer_bytes
     }
 
     /// Appends an entry. Its ID must be greater than the last.
@@ -139,6 +146,44 @@ impl Stream {
         self.last_removed = last_removed.unwrap_or(self.last_removed);
     }
 
+    #[inline]
+    pub(crate) fn producers(&self) -> Option<&Producers> {
+        self.producers.as_deref()
+    }
+
+    /// Remembers the entry that a producer's message has.
+    pub(crate) fn record_message(&mut self, message: Message<'_>, entry: EntryId) {
+        if self.producers.is_none() {
+            self.set_producers(Producers::default());
+        }
+        let producers = self.producers.as_mut().expect("it was just created");
+        Arc::make_mut(producers).record(message, entry, &mut self.undo);
+    }
+
+    /// Counts a message that was not added again.
+    pub(crate) fn count_duplicate(&mut self) {
+        if let Some(producers) = &mut self.producers {
+            let counts = &mut Arc::make_mut(producers).counts;
+            counts.duplicates = counts.duplicates.saturating_add(1);
+        }
+    }
+
+    /// Changes the window, and forgets all messages.
+    pub(crate) fn set_window(&mut self, window: Window) {
+        let counts = self.producers().map(|producers| producers.counts);
+        self.set_producers(Producers::new(window, counts.unwrap_or_default()));
+    }
+
+    pub(crate) fn set_producers(&mut self, producers: Producers) {
+        let before = self.producers.replace(Arc::new(producers));
+        self.undo.record(|| Undo::Producers(before));
+    }
+
+    /// For a stream that is not stored yet.
+    pub(crate) fn drop_producers(&mut self) {
+        self.producers = None;
+    }
+
     /// All groups, by name.
     pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.groups.iter().map(|(name, group)| (&**name, group))
@@ -164,6 +209,7 @@ impl Stream {
             group_bytes,
             snapshot,
             undo,
+            ..
         } = self;
         let group = groups.get_mut(name).expect("the group exists");
         let reading = Reading {
@@ -235,6 +281,7 @@ impl Stream {
     /// nothing is left.
     pub(crate) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = self.entries.free_some(budget);
+        freed += usize::from(self.producers.take().is_some());
         while freed < budget
             && let Some((name, mut group)) = self.groups.pop_last()
         {

@@ -11,14 +11,18 @@ pub enum AclCategory {
     Core(Category),
     /// The commands with [`Attribute::Json`].
     Json,
+    /// The commands with [`Attribute::Bloom`].
+    Bloom,
 }
 
 impl AclCategory {
+    const OF_MODULES: [AclCategory; 2] = [AclCategory::Json, AclCategory::Bloom];
+
     fn all() -> impl Iterator<Item = AclCategory> + Clone {
         Category::ALL
             .into_iter()
             .map(AclCategory::Core)
-            .chain([AclCategory::Json])
+            .chain(AclCategory::OF_MODULES)
     }
 
     /// In lowercase, without `@`.
@@ -26,6 +30,7 @@ impl AclCategory {
         match self {
             AclCategory::Core(category) => category.name(),
             AclCategory::Json => "json",
+            AclCategory::Bloom => "bloom",
         }
     }
 }
@@ -42,12 +47,13 @@ pub fn find(name: &[u8]) -> Option<AclCategory> {
 
 /// The names of a command's categories.
 pub fn of(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
-    let json = contains(AclCategory::Json, command).then_some(AclCategory::Json.name());
+    let mut of_modules = AclCategory::OF_MODULES.into_iter();
+    let module = of_modules.find(|category| contains(*category, command));
     command
         .categories_all()
         .iter()
         .map(Category::name)
-        .chain(json)
+        .chain(module.map(AclCategory::name))
 }
 
 /// Whether a command is in a category.
@@ -55,6 +61,7 @@ pub fn contains(category: AclCategory, command: &Command) -> bool {
     match category {
         AclCategory::Core(category) => command.categories_all().has(category),
         AclCategory::Json => command.properties().has(Attribute::Json),
+        AclCategory::Bloom => command.properties().has(Attribute::Bloom),
     }
 }
 
@@ -64,11 +71,13 @@ mod tests {
     use crate::command::COMMANDS_BY_NUMBER;
 
     #[test]
-    fn the_json_category_has_exactly_the_json_commands() {
+    fn the_categories_of_modules_have_exactly_their_commands() {
         let json = find(b"JSON").unwrap();
+        let bloom = find(b"bloom").unwrap();
         for command in COMMANDS_BY_NUMBER {
             let name = command.full_name;
             assert_eq!(contains(json, command), name.starts_with("json."), "{name}");
+            assert_eq!(contains(bloom, command), name.starts_with("bf."), "{name}");
         }
     }
 }

@@ -66,6 +66,7 @@ fn reason(
     if is_linked(definitions, db) {
         if command.flags.has_any(Flags::SERVICE | Flags::BLOCKING)
             || command.categories_own.has(Category::Stream)
+            || command.properties().has(Attribute::Bloom)
         {
             return Some(CANNOT_MERGE);
         }

@@ -16,11 +16,6 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !shard.is_portable(call.db, &call.key, call.now) {
         return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
-    if let Ok(Some(found)) = shard.find_stream(call.db, &call.key, call.now)
-        && let Some(payload) = rdb::stream::payload_with_active_times(shard.stream(found))
-    {
-        return call.reply.bulk(&payload);
-    }
     let mut payload = Vec::new();
     shard.encode_value(call.db, &call.key, call.now, &mut payload);
     call.reply.bulk(&payload);
@@ -31,12 +26,8 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = RestoreOptions::parse(call) else {
         return;
     };
-    if options.use_count.is_some()
-        && let Err(error) = shard.feature_level().require(FeatureLevel::V6, "USES")
-    {
-        return call
-            .reply
-            .error(&format!("{} {}", error.code, error.message));
+    if options.use_count.is_some() && !call.has_level(shard, FeatureLevel::V6, "USES") {
+        return;
     }
     if !options.replace && shard.peek_metadata(call.db, &call.key, call.now).is_some() {
         return call.reply.error("BUSYKEY Target key name already exists.");
@@ -50,18 +41,19 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             (ttl as u64).saturating_add(call.now).min(i64::MAX as u64),
         )),
     };
-    let value = match rdb::decode_for_shard(call.args.get(3), shard.pack_limits()) {
+    let mut value = match rdb::decode_for_shard(call.args.get(3), shard.pack_limits()) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
-    let (value_type, bytes) = type_and_bytes(&value);
-    if let Err(error) = shard
-        .feature_level()
-        .require(value_type.level(), "this value type")
+    if let Restored::Stream(stream) = &mut value
+        && shard.feature_level() < FeatureLevel::V6
     {
-        return call
-            .reply
-            .error(&format!("{} {}", error.code, error.message));
+        // Older members drop this state when they replay the command.
+        stream.drop_producers();
+    }
+    let (value_type, bytes) = type_and_bytes(&value);
+    if !call.has_level(shard, value_type.level(), "this value type") {
+        return;
     }
     match expiry {
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
@@ -121,6 +113,9 @@ impl Shard {
 
     /// Appends the `DUMP` payload of a live key to `out`.
     pub(crate) fn encode_value(&self, db: Db, key: &Key<'_>, now: u64, out: &mut Vec<u8>) {
+        if let Ok(Some(found)) = self.find_stream(db, key, now) {
+            return rdb::stream::dump_whole(self.stream(found), out);
+        }
         let Some(value) = self.stored(db, key, now) else {
             return;
         };

@@ -2,6 +2,7 @@
 //! Searches are in `search`.
 
 mod grid;
+mod polygon;
 pub mod search;
 
 use super::sorted_sets::{AddOptions, put_scored};

@@ -364,7 +364,7 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// A precondition on the fields being written.
+/// A precondition on the key, or on the fields being written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Precondition {
     Any,
@@ -374,15 +374,35 @@ enum Precondition {
     Old,
 }
 
-/// `HSETEX key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT
+struct SetOptions {
+    on_key: Precondition,
+    on_fields: Precondition,
+    ttl_change: TtlChange,
+    /// The argument index of the first field.
+    first: usize,
+}
+
+/// `HSETEX key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT
 /// unix-milliseconds | KEEPTTL] FIELDS count (field value)...`
 pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some((precondition, ttl_change, first)) = hsetex_options(call) else {
+    let Some(SetOptions {
+        on_key,
+        on_fields,
+        ttl_change,
+        first,
+    }) = hsetex_options(call)
+    else {
         return;
     };
+    if on_key != Precondition::Any {
+        let exists = shard.peek_metadata(call.db, &call.key, call.now).is_some();
+        if exists != (on_key == Precondition::Old) {
+            return call.reply.integer(0);
+        }
+    }
     let expires_now = matches!(
         ttl_change,
         TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now)
@@ -395,7 +415,7 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
             .step_by(2)
             .map(|index| (call.args.get(index), call.args.get(index + 1)))
     };
-    let is_met = match precondition {
+    let is_met = match on_fields {
         Precondition::Any => true,
         Precondition::New => pairs().all(|(name, _)| hash.get(name).is_none()),
         Precondition::Old => pairs().all(|(name, _)| hash.get(name).is_some()),
@@ -447,10 +467,10 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(1);
 }
 
-/// Parses the precondition, the TTL change and the index of the first field. Replies with an error
-/// and returns `None` if an option is invalid.
-fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, usize)> {
-    let mut precondition = Precondition::Any;
+/// Replies with an error and returns `None` if an option is invalid.
+fn hsetex_options(call: &mut Call<'_, '_>) -> Option<SetOptions> {
+    let mut on_key = Precondition::Any;
+    let mut on_fields = Precondition::Any;
     let mut ttl_change = TtlChange::Unspecified;
     let mut index = 2;
     while index < call.args.len() {
@@ -467,16 +487,32 @@ fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, u
             {
                 break;
             }
-            return Some((precondition, ttl_change, index + 2));
+            return Some(SetOptions {
+                on_key,
+                on_fields,
+                ttl_change,
+                first: index + 2,
+            });
         }
         let form = TimeForm::of_option(call.args.get(index));
-        if call.arg_is(index, "FNX") || call.arg_is(index, "FXX") {
-            if precondition != Precondition::Any {
+        if call.arg_is(index, "NX") || call.arg_is(index, "XX") {
+            let wanted = if call.arg_is(index, "NX") {
+                Precondition::New
+            } else {
+                Precondition::Old
+            };
+            if on_key != Precondition::Any && on_key != wanted {
+                call.reply.error(errors::SYNTAX);
+                return None;
+            }
+            on_key = wanted;
+        } else if call.arg_is(index, "FNX") || call.arg_is(index, "FXX") {
+            if on_fields != Precondition::Any {
                 call.reply
                     .error("ERR Only one of FXX or FNX arguments can be specified");
                 return None;
             }
-            precondition = if call.arg_is(index, "FNX") {
+            on_fields = if call.arg_is(index, "FNX") {
                 Precondition::New
             } else {
                 Precondition::Old

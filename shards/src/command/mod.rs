@@ -8,6 +8,7 @@
 
 pub mod bits;
 pub mod blocking;
+mod bloom;
 #[doc(hidden)]
 pub mod categories;
 #[doc(hidden)]
@@ -27,6 +28,7 @@ pub mod hash_expire;
 pub mod hashes;
 pub mod help;
 pub mod hyperloglog;
+mod increx;
 pub mod introspect;
 mod json;
 pub mod keys;
@@ -64,6 +66,7 @@ pub use table::{
 use crate::key::{Db, Key};
 use crate::number;
 use crate::shard::{HashedKey, KeyView, Kind, Shard};
+use store::FeatureLevel;
 use wire::{Args, Reply};
 
 /// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits
@@ -242,6 +245,16 @@ impl<'a> Call<'a, '_> {
             .ok()
             .filter(|number| *number < shard.db_count())
             .map(Db)
+    }
+
+    /// Whether the feature level in use lets `feature` be logged. Otherwise replies with an error.
+    pub(crate) fn has_level(&mut self, shard: &Shard, needed: FeatureLevel, feature: &str) -> bool {
+        let allowed = shard.feature_level().require(needed, feature);
+        if let Err(error) = &allowed {
+            self.reply
+                .error(&format!("{} {}", error.code, error.message));
+        }
+        allowed.is_ok()
     }
 
     /// The value of a string record. Replies with an error and returns `None` for any other type.

@@ -41,6 +41,8 @@ pub struct Properties {
     /// The bytes of a string that a request may overwrite, besides growing it or changing its TTL.
     /// `None` if it may replace the string.
     pub(crate) overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>,
+    /// The same for a Bloom filter, where that depends on its dimensions.
+    pub(crate) overwritten_in_filter: Option<RangesInValue>,
     /// Whether a request leaves the same state whether or not its keys had expired.
     pub(crate) ignores_old_value: Condition,
     /// Whether a request may need the values of its keys. If so, it waits until those on disk are
@@ -69,6 +71,9 @@ pub(crate) type CopiedBytes = fn(&Shard, Args<'_>, Db, u64) -> u64;
 /// Parts of a string.
 pub(crate) type ByteRanges = Vec<Range<usize>>;
 
+/// The parts of a record's value that a request may overwrite.
+pub(crate) type RangesInValue = fn(Args<'_>, &[u8]) -> ByteRanges;
+
 impl Properties {
     pub(super) const DEFAULT: Properties = Properties {
         action: Action::None,
@@ -81,6 +86,7 @@ impl Properties {
         databases: None,
         key_access: None,
         overwritten_ranges: |_| None,
+        overwritten_in_filter: None,
         ignores_old_value: |_| false,
         uses_value: |_| true,
         replaces_value: |_| false,
@@ -187,6 +193,8 @@ pub enum Attribute {
     Json,
     /// Counts the union of HyperLogLogs, so each shard can merge its own keys first.
     CountsUnion,
+    /// In the ACL category `@bloom`.
+    Bloom,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or
@@ -343,6 +351,8 @@ pub enum Form {
     Deadline,
     /// Verbatim, but never inside a transaction: it changes the expiry times of hash fields.
     Fields,
+    /// Verbatim, but after any transaction: an older replica rejects it, and loses no data by that.
+    Dispensable,
     /// As the keys' current values. This is always correct, but may be longer.
     Outcome,
 }

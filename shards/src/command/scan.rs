@@ -30,7 +30,8 @@ pub(crate) struct ScanOptions<'a> {
     pub(crate) types: TypeFilter,
     /// `COUNT`: the number of keys that one call visits, whether or not they match.
     pub(crate) count: usize,
-    /// Whether hash fields are returned with their values. Cleared by `NOVALUES`.
+    /// Whether elements are returned with their values or scores. Cleared by `NOVALUES` and
+    /// `NOSCORES`.
     pub(crate) with_values: bool,
 }
 
@@ -49,6 +50,7 @@ pub(crate) enum TypeFilter {
 pub(crate) enum Scanned {
     Keys,
     Hash,
+    SortedSet,
     Others,
 }
 
@@ -92,6 +94,9 @@ impl<'a> ScanOptions<'a> {
                 }
                 options.with_values = false;
                 index -= 1; // This option takes no value.
+            } else if scanned == Scanned::SortedSet && call.arg_is(index, "NOSCORES") {
+                options.with_values = false;
+                index -= 1;
             } else {
                 call.reply.error(errors::SYNTAX);
                 return None;

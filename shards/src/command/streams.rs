@@ -6,7 +6,9 @@ mod delete;
 mod groups;
 mod info;
 mod options;
+mod producers;
 mod read;
+mod release;
 
 pub use claim::{xautoclaim, xclaim};
 pub use delete::{xackdel, xdelex};
@@ -15,13 +17,16 @@ pub use groups::{
     xpending,
 };
 pub use info::{xinfo_consumers, xinfo_groups, xinfo_stream};
+pub(crate) use producers::{xcfgset, xidmprecord};
 pub(crate) use read::group_name;
 pub(crate) use read::keys_at;
 pub use read::{claims, cut_at_refused, first_rejected, floats, pinned, xread, xreadgroup};
+pub(crate) use release::xnack;
 
 use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
 use crate::collection::WrongKind;
+use crate::collection::stream::producers::Message;
 use crate::collection::stream::{Entry, EntryId, Keep, ReadOrder, Row, Trim};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
@@ -29,6 +34,7 @@ use crate::shard::Shard;
 use crate::shard::editors::FoundStream;
 use options::{AddOptions, IdSpec};
 use std::ops::ControlFlow;
+use store::FeatureLevel;
 use wire::{Args, Reply};
 
 /// The error for a malformed entry ID.
@@ -37,8 +43,8 @@ const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argu
 /// The maximum total size of one entry's fields and values, as in Redis.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
-/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT
-/// count]] * | id field value [field value ...]`
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer name]
+/// [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]`
 #[inline]
 pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = AddOptions::parse(call, true, shard.pack_limits().stream) else {
@@ -61,6 +67,23 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Ok(found) => found,
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
+    let args = call.args;
+    // An import replays these with their IDs. An older cluster still takes the entry.
+    let is_replayed = options.id != IdSpec::Any;
+    let named = options
+        .message
+        .filter(|_| !is_replayed || shard.feature_level() >= FeatureLevel::V6)
+        .map(|option| option.resolve(args, fields_at));
+    let message = named
+        .as_ref()
+        .map(|(producer, name)| Message { producer, name });
+    if let Some(message) = message
+        && !is_replayed
+        && (!call.has_level(shard, FeatureLevel::V6, "IDMP")
+            || answer_duplicate(shard, call, found, message))
+    {
+        return;
+    }
     let last = found.map_or(EntryId::MIN, |found| shard.stream(found).last());
     if last == EntryId::MAX {
         return call
@@ -82,7 +105,6 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.error("ERR Elements are too large to be stored");
     }
     let found = found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now));
-    let args = call.args;
     let limits = shard.pack_limits().stream;
     shard.edit_stream(call.db, &call.key, found, |stream| {
         let fields = (0..arg_count / 2).map(|pair| {
@@ -92,6 +114,9 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
             )
         });
         stream.push(limits, id, fields);
+        if let Some(message) = message {
+            stream.record_message(message, id);
+        }
     });
     let deletion = options
         .trim
@@ -106,14 +131,18 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let text = id.text();
     call.reply.bulk(text.as_bytes());
     match options.trim {
-        _ if options.policy.is_some() => {
+        _ if options.policy.is_some() || options.message.is_some() => {
             let add: Vec<&[u8]> = [b"XADD", call.key.bytes, text.as_bytes()]
                 .into_iter()
                 .chain(args.iter_from(fields_at))
                 .collect();
-            deletion
-                .unwrap_or_default()
-                .propagate(shard, call.key.bytes, Some(&add));
+            let key = call.key.bytes;
+            let record = message.map(|Message { producer, name }| {
+                [b"XIDMPRECORD", key, producer, name, text.as_bytes()]
+            });
+            let mut first = vec![&add[..]];
+            first.extend(record.as_ref().map(|record| &record[..]));
+            deletion.unwrap_or_default().propagate(shard, key, &first);
         }
         // An approximate trim depends on the node layout, so propagate the exact resulting length.
         Some(Trim { is_rough: true, .. }) => {
@@ -136,6 +165,23 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
+/// Replies with the entry that a message already has. Returns whether there is one.
+fn answer_duplicate(
+    shard: &mut Shard,
+    call: &mut Call<'_, '_>,
+    found: Option<FoundStream>,
+    message: Message<'_>,
+) -> bool {
+    let Some(found) = found else { return false };
+    let producers = shard.stream(found).producers();
+    let Some(entry) = producers.and_then(|known| known.entry_of(message, call.now)) else {
+        return false;
+    };
+    shard.edit_stream(call.db, &call.key, found, |stream| stream.count_duplicate());
+    call.reply.bulk(entry.text().as_bytes());
+    true
+}
+
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`
 pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(AddOptions {
@@ -153,7 +199,7 @@ pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if deletion.removed() > 0 {
         shard.note_stream_change(call.db, &call.key, found, call.now);
         if trim.is_rough || policy.is_some() {
-            deletion.propagate(shard, call.key.bytes, None);
+            deletion.propagate(shard, call.key.bytes, &[]);
         }
     }
     call.reply.integer(deletion.removed() as i64);

@@ -148,7 +148,7 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 /// Stores a string at the call's key. An expiry time in the past deletes the key instead.
-fn put(shard: &mut Shard, call: &Call<'_, '_>, value: &[u8], expiry: Expiry) {
+pub(super) fn put(shard: &mut Shard, call: &Call<'_, '_>, value: &[u8], expiry: Expiry) {
     put_at(shard, call, &call.key, value, expiry);
 }
 

@@ -6,6 +6,7 @@
 
 mod arguments;
 mod bits;
+mod bloom;
 mod changes;
 mod cluster;
 mod connection;
@@ -40,6 +41,7 @@ use wire::{Args, Reply};
 /// Every group's commands.
 const GROUPS: &[Group] = &[
     bits::GROUP,
+    bloom::GROUP,
     cluster::GROUP,
     connection::GROUP,
     geo::GROUP,
@@ -757,12 +759,13 @@ mod tests {
                     properties.level > FeatureLevel::OLDEST,
                     "older members cannot replay {name}: give its row a `level`"
                 );
-                // Redis 8 knows the JSON commands, and a replica that does not cannot restore a
-                // document either.
+                // Redis 8 knows the commands of its modules, and a replica that does not cannot
+                // restore their values either.
                 // A service's commands are never sent to a replica.
-                let is_exempt = command.group == "json" || command.flags.has(Flags::SERVICE);
+                let is_exempt =
+                    ["json", "bf"].contains(&command.group) || command.flags.has(Flags::SERVICE);
                 assert!(
-                    properties.form == Form::Outcome || is_exempt,
+                    matches!(properties.form, Form::Outcome | Form::Dispensable) || is_exempt,
                     "Redis and older replicas do not know {name}"
                 );
             }

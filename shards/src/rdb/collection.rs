@@ -12,11 +12,13 @@
 //! | 24 (22 in Redis 7.4 RC) | Hash: expiry time, field, value |
 //! | 25 (23 in Redis 7.4 RC) | Hash listpack: field, value, expiry time |
 //! | 22 in Valkey | Hash: field, value, expiry time |
+//! | 29 to 32 | Hash with a [template](super::template) |
 
 mod buffered;
 
 use super::source::{ReadError, Source};
 use super::structure::Family;
+use super::template::{TemplateForm, Templates};
 use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
 use crate::collection::compact::Layout;
 use crate::collection::field_ttl;
@@ -125,8 +127,8 @@ impl<'a> Collection<'a> {
         })
     }
 
-    /// Whether the value has state beyond its elements: field expiry, consumer groups, or counters
-    /// of deleted stream entries.
+    /// Whether the value has state beyond its elements: field expiry, consumer groups, producers,
+    /// or counters of deleted stream entries.
     pub fn has_metadata(&self) -> bool {
         if self.kind != Kind::Stream {
             return self.is_timed;
@@ -139,6 +141,7 @@ impl<'a> Collection<'a> {
             EntryId::MIN,
         );
         stream.groups().len() > 0
+            || stream.producers().is_some()
             || (stream.last(), stream.added(), stream.last_removed()) != implied
     }
 
@@ -198,6 +201,9 @@ impl<'a> Collection<'a> {
 
     /// Appends the payload that `RESTORE` takes.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        if self.kind == Kind::Stream {
+            return stream::dump_with_producers(self.packed, out);
+        }
         encode(self.value_type(), self.packed, out);
     }
 
@@ -280,6 +286,7 @@ pub(crate) enum Form {
     TimedBlob(Since),
     /// A count followed by (field, value, expiry time) triples.
     TimedValkey,
+    Template(TemplateForm),
 }
 
 /// The base of encoded field expiry times.
@@ -323,6 +330,7 @@ pub(super) fn read<R: BufRead>(
     source: &mut Source<R>,
     kind: Kind,
     form: Form,
+    templates: &Templates,
     text: &mut Vec<u8>,
 ) -> Result<Read, ReadError> {
     let mut builder = Builder::new(kind);
@@ -331,6 +339,15 @@ pub(super) fn read<R: BufRead>(
             let stream = stream::read(source, number, NodeLimits::default(), text)?;
             let packed = stream.map(|stream| stream.pack(ConsumerTimes::Included));
             return Ok(packed.map_or(Read::TooLong, Read::Packed));
+        }
+        Form::Template(form) => {
+            let all_fit = templates.read_hash(source, form, text, &mut |field, value| {
+                builder.add(field);
+                builder.add(value);
+            })?;
+            if !all_fit {
+                builder.discard();
+            }
         }
         Form::Blob(visit) => read_blob(source, visit, text, &mut builder)?,
         Form::Plain if kind == Kind::Hash => {

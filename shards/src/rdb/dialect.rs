@@ -46,7 +46,10 @@ impl Dialect {
         matches!(
             payload.first(),
             Some(
-                &(TimedHashType::RDB_TYPE | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)
+                &(TimedHashType::RDB_TYPE
+                    | stream::TYPE_WRITTEN
+                    | stream::TYPE_WITH_ACTIVE_TIMES
+                    | stream::TYPE_WITH_PRODUCERS)
             )
         ) && decode(payload).is_ok_and(|value| {
             value

@@ -150,7 +150,8 @@ impl Leaf {
             return Ok(());
         }
         let out = self.out.end();
-        if omits_field_ttls {
+        // Streams are not parsed here to see whether they have producers.
+        if omits_field_ttls || value_type == Type::Stream {
             self.timed.push((db, record.key().into()));
         }
         if self.db != Some(db) {
@@ -201,8 +202,9 @@ impl Leaf {
         self.assembly.has_parts()
     }
 
-    /// Takes the keys of hashes whose field expiry times were omitted. The caller must send those
-    /// to the receiver separately.
+    /// Takes the keys of hashes whose field expiry times were omitted, and of streams, whose
+    /// producers were. The caller must send [those](crate::Shard::remake_deadlines) to the receiver
+    /// separately.
     pub fn take_timed(&mut self) -> Vec<(Db, Box<[u8]>)> {
         std::mem::take(&mut self.timed)
     }

@@ -7,13 +7,12 @@ use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
 use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
 use super::structure::{
-    Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata,
-    skip_module_data, skip_value,
+    Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_value,
 };
+use super::template::{self, OPCODE_TEMPLATE, Templates};
 use super::usage::{KeyUsage, OPCODE_FREQUENCY, OPCODE_IDLE};
-use super::{MODULE_VERSIONS, TYPE_MODULE, TYPE_STRING, type_of_module};
-use crate::value::{ValueType, with_type};
-use std::io::BufRead;
+use super::{TYPE_MODULE, TYPE_STRING, module};
+use std::io::{BufRead, Seek, SeekFrom};
 
 /// An item of the file, valid until the next one is read.
 #[derive(Debug, PartialEq, Eq)]
@@ -106,6 +105,9 @@ pub struct Reader<R> {
     expires_at_ms: Option<u64>,
     /// The type byte of the key in `name`, if the current item is a key.
     key_type: Option<u8>,
+    /// The module of the last key that had one.
+    module_id: u64,
+    templates: Templates,
     ended: bool,
     name: Vec<u8>,
     text: Vec<u8>,
@@ -144,7 +146,8 @@ impl<R: BufRead> Reader<R> {
         Ok(Reader::at(source, family, version, 0))
     }
 
-    /// Resumes reading at `position`, where `input` must be positioned.
+    /// Resumes reading at `position`, where `input` must be positioned. A later hash that refers to
+    /// one of the file's templates is an error.
     pub fn resume(input: R, position: Position) -> Reader<R> {
         let family = if position.version == super::VERSION_VALKEY {
             Family::Valkey
@@ -159,6 +162,25 @@ impl<R: BufRead> Reader<R> {
         )
     }
 
+    /// Like [`Reader::resume`], but first reads the templates at the start of the file.
+    #[doc(hidden)]
+    pub fn resume_in_file(mut input: R, position: Position) -> Result<Reader<R>, ReadError>
+    where
+        R: Seek,
+    {
+        input.rewind().map_err(ReadError::Input)?;
+        let mut head = Reader::begin(input)?;
+        while head.source.at < position.at && !matches!(head.next()?, Item::Key(_) | Item::End) {}
+        let mut input = head.source.input;
+        input
+            .seek(SeekFrom::Start(position.at))
+            .map_err(ReadError::Input)?;
+        Ok(Reader {
+            templates: head.templates,
+            ..Reader::resume(input, position)
+        })
+    }
+
     fn at(source: Source<R>, family: Family, version: u16, db: u32) -> Reader<R> {
         Reader {
             source,
@@ -167,6 +189,8 @@ impl<R: BufRead> Reader<R> {
             db,
             expires_at_ms: None,
             key_type: None,
+            module_id: 0,
+            templates: Templates::default(),
             ended: false,
             name: Vec::new(),
             text: Vec::new(),
@@ -195,10 +219,10 @@ impl<R: BufRead> Reader<R> {
 
     /// The type name of the value that was just returned as [`Value::Other`].
     pub fn type_name(&self, kind: OtherKind) -> &'static str {
-        if self.key_type == Some(TYPE_ARRAY) {
-            "array"
-        } else {
-            kind.name()
+        match self.key_type {
+            Some(TYPE_ARRAY) => "array",
+            Some(TYPE_MODULE) => module::name_of_unsupported(self.module_id).unwrap_or(kind.name()),
+            _ => kind.name(),
         }
     }
 
@@ -275,6 +299,11 @@ impl<R: BufRead> Reader<R> {
                     }
                 }
                 OPCODE_KEY_METADATA if self.version >= 13 => skip_key_metadata(&mut self.source)?,
+                OPCODE_TEMPLATE
+                    if self.family == Family::Redis && self.version >= template::VERSION =>
+                {
+                    self.templates.define(&mut self.source)?
+                }
                 OPCODE_RESIZE_DB => {
                     let keys = self.source.length()?;
                     let expires = self.source.length()?;
@@ -294,7 +323,7 @@ impl<R: BufRead> Reader<R> {
                 OPCODE_MODULE_AUX => {
                     // The module ID, and whether its data precedes or follows the keys.
                     self.skip_lengths(3)?;
-                    return skip_module_data(&mut self.source).map(|()| Item::ModuleData);
+                    return module::skip(&mut self.source).map(|()| Item::ModuleData);
                 }
                 OPCODE_END => return self.end(),
                 kind => return self.key(kind),
@@ -345,7 +374,13 @@ impl<R: BufRead> Reader<R> {
                 .module_value(key_fits)
                 .map(|()| Value::Other(OtherKind::Module))?,
             (_, Some((kind, form))) => {
-                match collection::read(&mut self.source, kind, form, &mut self.text)? {
+                match collection::read(
+                    &mut self.source,
+                    kind,
+                    form,
+                    &self.templates,
+                    &mut self.text,
+                )? {
                     _ if !key_fits => Value::Other(OtherKind::LongString),
                     Read::Empty => Value::Other(OtherKind::EmptyCollection),
                     Read::TooLong => Value::Other(OtherKind::LongCollection),
@@ -372,13 +407,9 @@ impl<R: BufRead> Reader<R> {
     /// Skips a module value, but keeps the `DUMP` payload of an extension type.
     fn module_value(&mut self, key_fits: bool) -> Result<(), ReadError> {
         let id = self.source.length()?;
-        let value_type = type_of_module(id).filter(|_| key_fits);
-        if read_module_data(&mut self.source, value_type.map(|_| &mut self.text))?
-            && let Some(value_type) = value_type
-            && let Some(packed) = with_type!(
-                value_type,
-                T => T::decode_rdb_module(id % MODULE_VERSIONS, std::mem::take(&mut self.text))
-            )
+        self.module_id = id;
+        if let Some((value_type, packed)) = module::read(&mut self.source, id)?
+            && key_fits
         {
             super::encode(value_type, &packed, &mut self.packed);
         }

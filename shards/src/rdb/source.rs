@@ -49,7 +49,7 @@ impl fmt::Display for ReadError {
             ReadError::Version { family, version } => {
                 write!(
                     f,
-                    "RDB version {version} of {family} is not supported (supported: Redis 1 to 14, \
+                    "RDB version {version} of {family} is not supported (supported: Redis 1 to 15, \
                      Valkey 80)"
                 )
             }

@@ -5,7 +5,7 @@
 //! | 15 | 5.0 | |
 //! | 19 | 7.0 | Last deleted ID, entries added, entries read per group |
 //! | 21 | 7.2 | Consumer active time |
-//! | 26 | 8.6 | Idempotent producer state (skipped) |
+//! | 26 | 8.6 | Idempotent producers |
 //! | 27 | 8.8 | Pending entries without an owner |
 
 mod node;
@@ -18,6 +18,8 @@ use super::{
     Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
     encode_text_plain,
 };
+use crate::collection::stream::group::NO_OWNER;
+use crate::collection::stream::producers::{Counts, Message, Producers, Window};
 use crate::collection::stream::{
     ConsumerTimes, EntryId, Group, Loader, NodeLimits, Pending, ReadOrder, Stream,
 };
@@ -37,6 +39,10 @@ pub(crate) const TYPE_WRITTEN: u8 = 19;
 pub(super) const TYPE_WITH_ACTIVE_TIMES: u8 = 21;
 const VERSION_WITH_ACTIVE_TIMES: u16 = 11;
 
+/// The type and RDB version of Redis 8.6. Only payloads for `RESTORE` have them.
+pub(super) const TYPE_WITH_PRODUCERS: u8 = 26;
+const VERSION_WITH_PRODUCERS: u16 = 13;
+
 /// The shortest string whose back-length differs between servers.
 const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 
@@ -47,7 +53,8 @@ pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
 }
 
-/// Appends the `DUMP` payload of a stream. Compressing its nodes would triple the cost.
+/// Appends a payload of a stream that Redis 7.0 accepts. Compressing its nodes would triple the
+/// cost.
 pub(crate) fn dump(stream: &Stream, out: &mut Vec<u8>) {
     let from = out.len();
     out.push(TYPE_WRITTEN);
@@ -56,34 +63,62 @@ pub(crate) fn dump(stream: &Stream, out: &mut Vec<u8>) {
     append_footer(VERSION_WRITTEN, from, out);
 }
 
-/// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None`
-/// for other streams.
-pub(crate) fn payload_with_active_times(stream: &Stream) -> Option<Vec<u8>> {
+/// Appends the `DUMP` payload of a stream, in the oldest type that has all of its state.
+pub(crate) fn dump_whole(stream: &Stream, out: &mut Vec<u8>) {
     let mut consumers = stream.groups().flat_map(|(_, group)| group.consumers());
-    if consumers.all(|(_, consumer)| consumer.active_ms == Some(consumer.seen_ms)) {
-        return None;
+    let has_active_times =
+        consumers.any(|(_, consumer)| consumer.active_ms != Some(consumer.seen_ms));
+    let (number, version) = match stream.producers() {
+        Some(_) => (TYPE_WITH_PRODUCERS, VERSION_WITH_PRODUCERS),
+        None if has_active_times => (TYPE_WITH_ACTIVE_TIMES, VERSION_WITH_ACTIVE_TIMES),
+        None => return dump(stream, out),
+    };
+    let from = out.len();
+    out.push(number);
+    let back = super::Dialect::default().back_length();
+    encode_stream(stream, true, back, encode_text_plain, out);
+    if let Some(producers) = stream.producers() {
+        encode_producers(producers, out);
     }
-    let mut payload = vec![TYPE_WITH_ACTIVE_TIMES];
-    encode_stream(
-        stream,
-        true,
-        super::Dialect::default().back_length(),
-        encode_text_plain,
-        &mut payload,
-    );
-    append_footer(VERSION_WITH_ACTIVE_TIMES, 0, &mut payload);
-    Some(payload)
+    append_footer(version, from, out);
+}
+
+/// Appends a payload of a packed stream that keeps its producers, if it has any.
+pub(super) fn dump_with_producers(packed: &[u8], out: &mut Vec<u8>) {
+    let stream =
+        Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
+    if stream.producers().is_some() {
+        dump_whole(&stream, out);
+    } else {
+        dump(&stream, out);
+    }
+}
+
+fn encode_producers(producers: &Producers, out: &mut Vec<u8>) {
+    encode_length(producers.window().seconds as usize, out);
+    encode_length(producers.window().len as usize, out);
+    encode_length(producers.iter().len(), out);
+    for (producer, messages) in producers.iter() {
+        encode_text_plain(producer, out);
+        encode_length(messages.len(), out);
+        for (name, entry) in messages {
+            encode_text_plain(name, out);
+            encode_id(entry, out);
+        }
+    }
+    encode_length(producers.counts.added as usize, out);
+    encode_length(producers.counts.duplicates as usize, out);
 }
 
 /// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream. Other
 /// payloads are copied.
 pub fn without_active_times(payload: &[u8]) -> Vec<u8> {
-    if payload.first() == Some(&TYPE_WITH_ACTIVE_TIMES)
+    if let [TYPE_WITH_ACTIVE_TIMES | TYPE_WITH_PRODUCERS, ..] = payload
         && let Ok(value) = super::decode(payload)
         && let Some(stream) = value.collection()
     {
         let mut converted = Vec::new();
-        stream.encode(&mut converted);
+        stream.encode_for(super::Dialect::default(), &mut converted);
         return converted;
     }
     payload.to_vec()
@@ -269,7 +304,7 @@ fn encode_group(
 fn encode_pending(id: EntryId, pending: Pending, out: &mut Vec<u8>) {
     out.extend_from_slice(&raw(id));
     out.extend_from_slice(&pending.at_ms.to_le_bytes());
-    encode_length(pending.count as usize, out);
+    encode_length(pending.deliveries() as usize, out);
 }
 
 /// Appends the part of a consumer that precedes its pending IDs.
@@ -361,26 +396,49 @@ pub(super) fn read<R: BufRead>(
         }
         stream.add_group(&name, group);
     }
-    if number >= 26 {
-        skip_idempotency_state(source)?;
+    if number >= TYPE_WITH_PRODUCERS {
+        let producers = read_producers(source, text)?;
+        // Redis saves the defaults of every stream.
+        if producers.has_effect() || producers.counts != Counts::default() {
+            stream.set_producers(producers);
+        }
     }
     Ok((!is_too_long).then_some(stream))
 }
 
-/// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and
-/// two counters.
-fn skip_idempotency_state<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
-    source.length()?;
-    source.length()?;
+/// The inverse of [`encode_producers`].
+fn read_producers<R: BufRead>(
+    source: &mut Source<R>,
+    name: &mut Vec<u8>,
+) -> Result<Producers, ReadError> {
+    let window = Window {
+        seconds: source.length()?,
+        len: source.length()?,
+    };
+    if !window.is_valid() {
+        return source.damaged("a stream's IDMP settings are out of range");
+    }
+    let mut producers = Producers::new(window, Counts::default());
+    let mut producer = Vec::new();
     for _ in 0..source.length()? {
-        source.skip_string()?;
+        let producer_fits = source.string(&mut producer)?;
         for _ in 0..source.length()? {
-            source.skip_string()?;
-            read_id(source)?;
+            let fits = source.string(name)? && producer_fits;
+            let entry = read_id(source)?;
+            let message = Message {
+                producer: &producer,
+                name,
+            };
+            if !fits || !producers.load(message, entry) {
+                return source.damaged("an idempotent ID is repeated or too long");
+            }
         }
     }
-    source.length()?;
-    source.length().map(drop)
+    producers.counts = Counts {
+        added: source.length()?,
+        duplicates: source.length()?,
+    };
+    Ok(producers)
 }
 
 fn read_id<R: BufRead>(source: &mut Source<R>) -> Result<EntryId, ReadError> {
@@ -435,13 +493,15 @@ fn read_group<R: BufRead>(
         }
     }
     if number >= 27 {
-        // Entries released by XNACK have no owner. Redis lists them under the empty consumer name.
+        // Entries released by `XNACK`.
         for _ in 0..source.length()? {
             let id = of_raw(source.array()?);
             let Some((at_ms, count)) = pending.remove(&id) else {
                 return source.damaged("a released stream entry is not pending");
             };
-            let consumer = group.find(b"").unwrap_or_else(|| group.add(b"", 0));
+            let consumer = group
+                .find(NO_OWNER)
+                .unwrap_or_else(|| group.add(NO_OWNER, 0));
             group.give(
                 id,
                 Pending {

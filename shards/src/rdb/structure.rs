@@ -58,8 +58,6 @@ pub(super) const TYPE_ARRAY: u8 = 28;
 /// Module metadata that precedes a key, since Redis 8.6.
 pub(super) const OPCODE_KEY_METADATA: u8 = 243;
 
-const DOUBLE_BYTES: u64 = 8;
-
 /// Skips a value whose type byte `kind` has been read. Not for modules, or the types that
 /// [`super::collection::form_of`] knows.
 pub(super) fn skip_value<R: BufRead>(
@@ -71,36 +69,6 @@ pub(super) fn skip_value<R: BufRead>(
         TYPE_ARRAY if family == Family::Redis => skip_array(source).map(|()| OtherKind::Module),
         6 => source.damaged("a module value from before Redis 4.0 cannot be skipped"),
         _ => source.damaged("unknown value type"),
-    }
-}
-
-/// Skips module data. Each item is tagged with its type, so this works without the module.
-pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
-    read_module_data(source, None).map(drop)
-}
-
-/// Like [`skip_module_data`], but returns whether the data was exactly one string, which is then in
-/// `text`.
-pub(super) fn read_module_data<R: BufRead>(
-    source: &mut Source<R>,
-    mut text: Option<&mut Vec<u8>>,
-) -> Result<bool, ReadError> {
-    let mut is_one_string = false;
-    loop {
-        let opcode = source.length()?;
-        if opcode == 0 {
-            return Ok(is_one_string);
-        }
-        is_one_string = false;
-        match (opcode, text.take()) {
-            // Signed and unsigned integers.
-            (1 | 2, _) => source.length().map(drop)?,
-            (3, _) => source.skip(4)?,
-            (4, _) => source.skip(DOUBLE_BYTES)?,
-            (5, Some(text)) => is_one_string = source.string(text)?,
-            (5, None) => source.skip_string()?,
-            _ => return source.damaged("unknown module data opcode"),
-        }
     }
 }
 
@@ -126,7 +94,7 @@ fn skip_array<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
 pub(super) fn skip_key_metadata<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
     for _ in 0..source.length()? {
         source.skip(4)?;
-        skip_module_data(source)?;
+        super::module::skip(source)?;
     }
     Ok(())
 }

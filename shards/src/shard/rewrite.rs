@@ -2,6 +2,7 @@
 
 use super::Shard;
 use crate::collection::rewrite::ARGS_MAX;
+use crate::collection::stream::producers::Producers;
 use crate::key::{Db, Key};
 use crate::number::Digits;
 use crate::storage::record::Kind;
@@ -18,10 +19,10 @@ impl Shard {
         with_type!(value.value_type(), T => T::rewrite(value, emit));
     }
 
-    /// Emits commands that set a hash's field TTLs, if it has any. They need Redis 7.4. Send them
-    /// after [`Shard::remake`] and never in a transaction with other commands: a server that lacks
-    /// the command skips it, but would skip the whole transaction. Time and memory are proportional
-    /// to the number of fields with a TTL.
+    /// Emits commands that set a hash's field TTLs or a stream's idempotent producers, if it has
+    /// any. They need Redis 7.4 and 8.6. Send them after [`Shard::remake`] and never in a
+    /// transaction with other commands: a server that lacks the command skips it, but would skip
+    /// the whole transaction. Time and memory are proportional to what they set.
     pub fn remake_deadlines(
         &self,
         db: Db,
@@ -29,10 +30,16 @@ impl Shard {
         now: u64,
         emit: &mut dyn FnMut(&[&[u8]]),
     ) {
-        if !self
-            .peek_metadata(db, key, now)
-            .is_some_and(|found| found.is_timed)
+        let Some(found) = self.peek_metadata(db, key, now) else {
+            return;
+        };
+        if found.is(Kind::Stream)
+            && let Ok(Some(stream)) = self.find_stream(db, key, now)
+            && let Some(producers) = self.stream(stream).producers()
         {
+            return remake_producers(producers, key.bytes, emit);
+        }
+        if !found.is_timed {
             return;
         }
         let Ok(Some(view)) = self.peek_view(db, key, Kind::Hash, now) else {
@@ -63,6 +70,24 @@ impl Shard {
             ];
             args.extend(fields.iter().map(|(_, name)| &**name));
             emit(&args);
+        }
+    }
+}
+
+fn remake_producers(producers: &Producers, key: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
+    let seconds = Digits::of_u64(producers.window().seconds);
+    let len = Digits::of_u64(producers.window().len);
+    emit(&[
+        b"XCFGSET",
+        key,
+        b"IDMP-DURATION",
+        seconds.as_bytes(),
+        b"IDMP-MAXSIZE",
+        len.as_bytes(),
+    ]);
+    for (producer, messages) in producers.iter() {
+        for (name, entry) in messages {
+            emit(&[b"XIDMPRECORD", key, producer, name, entry.text().as_bytes()]);
         }
     }
 }

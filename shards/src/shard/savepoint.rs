@@ -3,6 +3,7 @@
 use super::{Expiry, Shard};
 use crate::collection::LargeId;
 use crate::modified_keys::{Fate, Touch};
+use crate::storage::record::Record;
 use crate::undo::{BeforeImages, DbKey};
 use std::ops::Range;
 
@@ -37,7 +38,7 @@ impl Savepoint {
         &mut self,
         shard: &mut Shard,
         key: DbKey,
-        overwritten: impl FnOnce() -> Option<Vec<Range<usize>>>,
+        overwritten: impl FnOnce(Record<'_>) -> Option<Vec<Range<usize>>>,
         now: u64,
     ) {
         if self.images.covers(&key) {

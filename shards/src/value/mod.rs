@@ -9,6 +9,7 @@
 //! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their
 //! type use neither.
 
+pub mod bloom;
 mod digest;
 pub mod json;
 #[cfg(test)]
@@ -24,7 +25,7 @@ use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX}
 use crate::collection::{self, LargeId, Larges, PackLimits, View, field_ttl};
 use crate::key::KeySeed;
 use crate::number::Digits;
-use crate::rdb::{self, Dialect, Encoder, Family, Form};
+use crate::rdb::{self, Dialect, Encoder, Family, Form, ModuleItem};
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::FieldEnds;
 use crate::storage::record::{FIELD_ENDS_BYTES, Kind, MalformedRecord, Record, Tag};
@@ -113,6 +114,7 @@ value_types! { $
     Stream => crate::collection::stream::StreamType,
     String => crate::value::string::StringType,
     Json => crate::value::json::JsonType,
+    Bloom => crate::value::bloom::BloomType,
     #[cfg(test)] Samples => crate::value::samples::SamplesType,
 }
 
@@ -141,8 +143,7 @@ pub(crate) trait ValueType {
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     /// The RDB type byte that is written.
     const RDB_TYPE: u8 = rdb::TYPE_MODULE;
-    /// The ID of the Redis module whose RDB encoding an extension type uses. Its data must be one
-    /// string.
+    /// The ID of the Redis module whose RDB encoding an extension type uses.
     const RDB_MODULE: Option<u64> = None;
 
     /// Whether untrusted bytes are a complete, canonical packed value. The other methods may assume
@@ -205,7 +206,11 @@ pub(crate) trait ValueType {
 
     /// Appends the RDB encoding that follows the type byte and the key.
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
-        out.string(packed);
+        if Self::RDB_MODULE.is_some() {
+            out.module_string(packed);
+        } else {
+            out.string(packed);
+        }
     }
 
     /// Appends the RDB encoding of a collection's elements, without the count that precedes them.
@@ -220,7 +225,10 @@ pub(crate) trait ValueType {
 
     /// Converts the untrusted data of [`ValueType::RDB_MODULE`] to the packed form. The inverse of
     /// [`ValueType::encode_rdb`].
-    fn decode_rdb_module(version: u64, data: Vec<u8>) -> Option<Vec<u8>> {
+    fn decode_rdb_module(version: u64, items: Vec<ModuleItem>) -> Option<Vec<u8>> {
+        let Ok([ModuleItem::String(data)]) = <[_; 1]>::try_from(items) else {
+            return None;
+        };
         (Some(version) == Self::RDB_MODULE.map(|id| id % rdb::MODULE_VERSIONS)
             && Self::is_valid(&data))
         .then_some(data)

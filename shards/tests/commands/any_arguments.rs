@@ -112,7 +112,7 @@ fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
     let rest = &bytes[end + 2..];
     let number = || std::str::from_utf8(&line[1..]).ok()?.parse::<i64>().ok();
     match line[0] {
-        b'+' | b'-' | b',' => Some(rest),
+        b'+' | b'-' | b',' | b'#' => Some(rest),
         b':' => number().map(|_| rest),
         b'_' => line.len().eq(&1).then_some(rest),
         b'$' => match number()? {

@@ -134,6 +134,21 @@ fn json() {
 }
 
 #[test]
+fn bloom_filters() {
+    script::check(include_str!("scripts/bloom.script"));
+}
+
+#[test]
+fn bounded_counters() {
+    script::check(include_str!("scripts/increx.script"));
+}
+
+#[test]
+fn stream_delivery() {
+    script::check(include_str!("scripts/stream_delivery.script"));
+}
+
+#[test]
 fn suggestions() {
     script::check(include_str!("scripts/suggestions.script"));
 }

@@ -341,6 +341,43 @@ fn reads_collections_of_other_versions() {
 }
 
 #[test]
+fn hash_templates_are_read_as_hashes() {
+    let template = b"\xf2\x07\x02\x01a\x01b";
+    let names_in_listpack = b"\x00\x0d\x0d\0\0\0\x02\0\x81a\x02\x81b\x02\xff";
+    let names_in_strings = b"\x01\x02\x01a\x01b";
+    let values_in_listpack = b"\x0e\x0e\0\0\0\x03\0\x07\x01\x01\x01\x81x\x02\xff";
+    let values_in_strings = b"\xc0\x01\x01x";
+    let cases: [(u8, &[u8], &[u8]); 6] = [
+        (29, names_in_listpack, values_in_listpack),
+        (29, names_in_strings, values_in_listpack),
+        (30, b"", values_in_listpack),
+        (31, names_in_listpack, values_in_strings),
+        (31, names_in_strings, values_in_strings),
+        (32, b"\x07", values_in_strings),
+    ];
+    for (number, names, values) in cases {
+        let key = [&[number, 1, b'k'], names, values].concat();
+        let bytes = file("REDIS0015", &[&template[..], &key].concat());
+        let expected = (0, b"k".to_vec(), Ok(b"Hash 2: a=1 b=x".to_vec()), None);
+        assert_eq!(read(&bytes).unwrap().keys, [expected], "{number}");
+
+        let has_own_names = matches!(number, 29 | 31);
+        assert_eq!(read(&file("REDIS0015", &key)).is_ok(), has_own_names);
+        for length in 0..bytes.len() {
+            assert!(read(&bytes[..length]).is_err(), "{number} {length}");
+        }
+    }
+    let one_name = b"\xf2\x07\x01\x01a\x1e\x01k";
+    assert!(
+        read(&file(
+            "REDIS0015",
+            &[&one_name[..], values_in_listpack].concat()
+        ))
+        .is_err()
+    );
+}
+
+#[test]
 fn handles_metadata_opcodes() {
     let body = [
         &b"\xfa\x04name\x05value"[..],
@@ -396,7 +433,7 @@ fn invalid_files_fail_with_an_offset() {
     }
     for magic in [
         "REDIS0000",
-        "REDIS0015",
+        "REDIS0016",
         "REDIS0080",
         "VALKEY011",
         "VALKEY081",

@@ -294,6 +294,16 @@ fn sketches() -> impl Strategy<Value = Vec<Vec<u8>>> {
     })
 }
 
+/// Bloom filters that soon grow or fill up.
+fn filters() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    let items = prop::collection::vec("[a-z]", 1..5);
+    (0..3u8, 0..3u8, items).prop_map(|(tag, expansion, items)| {
+        let items = items.join(" ");
+        let line = format!("BF.INSERT {{{tag}}}bf CAPACITY 2 EXPANSION {expansion} ITEMS {items}");
+        line.split(' ').map(Vec::from).collect()
+    })
+}
+
 /// Stream and consumer group commands. They mix generated and explicit IDs, so that some IDs recur.
 fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let id = (0..30u64, 0..3u64).prop_map(|(ms, seq)| format!("{}-{seq}", START + 100 * ms));
@@ -303,7 +313,7 @@ fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
         0..3u8,
         0..12usize,
         prop::collection::vec(id, 1..5),
-        0..20u8,
+        0..24u8,
     );
     any.prop_map(|(tag, key, consumer, count, ids, which)| {
         let key = format!("{{{tag}}}{key}");
@@ -336,6 +346,10 @@ fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
             16 => format!("XACKDEL {key} g {policy} IDS 1 {first}"),
             17 => format!("XTRIM {key} MAXLEN {} {policy}", count / 4),
             18 => format!("XADD {key} {policy} MINID ~ {first} * f v"),
+            19 => format!("XNACK {key} g SILENT IDS 1 {first} FORCE"),
+            20 => format!("XADD {key} IDMP p{consumer} {count} * f v"),
+            21 => format!("XADD {key} IDMPAUTO p MAXLEN ~ {count} * f {consumer}"),
+            22 => format!("XCFGSET {key} IDMP-DURATION 1 IDMP-MAXSIZE {count}"),
             _ => format!("XGROUP DELCONSUMER {key} g c{consumer}"),
         };
         line.split(' ').map(Vec::from).collect()
@@ -356,6 +370,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0..DBS, elements()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, sorted_sets()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, sketches()).prop_map(|(db, request)| Step::Send(db, request)),
+        2 => (0..DBS, filters()).prop_map(|(db, request)| Step::Send(db, request)),
         9 => (0..DBS, streams()).prop_map(|(db, request)| Step::Send(db, request)),
         12 => (0..DBS, request()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..800u64).prop_map(Step::AdvanceClock),

@@ -1,6 +1,7 @@
 //! The values that import and export handle. They extend those of `shards::rdb`, whose public enums
-//! cannot grow, with JSON documents.
+//! cannot grow, with JSON documents and Bloom filters.
 
+use shards::bloom::OwnedFilter;
 use shards::json::Document;
 use shards::rdb::{self, Collection, OtherKind, Reader};
 use std::io::BufRead;
@@ -20,6 +21,7 @@ pub(crate) enum Value<'a> {
     String(&'a [u8]),
     Collection(Collection<'a>),
     Json(&'a Document),
+    Bloom(&'a OwnedFilter),
     /// A value that is skipped.
     Other(OtherKind),
 }
@@ -28,6 +30,7 @@ pub(crate) enum Value<'a> {
 pub(crate) enum Decoded<'a> {
     Basic(rdb::Decoded<'a>),
     Json(Document),
+    Bloom(OwnedFilter),
 }
 
 impl<'a> Decoded<'a> {
@@ -35,6 +38,7 @@ impl<'a> Decoded<'a> {
     pub(crate) fn of(payload: &'a [u8]) -> Option<Decoded<'a>> {
         Document::from_dump(payload)
             .map(Decoded::Json)
+            .or_else(|| OwnedFilter::from_dump(payload).map(Decoded::Bloom))
             .or_else(|| rdb::decode(payload).ok().map(Decoded::Basic))
     }
 
@@ -42,6 +46,7 @@ impl<'a> Decoded<'a> {
         match self {
             Decoded::Basic(value) => value.value().into(),
             Decoded::Json(document) => Value::Json(document),
+            Decoded::Bloom(filter) => Value::Bloom(filter),
         }
     }
 }
@@ -65,6 +70,7 @@ impl Value<'_> {
                 storing.put_value(out, key, &rdb::Value::Collection(collection))
             }
             Value::Json(document) => storing.put_payload(out, key, &document.dump()),
+            Value::Bloom(filter) => storing.put_payload(out, key, &filter.dump()),
             Value::Other(_) => {}
         }
     }
@@ -88,8 +94,8 @@ impl<'a> From<rdb::Entry<'a>> for Entry<'a> {
     }
 }
 
-/// The key and the document, if the value that a reader has just returned as skipped is one.
-pub(crate) fn document_of<R: BufRead>(reader: &Reader<R>) -> Option<(&[u8], Document)> {
+/// The key and the value that a reader has just returned as skipped, if it has an extension type.
+pub(crate) fn extension_of<R: BufRead>(reader: &Reader<R>) -> Option<(&[u8], Decoded<'_>)> {
     let (key, payload) = reader.extension_value()?;
-    Some((key, Document::from_dump(payload)?))
+    Some((key, Decoded::of(payload)?))
 }

@@ -7,7 +7,7 @@
 //! propagated as deletions.
 //!
 //! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard
-//! the whole transaction.
+//! the whole transaction. The same holds for commands of [`Form::Dispensable`].
 
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
@@ -108,6 +108,8 @@ pub struct Effects {
     group: Option<bool>,
     /// Field expiry times to propagate after the group.
     deferred: Vec<DeferredExpiry>,
+    /// Encoded commands on streams to propagate after the group, with their keys.
+    dispensable: Vec<(DbKey, Vec<u8>)>,
     /// Keys that expired or were evicted during the group. They stay deleted even if it is rolled
     /// back.
     removed_keys: Vec<DbKey>,
@@ -131,6 +133,7 @@ impl Default for Effects {
             muted: false,
             group: None,
             deferred: Vec::new(),
+            dispensable: Vec::new(),
             removed_keys: Vec::new(),
             group_from: (0, Db(0)),
             active: false,
@@ -220,6 +223,7 @@ impl Effects {
         self.closed_bytes = 0;
         self.group = self.group.and(Some(false));
         self.deferred = Vec::new();
+        self.dispensable = Vec::new();
         self.update_active();
     }
 
@@ -293,6 +297,9 @@ impl Effects {
             Form::Fields if self.note_known(shard, db, &key, now) => {
                 self.emit_field_expiry(db, args)
             }
+            Form::Dispensable if self.note_known(shard, db, &key, now) => {
+                self.emit_dispensable(db, args)
+            }
             Form::Deadline => self.emit_expiry(shard, db, &key, now),
             _ => self.record_keys(shard, &change.written_keys(), now),
         }
@@ -313,9 +320,13 @@ impl Effects {
             keys.dedup();
             return self.record_keys(shard, &keys, change.now);
         }
+        let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties());
+        let is_dispensable =
+            |args: &Args<'_>| properties_of(args).is_some_and(|of| of.form == Form::Dispensable);
         let is_deferred = |args: &Args<'_>| {
-            find(args.get(0))
-                .is_some_and(|(_, command)| command.properties().has(Attribute::SetsFieldExpiry))
+            properties_of(args).is_some_and(|of| {
+                of.form == Form::Dispensable || of.has(Attribute::SetsFieldExpiry)
+            })
         };
         let is_group = self.group.is_none()
             && rewritten
@@ -333,10 +344,13 @@ impl Effects {
         if is_group {
             self.end_group(shard, change.now);
         }
-        rewritten
-            .commands()
-            .filter(is_deferred)
-            .for_each(|args| self.emit_field_expiry(change.db, args));
+        for args in rewritten.commands().filter(is_deferred) {
+            if is_dispensable(&args) {
+                self.emit_dispensable(change.db, args);
+            } else {
+                self.emit_field_expiry(change.db, args);
+            }
+        }
     }
 
     /// Records the current values of these keys atomically.
@@ -380,12 +394,13 @@ impl Effects {
             self.begin_group();
             self.emit_outcome(shard, db, &key, now);
             self.end_group(shard, now);
+            self.record_deadlines(shard, db, key.bytes, now);
             self.pieces
                 .push(Piece::Commands(std::mem::take(&mut self.chunk)));
         }
     }
 
-    /// Records the expiry times of a hash's fields.
+    /// Records the expiry times of a hash's fields, or the producers of a stream.
     pub fn record_deadlines(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         if self.group.is_some() {
             self.deferred.push(DeferredExpiry {
@@ -574,11 +589,19 @@ impl Effects {
         self.group_from = (self.chunk.bytes.len(), self.chunk.last);
     }
 
-    /// Ends the group and propagates its deferred field expiry times.
+    /// Ends the group and propagates what had to wait for that.
     pub(crate) fn end_group(&mut self, shard: &Shard, now: u64) {
         self.close_multi();
         self.group = None;
         self.removed_keys.clear();
+        for ((db, key), command) in std::mem::take(&mut self.dispensable) {
+            // The group may have gone on to delete the stream.
+            let found = shard.peek_metadata(db, &shard.key(&key), now);
+            if found.is_some_and(|found| found.is(Kind::Stream)) && self.may_emit() {
+                self.select(db);
+                self.chunk.bytes.extend_from_slice(&command);
+            }
+        }
         let mut deferred = std::mem::take(&mut self.deferred);
         deferred.sort_unstable();
         deferred.dedup();
@@ -624,6 +647,17 @@ impl Effects {
         }));
     }
 
+    /// Emits a command of [`Form::Dispensable`], or holds it back until the group ends.
+    fn emit_dispensable(&mut self, db: Db, args: Args<'_>) {
+        if self.group.is_none() {
+            self.select(db);
+            return put_args(args, &mut self.chunk.bytes);
+        }
+        let mut command = Vec::new();
+        put_args(args, &mut command);
+        self.dispensable.push(((db, key_of(args).into()), command));
+    }
+
     /// Rolls back the group, which must lie within the current chunk. Returns the keys that expired
     /// or were evicted during it.
     pub(crate) fn forget_group(&mut self) -> Vec<DbKey> {
@@ -632,6 +666,7 @@ impl Effects {
         self.chunk.last = last;
         self.group = None;
         self.deferred.clear();
+        self.dispensable.clear();
         if let Some(scan) = &mut self.scan {
             // Some values may have been propagated only in this group.
             scan.known.clear();

@@ -242,6 +242,8 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
         &[
             "XACK k# g 1",
             "XACKDEL k# g IDS 1 1",
+            "XCFGSET k# IDMP-MAXSIZE 5",
+            "XNACK k# g FAIL IDS 2 1 2 FORCE",
             "XDEL k# 1",
             "XDELEX k# IDS 1 1",
             "XTRIM k# MAXLEN 0",

@@ -98,6 +98,10 @@ impl ValueType for HashType {
             (23, Family::Redis) => Form::TimedBlob(Since::Epoch),
             (TimedHashType::RDB_TYPE, Family::Redis) => Form::Timed(Since::First),
             (25, Family::Redis) => Form::TimedBlob(Since::First),
+            (29..=32, Family::Redis) => Form::Template(rdb::TemplateForm {
+                has_inline_names: matches!(number, 29 | 31),
+                has_listpack: matches!(number, 29 | 30),
+            }),
             _ => return None,
         })
     }

@@ -2,6 +2,9 @@
 //!
 //! A delivered entry is pending for one consumer. The pending lists of the group and of each
 //! consumer are ordered by ID. Consumers are ordered by the bytes of their names.
+//!
+//! An entry that `XNACK` has *released* is stored as Redis lists it: under the empty consumer name,
+//! with a delivery time of zero. Every version of Redis can therefore hold and claim it.
 
 mod snapshot_cursor;
 mod undo;
@@ -32,6 +35,21 @@ pub(crate) struct Pending {
     /// The time of the last delivery.
     pub(crate) at_ms: u64,
 }
+
+impl Pending {
+    /// The number of deliveries as it is reported. A saturated count stands for the largest
+    /// integer, with which `XNACK ... FATAL` marks an entry.
+    pub(crate) fn deliveries(self) -> i64 {
+        if self.count == u32::MAX {
+            i64::MAX
+        } else {
+            self.count.into()
+        }
+    }
+}
+
+/// The name of the consumer that holds released entries.
+pub(crate) const NO_OWNER: &[u8] = b"";
 
 /// A member of a consumer group.
 #[derive(Clone, Debug)]
@@ -130,6 +148,32 @@ impl Group {
     /// All consumers, by name.
     pub(crate) fn consumers(&self) -> impl ExactSizeIterator<Item = (ConsumerId, &Consumer)> {
         self.names.values().map(|id| (*id, self.consumer(*id)))
+    }
+
+    /// Whether a pending entry has no owner.
+    pub(crate) fn is_released(&self, pending: Pending) -> bool {
+        pending.at_ms == 0 && *self.consumer(pending.consumer).name == *NO_OWNER
+    }
+
+    /// The number of released entries. O(n) in them.
+    pub(crate) fn released_len(&self) -> usize {
+        let holder = self.find(NO_OWNER).map(|id| self.consumer(id));
+        let entries = holder.into_iter().flat_map(|holder| &holder.pending);
+        entries
+            .filter(|entry| self.pending[entry].at_ms == 0)
+            .count()
+    }
+
+    /// Whether a consumer is reported. That of released entries is not, unless a client uses the
+    /// same name and owns an entry.
+    pub(crate) fn is_listed(&self, consumer: &Consumer) -> bool {
+        *consumer.name != *NO_OWNER || consumer.pending.len() > self.released_len()
+    }
+
+    /// The consumers that are [reported](Group::is_listed), by name.
+    pub(crate) fn listed_consumers(&self) -> impl Iterator<Item = &Consumer> {
+        let consumers = self.consumers().map(|(_, consumer)| consumer);
+        consumers.filter(|consumer| self.is_listed(consumer))
     }
 
     /// Adds a consumer. The name must be unused.

@@ -11,17 +11,23 @@
 //! | a group | last delivered ID; entries read plus one, or 0; consumers; pending entries |
 //! | a consumer | seen time; active time plus one, or 0 |
 //! | a pending entry | consumer index; delivery time; delivery count |
+//! | a producer | number of messages; the name and entry ID of each, oldest first |
+//!
+//! From feature level 6, a stream with [producers](super::producers) goes on with the window's
+//! seconds and length, the counts of added messages and of duplicates, the number of producers, and
+//! each producer.
 
 use super::group::{ConsumerId, Group, Pending};
 use super::id::EntryId;
 use super::node::{Fields, put_element};
+use super::producers::{Counts, Message, Producers, Window};
 use super::row::NodeLimits;
 use super::{Entry, Stream};
 use crate::collection::pack::take_element;
 use crate::wal::varint;
 
-/// Whether to include consumers' seen and active times, which change without counting as a
-/// modification.
+/// Whether to include consumers' seen and active times and producers' statistics, which change
+/// without counting as a modification.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConsumerTimes {
     Included,
@@ -54,6 +60,9 @@ impl Stream {
         for (name, group) in &self.groups {
             put_element(name, &mut out);
             put_group(group, times, &mut out);
+        }
+        if let Some(producers) = self.producers() {
+            put_producers(producers, times, &mut out);
         }
         out
     }
@@ -109,8 +118,62 @@ impl Stream {
             self.edit_group(name, |group, _| take_group(group, rest))?;
             group_before = Some(name);
         }
+        if !rest.is_empty() {
+            self.set_producers(take_producers(rest)?);
+        }
         rest.is_empty().then_some(())
     }
+}
+
+fn put_producers(producers: &Producers, times: ConsumerTimes, out: &mut Vec<u8>) {
+    let counts = match times {
+        ConsumerTimes::Included => producers.counts,
+        ConsumerTimes::Omitted if producers.has_effect() => Counts::default(),
+        ConsumerTimes::Omitted => return,
+    };
+    let window = producers.window();
+    for number in [window.seconds, window.len, counts.added, counts.duplicates] {
+        varint::put(number, out);
+    }
+    varint::put(producers.iter().len() as u64, out);
+    for (producer, messages) in producers.iter() {
+        put_element(producer, out);
+        varint::put(messages.len() as u64, out);
+        for (name, entry) in messages {
+            put_element(name, out);
+            put_id(entry, out);
+        }
+    }
+}
+
+fn take_producers(rest: &mut &[u8]) -> Option<Producers> {
+    let window = Window {
+        seconds: varint::take(rest)?,
+        len: varint::take(rest)?,
+    };
+    let counts = Counts {
+        added: varint::take(rest)?,
+        duplicates: varint::take(rest)?,
+    };
+    let mut producers = window.is_valid().then(|| Producers::new(window, counts))?;
+    let mut producer_before = None;
+    for _ in 0..take_count(rest)? {
+        let producer = take_element(rest)?;
+        let count = take_count(rest)?;
+        if count == 0 || producer_before.replace(producer) >= Some(producer) {
+            return None;
+        }
+        let mut message_before = None;
+        for _ in 0..count {
+            let name = take_element(rest)?;
+            let entry = take_id(rest)?;
+            let is_in_order = message_before.replace((entry, name)) < Some((entry, name));
+            if !is_in_order || !producers.load(Message { producer, name }, entry) {
+                return None;
+            }
+        }
+    }
+    Some(producers)
 }
 
 fn put_group(group: &Group, times: ConsumerTimes, out: &mut Vec<u8>) {

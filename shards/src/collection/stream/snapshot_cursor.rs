@@ -5,10 +5,12 @@
 //! [`Stream::append_part`].
 
 use super::group::{Remaining, SavedGroup};
+use super::producers::Producers;
 use super::{ConsumerTimes, EntryId, Group, Stream};
 use crate::collection::snapshot_cursor::Budget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// What remains of a stream after a part. It decreases with each part, compared by nodes, then
 /// groups, then the group's contents.
@@ -44,6 +46,8 @@ pub(super) struct SnapshotCursor {
     last: EntryId,
     last_removed: EntryId,
     added: u64,
+    /// They go into the first part.
+    producers: Option<Arc<Producers>>,
     /// Remaining groups, including the current one.
     groups: usize,
     /// Groups whose names sort before this have been emitted.
@@ -150,6 +154,7 @@ impl Stream {
             last: self.last,
             last_removed: self.last_removed,
             added: self.added,
+            producers: self.producers.clone(),
             groups: self.groups.len(),
             from: Box::default(),
             changed: BTreeMap::new(),
@@ -211,6 +216,7 @@ impl Stream {
                 ..rest
             };
         }
+        part.producers = self.snapshot.as_mut()?.producers.take();
         let len = part.weight()
             + part
                 .groups

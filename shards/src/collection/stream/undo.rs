@@ -2,7 +2,9 @@
 //! [`super::row`].
 
 use super::group::GroupUndo;
+use super::producers::{ProducerUndo, Producers};
 use super::{EntryId, Group, Stream};
+use std::sync::Arc;
 
 /// The inverse of one change.
 pub(super) enum Undo {
@@ -15,6 +17,15 @@ pub(super) enum Undo {
     EditGroup(Box<[u8]>, Vec<GroupUndo>),
     RemoveGroup(Box<[u8]>),
     AddGroup(Box<[u8]>, Box<Group>),
+    /// All producers, before they were replaced.
+    Producers(Option<Arc<Producers>>),
+    Producer(ProducerUndo),
+}
+
+impl From<ProducerUndo> for Undo {
+    fn from(change: ProducerUndo) -> Undo {
+        Undo::Producer(change)
+    }
 }
 
 impl Stream {
@@ -46,6 +57,11 @@ impl Stream {
                 }),
                 Undo::RemoveGroup(name) => drop(self.remove_group(&name)),
                 Undo::AddGroup(name, group) => self.add_group(&name, *group),
+                Undo::Producers(producers) => self.producers = producers,
+                Undo::Producer(change) => {
+                    let producers = self.producers.as_mut().expect("they were changed");
+                    Arc::make_mut(producers).undo(change);
+                }
             }
         }
     }

@@ -38,11 +38,11 @@ pub(super) struct Cell {
 
 /// A bounding box in degrees.
 #[derive(Clone, Copy, Debug)]
-struct Area {
-    west: f64,
-    south: f64,
-    east: f64,
-    north: f64,
+pub(super) struct Area {
+    pub(super) west: f64,
+    pub(super) south: f64,
+    pub(super) east: f64,
+    pub(super) north: f64,
 }
 
 /// Moves bit `i` of `number` to bit `2 * i`.
@@ -237,13 +237,20 @@ impl Shape {
 
     /// The cells that cover the shape, in search order. A coarse grid may yield duplicates.
     pub(super) fn cells(self, center: Position) -> Vec<Cell> {
-        let bounds = self.bounds(center);
         let reach = match self {
             Shape::Circle { radius } => radius,
             Shape::Box { width, height } => {
                 ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt()
             }
         };
+        self.bounds(center).cells(center, reach)
+    }
+}
+
+impl Area {
+    /// The cells that cover it, given a center and the distance in metres to the farthest point.
+    pub(super) fn cells(self, center: Position, reach: f64) -> Vec<Cell> {
+        let bounds = self;
         let mut step = step_for(reach, center.latitude);
         let mut cell = Cell::of(center, step, LATITUDE_MAX);
         // If the center is near an edge of its cell, the neighbours may not cover the bounding box.
@@ -296,11 +303,11 @@ fn step_for(mut reach: f64, latitude: f64) -> u32 {
     step.clamp(1, STEP_MAX as i32).unsigned_abs()
 }
 
-fn radians(degrees: f64) -> f64 {
+pub(super) fn radians(degrees: f64) -> f64 {
     degrees * (std::f64::consts::PI / 180.0)
 }
 
-fn degrees(radians: f64) -> f64 {
+pub(super) fn degrees(radians: f64) -> f64 {
     radians / (std::f64::consts::PI / 180.0)
 }
 

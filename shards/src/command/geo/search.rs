@@ -2,12 +2,14 @@
 
 use super::super::Call;
 use super::grid::{Cell, Position, Shape};
+use super::polygon::{Polygon, VERTICES_MAX};
 use crate::collection::element::Element;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
+use store::FeatureLevel;
 
 /// The number of members visited between checks of the `COUNT ... ANY` limit.
 const BATCH_MEMBERS: usize = 512;
@@ -46,6 +48,8 @@ struct Query {
     from_member: bool,
     from_lonlat: bool,
     shape: Option<Shape>,
+    /// In place of the center and the shape.
+    polygon: Option<Polygon>,
     /// Metres per unit of distance.
     unit: f64,
     with_distance: bool,
@@ -141,7 +145,13 @@ impl Query {
     ) -> Option<usize> {
         let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
         let is_box = matches!(self.shape, Some(Shape::Box { .. }));
-        if call.arg_is(index, "FROMMEMBER") && left >= 1 && !self.from_lonlat {
+        let is_first = !self.from_member && !self.from_lonlat && self.shape.is_none();
+        if call.arg_is(index, "BYPOLYGON") && left >= 2 && is_first {
+            self.parse_polygon(call, index + 1, left - 1)
+        } else if self.polygon.is_some() {
+            call.reply.error(errors::SYNTAX);
+            None
+        } else if call.arg_is(index, "FROMMEMBER") && left >= 1 && !self.from_lonlat {
             if set.is_some() {
                 self.center = Some(member_at(call, index + 1, set)?);
             }
@@ -173,6 +183,31 @@ impl Query {
         }
     }
 
+    /// Parses the count at `index` and the vertices among the `left` arguments after it. Returns
+    /// the number of values.
+    fn parse_polygon(
+        &mut self,
+        call: &mut Call<'_, '_>,
+        index: usize,
+        left: usize,
+    ) -> Option<usize> {
+        let count = call.small_integer_at(index, Some("ERR invalid number of vertices"))?;
+        let count = usize::try_from(count).unwrap_or(0);
+        if !(3..=left / 2).contains(&count) {
+            call.reply
+                .error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+            return None;
+        }
+        if count > VERTICES_MAX {
+            let error = format!("ERR a polygon is limited to {VERTICES_MAX} vertices");
+            call.reply.error(&error);
+            return None;
+        }
+        let vertices = (0..count).map(|vertex| call.position_at(index + 1 + 2 * vertex));
+        self.polygon = Some(Polygon::new(vertices.collect::<Option<_>>()?));
+        Some(1 + 2 * count)
+    }
+
     fn parse_radius(&mut self, call: &mut Call<'_, '_>, index: usize) -> Option<()> {
         let radius = call.fraction_at(index, "ERR need numeric radius")?;
         if radius < 0.0 {
@@ -189,6 +224,7 @@ impl Query {
     /// Rejects invalid combinations of options.
     fn check(&self, call: &mut Call<'_, '_>, form: Form) -> Option<()> {
         let name = || String::from_utf8_lossy(call.args.get(0)).into_owned();
+        let needs_shape = form.is_search() && self.polygon.is_none();
         let error = if self.destination.is_some()
             && (self.with_distance || self.with_hash || self.with_coord)
         {
@@ -198,12 +234,12 @@ impl Query {
                 "STORE option in GEORADIUS"
             };
             format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
-        } else if form.is_search() && !self.from_member && !self.from_lonlat {
+        } else if needs_shape && !self.from_member && !self.from_lonlat {
             format!(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {}",
                 name()
             )
-        } else if form.is_search() && self.shape.is_none() {
+        } else if needs_shape && self.shape.is_none() {
             format!(
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for {}",
                 name()
@@ -219,14 +255,33 @@ impl Query {
 
     /// The members inside the shape, in the requested order.
     fn find<'s>(&self, set: &SortedSet<'s>) -> Vec<Hit<'s>> {
+        if let Some(polygon) = &self.polygon {
+            return self.find_in(set, polygon.cells(), |position| polygon.distance(position));
+        }
         let (Some(center), Some(shape)) = (self.center, self.shape) else {
             return Vec::new();
         };
+        let reach = shape.reach(center);
+        self.find_in(set, shape.cells(center), |position| {
+            if position.is_within(reach, center) {
+                shape.distance(center, position)
+            } else {
+                None
+            }
+        })
+    }
+
+    /// The members in `cells` that have a distance.
+    fn find_in<'s>(
+        &self,
+        set: &SortedSet<'s>,
+        cells: Vec<Cell>,
+        distance_to: impl Fn(Position) -> Option<f64>,
+    ) -> Vec<Hit<'s>> {
         let limit = if self.any { self.count } else { usize::MAX };
         let mut hits: Vec<Hit<'s>> = Vec::new();
-        let reach = shape.reach(center);
         let mut last = None;
-        for (index, cell) in shape.cells(center).into_iter().enumerate() {
+        for (index, cell) in cells.into_iter().enumerate() {
             // On a coarse grid, consecutive neighbours can be the same cell. As in Redis, the first
             // cell is not compared.
             if last == Some(cell) || hits.len() >= limit {
@@ -241,8 +296,7 @@ impl Query {
                 set.visit_stored(batch, Direction::Up, |member, score| {
                     let position = Cell::of_score(score).position();
                     if hits.len() < limit
-                        && position.is_within(reach, center)
-                        && let Some(distance) = shape.distance(center, position)
+                        && let Some(distance) = distance_to(position)
                     {
                         hits.push(Hit {
                             member,
@@ -314,7 +368,8 @@ fn count_at(call: &mut Call<'_, '_>, index: usize) -> Option<usize> {
 }
 
 /// `GEOSEARCH key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX
-/// width height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
+/// width height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`, or with
+/// `BYPOLYGON count (longitude latitude)...` in place of the center and the shape
 pub fn geosearch(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Search);
 }
@@ -358,6 +413,10 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
     let Some(query) = Query::parse(call, form, set) else {
         return;
     };
+    let stores_polygon = query.polygon.is_some() && query.destination.is_some();
+    if stores_polygon && !call.has_level(shard, FeatureLevel::V6, "BYPOLYGON") {
+        return;
+    }
     let hits = set.map(|set| query.find(&set)).unwrap_or_default();
     match query.destination {
         None => reply_hits(call, &query, &hits),

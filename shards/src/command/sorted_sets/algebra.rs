@@ -6,6 +6,7 @@ use crate::collection::ranked::sort_by_score;
 use crate::collection::sorted_set::SortedSet;
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
+use store::FeatureLevel;
 
 /// The set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -16,18 +17,29 @@ enum Operation {
 }
 
 /// How a member's scores are combined.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
 }
 
 impl Aggregate {
+    /// What one input contributes.
+    fn weighted(self, score: f64, weight: f64) -> f64 {
+        if self == Aggregate::Count {
+            weight
+        } else {
+            score * weight
+        }
+    }
+
     /// The sum of opposite infinities is zero.
     fn of(self, left: f64, right: f64) -> f64 {
         match self {
-            Aggregate::Sum => number_or_zero(left + right),
+            Aggregate::Sum | Aggregate::Count => number_or_zero(left + right),
             Aggregate::Min => left.min(right),
             Aggregate::Max => left.max(right),
         }
@@ -163,6 +175,7 @@ impl Options {
                     ("SUM", Aggregate::Sum),
                     ("MIN", Aggregate::Min),
                     ("MAX", Aggregate::Max),
+                    ("COUNT", Aggregate::Count),
                 ];
                 let Some((_, aggregate)) =
                     all.into_iter().find(|(name, _)| call.arg_is(index, name))
@@ -274,7 +287,9 @@ fn combine(
 fn union(sources: &[(Source<'_>, f64)], aggregate: Aggregate) -> ScoredMembers {
     let mut members = ScoredMembers::default();
     for (source, weight) in sources {
-        source.visit(&mut |member, score| members.push(member, number_or_zero(score * weight)));
+        source.visit(&mut |member, score| {
+            members.push(member, number_or_zero(aggregate.weighted(score, *weight)))
+        });
     }
     members.merge_duplicates(aggregate);
     members
@@ -293,9 +308,9 @@ fn intersection(
         if limit > 0 && members.scored.len() >= limit {
             return;
         }
-        let start = number_or_zero(score * weight);
+        let start = number_or_zero(aggregate.weighted(score, *weight));
         let score = others.iter().try_fold(start, |sum, (other, weight)| {
-            Some(aggregate.of(sum, other.score(member)? * weight))
+            Some(aggregate.of(sum, aggregate.weighted(other.score(member)?, *weight)))
         });
         if let Some(score) = score {
             members.push(member, score);
@@ -332,9 +347,14 @@ fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operati
 }
 
 fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else {
+    let Some((members, options)) = combine(shard, call, 2, operation, Output::Store) else {
         return;
     };
+    if options.aggregate == Aggregate::Count
+        && !call.has_level(shard, FeatureLevel::V6, "AGGREGATE COUNT")
+    {
+        return;
+    }
     let scored = members.sorted();
     let target = call.key_at(shard, 1);
     if !call.may_store_scored(shard, &target, &scored) {
@@ -344,13 +364,13 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
     call.reply.integer(scored.len() as i64);
 }
 
-/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]
 /// [WITHSCORES]`
 pub fn zunion(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_combined(shard, call, Operation::Union);
 }
 
-/// `ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// `ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]
 /// [WITHSCORES]`
 pub fn zinter(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply_combined(shard, call, Operation::Intersection);
@@ -362,13 +382,13 @@ pub fn zdiff(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 /// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM |
-/// MIN | MAX]`
+/// MIN | MAX | COUNT]`
 pub fn zunionstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     store(shard, call, Operation::Union);
 }
 
 /// `ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM |
-/// MIN | MAX]`
+/// MIN | MAX | COUNT]`
 pub fn zinterstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     store(shard, call, Operation::Intersection);
 }

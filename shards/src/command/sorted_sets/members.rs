@@ -111,7 +111,7 @@ pub fn zscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(set) = set else {
         return scan::answer_step(&mut call.reply, step, &bulks);
     };
-    let Some(filter) = scan::ScanOptions::parse(call, 3, scan::Scanned::Others) else {
+    let Some(filter) = scan::ScanOptions::parse(call, 3, scan::Scanned::SortedSet) else {
         return;
     };
     // Bulk strings are the same in RESP2 and RESP3.
@@ -122,8 +122,10 @@ pub fn zscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
         seen += 1;
         if filter.matches_pattern(member) {
             reply.bulk(member);
-            reply.bulk(&score_text(score));
-            written += 2;
+            if filter.with_values {
+                reply.bulk(&score_text(score));
+            }
+            written += 1 + usize::from(filter.with_values);
         }
         seen
     };

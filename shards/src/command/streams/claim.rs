@@ -101,6 +101,7 @@ impl Claim {
             None if !self.force => return false,
             Some(pending)
                 if self.idle_ms_min > 0
+                    && !group.is_released(pending)
                     && (now as i64) - (pending.at_ms as i64) < self.idle_ms_min =>
             {
                 return false;
@@ -133,7 +134,7 @@ struct Claimed {
 
 /// Finds the stream at the first key, which must have the group at argument 2. Replies with an
 /// error and returns `None` otherwise.
-fn find_group(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
+pub(super) fn find_group(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
     let name = call.args.get(2);
     match shard.look_up_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) if shard.stream(found).group(name).is_some() => return Some(found),

@@ -126,9 +126,9 @@ impl Deletion {
         cut
     }
 
-    /// Records the rewritten commands, preceded by `first`. Call this after the last change to the
-    /// shard.
-    pub(super) fn propagate(&self, shard: &mut Shard, key: &[u8], first: Option<&[&[u8]]>) {
+    /// Records the rewritten commands, preceded by those in `first`. Call this after the last
+    /// change to the shard.
+    pub(super) fn propagate(&self, shard: &mut Shard, key: &[u8], first: &[&[&[u8]]]) {
         let mut owned: Vec<Vec<Vec<u8>>> = Vec::new();
         if let Some((_, len)) = self.trimmed {
             owned.push(
@@ -157,7 +157,8 @@ impl Deletion {
             .collect();
         shard.propagate_as(
             &first
-                .into_iter()
+                .iter()
+                .copied()
                 .chain(commands.iter().map(Vec::as_slice))
                 .collect::<Vec<_>>(),
         );
@@ -241,7 +242,7 @@ fn delete_ids(
     } else {
         shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
     }
-    deletion.propagate(shard, call.key.bytes, None);
+    deletion.propagate(shard, call.key.bytes, &[]);
     Ok(())
 }
 

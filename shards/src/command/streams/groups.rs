@@ -181,7 +181,9 @@ pub fn xgroup_delconsumer(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let consumer = call.args.get(4);
     let removed = shard.edit_stream(call.db, &key, found, |stream| {
         stream.edit_group(name, |group, _| {
-            group.find(consumer).map(|consumer| group.remove(consumer))
+            let found = group.find(consumer);
+            let listed = found.filter(|consumer| group.is_listed(group.consumer(*consumer)));
+            listed.map(|consumer| group.remove(consumer))
         })
     });
     if removed.is_some() {
@@ -299,8 +301,7 @@ fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
     reply.bulk(last.text().as_bytes());
     let busy = || {
         group
-            .consumers()
-            .map(|(_, consumer)| consumer)
+            .listed_consumers()
             .filter(|consumer| consumer.pending_len() > 0)
     };
     reply.array(busy().count());
@@ -314,9 +315,10 @@ fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
 fn write_pending(call: &mut Call<'_, '_>, group: &Group, filter: &PendingFilter) {
     let mut only_consumer = None;
     if let Some(index) = filter.consumer {
-        match group.find(call.args.get(index)) {
-            Some(consumer) => only_consumer = Some(group.consumer(consumer)),
-            None => return call.reply.array(0),
+        let found = group.find(call.args.get(index));
+        only_consumer = found.map(|consumer| group.consumer(consumer));
+        if !only_consumer.is_some_and(|consumer| group.is_listed(consumer)) {
+            return call.reply.array(0);
         }
     }
     let now = call.now;
@@ -328,15 +330,21 @@ fn write_pending(call: &mut Call<'_, '_>, group: &Group, filter: &PendingFilter)
         .take_while(|entry| *entry <= filter.to)
         .filter_map(|entry| Some((entry, group.pending(entry)?)))
         .map(|(entry, pending)| (entry, pending, now as i64 - pending.at_ms as i64))
-        .filter(|(_, _, idle_ms)| filter.idle_ms_min == 0 || *idle_ms >= filter.idle_ms_min);
+        .filter(|(_, pending, idle_ms)| {
+            filter.idle_ms_min == 0 || *idle_ms >= filter.idle_ms_min || group.is_released(*pending)
+        });
     call.reply.counted(Reply::array, |reply| {
         let mut written = 0;
         for (entry, pending, idle_ms) in matching.take(filter.count) {
             reply.array(4);
             reply.bulk(entry.text().as_bytes());
             reply.bulk(group.consumer(pending.consumer).name());
-            reply.integer(idle_ms.max(0));
-            reply.integer(i64::from(pending.count));
+            reply.integer(if group.is_released(pending) {
+                -1
+            } else {
+                idle_ms.max(0)
+            });
+            reply.integer(pending.deliveries());
             written += 1;
         }
         written

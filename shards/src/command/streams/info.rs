@@ -2,6 +2,7 @@
 
 use super::{reply_no_group, reply_subcommand_error, write_entry, write_range};
 use crate::collection::WrongKind;
+use crate::collection::stream::producers::Producers;
 use crate::collection::stream::{EntryId, Group, ReadOrder, Stream};
 use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
@@ -48,7 +49,10 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let reply = &mut call.reply;
     let entries = stream.entries();
-    reply.map(if full_count.is_some() { 9 } else { 10 });
+    let producer_fields = stream
+        .producers()
+        .map_or(Vec::new(), |producers| producer_fields(producers, call.now));
+    reply.map(producer_fields.len() + if full_count.is_some() { 9 } else { 10 });
     reply.bulk(b"length");
     reply.integer(entries.len() as i64);
     // There is no radix tree. Report the number of nodes, plus one for the root.
@@ -65,6 +69,9 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
         "recorded-first-entry-id",
         entries.first().map_or(EntryId::MIN, |entry| entry.id),
     );
+    for (label, number) in producer_fields {
+        write_number(reply, label, i64::try_from(number).unwrap_or(i64::MAX));
+    }
     if let Some(count) = full_count {
         reply.bulk(b"entries");
         if !write_range(
@@ -100,6 +107,20 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
+/// The fields that Redis 8.6 added. Other streams omit them, because some clients reject a reply
+/// with more fields than the reported Redis version has.
+fn producer_fields(producers: &Producers, now: u64) -> Vec<(&'static str, u64)> {
+    let (producer_count, message_count) = producers.tracked(now);
+    vec![
+        ("idmp-duration", producers.window().seconds),
+        ("idmp-maxsize", producers.window().len),
+        ("pids-tracked", producer_count as u64),
+        ("iids-tracked", message_count as u64),
+        ("iids-added", producers.counts.added),
+        ("iids-duplicates", producers.counts.duplicates),
+    ]
+}
+
 fn write_id(reply: &mut Reply<'_>, label: &str, id: EntryId) {
     reply.bulk(label.as_bytes());
     reply.bulk(id.text().as_bytes());
@@ -125,13 +146,17 @@ fn write_full_group(
     group: &Group,
     count: usize,
 ) {
-    reply.map(7);
+    let released_len = group.released_len();
+    reply.map(7 + usize::from(released_len > 0));
     reply.bulk(b"name");
     reply.bulk(name);
     write_id(reply, "last-delivered-id", group.last);
     write_optional(reply, "entries-read", group.read.map(|read| read as i64));
     write_optional(reply, "lag", stream.reading().lag(group));
     write_number(reply, "pel-count", group.pending_len() as i64);
+    if released_len > 0 {
+        write_number(reply, "nacked-count", released_len as i64);
+    }
     reply.bulk(b"pending");
     reply.array(group.pending_len().min(count));
     for (id, pending) in group.pending_from(EntryId::MIN).take(count) {
@@ -139,11 +164,11 @@ fn write_full_group(
         reply.bulk(id.text().as_bytes());
         reply.bulk(group.consumer(pending.consumer).name());
         reply.integer(pending.at_ms as i64);
-        reply.integer(i64::from(pending.count));
+        reply.integer(pending.deliveries());
     }
     reply.bulk(b"consumers");
-    reply.array(group.consumers().len());
-    for (_, consumer) in group.consumers() {
+    reply.array(group.listed_consumers().count());
+    for consumer in group.listed_consumers() {
         reply.map(5);
         reply.bulk(b"name");
         reply.bulk(consumer.name());
@@ -164,7 +189,7 @@ fn write_full_group(
             reply.array(3);
             reply.bulk(id.text().as_bytes());
             reply.integer(pending.at_ms as i64);
-            reply.integer(i64::from(pending.count));
+            reply.integer(pending.deliveries());
         }
     }
 }
@@ -180,7 +205,7 @@ pub fn xinfo_groups(shard: &mut Shard, call: &mut Call<'_, '_>) {
         reply.map(6);
         reply.bulk(b"name");
         reply.bulk(name);
-        write_number(reply, "consumers", group.consumers().len() as i64);
+        write_number(reply, "consumers", group.listed_consumers().count() as i64);
         write_number(reply, "pending", group.pending_len() as i64);
         write_id(reply, "last-delivered-id", group.last);
         write_optional(reply, "entries-read", group.read.map(|read| read as i64));
@@ -203,8 +228,8 @@ pub fn xinfo_consumers(shard: &mut Shard, call: &mut Call<'_, '_>) {
         );
     };
     let reply = &mut call.reply;
-    reply.array(group.consumers().len());
-    for (_, consumer) in group.consumers() {
+    reply.array(group.listed_consumers().count());
+    for consumer in group.listed_consumers() {
         reply.map(4);
         reply.bulk(b"name");
         reply.bulk(consumer.name());

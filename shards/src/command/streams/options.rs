@@ -1,6 +1,7 @@
 //! Option parsing for `XADD` and `XTRIM`.
 
 use super::delete::RefPolicy;
+use super::producers::MessageOption;
 use super::{INVALID_ID, Keep, Trim};
 use crate::collection::stream::{EntryId, NodeLimits};
 use crate::command::{Call, errors};
@@ -11,6 +12,7 @@ pub(super) struct AddOptions {
     pub(super) must_exist: bool,
     pub(super) trim: Option<Trim>,
     pub(super) policy: Option<RefPolicy>,
+    pub(super) message: Option<MessageOption>,
     pub(super) id: IdSpec,
     /// The argument index of the ID.
     pub(super) end: usize,
@@ -65,6 +67,7 @@ impl AddOptions {
                 must_exist: false,
                 trim: None,
                 policy: None,
+                message: None,
                 id: IdSpec::Any,
                 end: 2,
             });
@@ -77,6 +80,7 @@ impl AddOptions {
             must_exist: false,
             trim: None,
             policy: None,
+            message: None,
             id: IdSpec::Any,
             end: call.args.len(),
         };
@@ -122,6 +126,13 @@ impl AddOptions {
                 && let Some(policy) = RefPolicy::parse(call.args.get(index))
             {
                 options.policy = Some(policy);
+            } else if adds && let Some(message) = MessageOption::at(call, index) {
+                let checked = match options.message.replace(message) {
+                    Some(_) => Err("ERR syntax error, IDMP/IDMPAUTO specified multiple times"),
+                    None => message.check(call.args),
+                };
+                checked.inspect_err(|error| call.reply.error(error)).ok()?;
+                index = message.last_index();
             } else if adds {
                 options.id = id_spec_at(call, index)?;
                 options.end = index;
@@ -131,6 +142,12 @@ impl AddOptions {
                 return None;
             }
             index += 1;
+        }
+        // Redis refuses a whole ID too, but sends one to its replicas.
+        if options.message.is_some() && matches!(options.id, IdSpec::Of(_)) {
+            call.reply
+                .error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
+            return None;
         }
         options.limit(call, adds, limit, nodes)
     }

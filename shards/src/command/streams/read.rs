@@ -583,7 +583,12 @@ impl ConsumerRead {
             .get(id)
             .expect("the caller checked that the entry exists");
         self.limit.write(reply, |reply| {
-            write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count)
+            write_entry_with_delivery_info(
+                reply,
+                &entry,
+                self.idle_ms(&before),
+                before.deliveries(),
+            )
         });
         group.give(
             id,
@@ -681,12 +686,12 @@ fn write_entry_with_delivery_info(
     reply: &mut Reply<'_>,
     entry: &Entry<'_>,
     idle_ms: u64,
-    count: u32,
+    deliveries: i64,
 ) {
     reply.array(4);
     write_id_and_fields(reply, entry);
     reply.integer(idle_ms as i64);
-    reply.integer(i64::from(count));
+    reply.integer(deliveries);
 }
 
 /// The commands that propagate an `XREADGROUP`: for each stream, non-blocking commands with the

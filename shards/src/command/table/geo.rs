@@ -132,10 +132,11 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(1, READ)
         .docs(
-            "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
+            "key [FROMMEMBER member | FROMLONLAT longitude:double latitude:double] (BYRADIUS \
              radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | \
-             MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-            "Returns the members in a circle or box around a point or member.",
+             MI) | BYPOLYGON num-vertices:integer (longitude:double latitude:double)...) [ASC | \
+             DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+            "Returns the members in a polygon, or in a circle or box around a point or member.",
         ),
     Row::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
         .about(
@@ -152,9 +153,10 @@ const COMMANDS: &[Row] = &[
         )
         .inputs(Inputs::AfterFirst)
         .docs(
-            "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double \
-             latitude:double) (BYRADIUS radius:double (M | KM | FT | MI) | BYBOX width:double \
-             height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+            "destination:key source:key [FROMMEMBER member | FROMLONLAT longitude:double \
+             latitude:double] (BYRADIUS radius:double (M | KM | FT | MI) | BYBOX width:double \
+             height:double (M | KM | FT | MI) | BYPOLYGON num-vertices:integer (longitude:double \
+             latitude:double)...) [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
             "Stores the result of a GEOSEARCH in another key.",
         ),
 ];

@@ -215,8 +215,8 @@ const COMMANDS: &[Row] = &[
         .key(1, UPDATE)
         .writes(Form::Change, Events::Custom(hsetex_events))
         .docs(
-            "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
-             unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...",
+            "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
+             PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...",
             "Sets hash fields together with their TTL.",
         ),
     Row::new("hsetnx", 4, Shard(hashes::hsetnx))

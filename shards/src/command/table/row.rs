@@ -4,7 +4,7 @@ use crate::acl::Reach;
 use crate::command::blocking::Limit;
 use crate::command::properties::{
     Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, Properties,
-    Transfer,
+    RangesInValue, Transfer,
 };
 use crate::command::spec::{
     Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread,
@@ -129,6 +129,7 @@ impl Row {
         transfer: Transfer;
         inputs: Inputs;
         overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>;
+        overwritten_in_filter: Option<RangesInValue>;
         ignores_old_value: Condition;
         uses_value: Condition;
         replaces_value: Condition;

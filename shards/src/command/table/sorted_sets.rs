@@ -128,8 +128,8 @@ const COMMANDS: &[Row] = &[
              members returned",
         )
         .docs(
-            "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] \
-             [WITHSCORES]",
+            "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX | \
+             COUNT)] [WITHSCORES]",
             "Returns the members common to all given sorted sets.",
         ),
     combine("zintercard", -3, Shard(algebra::zintercard))
@@ -153,7 +153,7 @@ const COMMANDS: &[Row] = &[
         )
         .docs(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | \
-             MIN | MAX)]",
+             MIN | MAX | COUNT)]",
             "Stores the result of a ZINTER in another key.",
         ),
     Row::new("zlexcount", 4, Shard(range::zlexcount))
@@ -350,7 +350,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .tips(NONDETERMINISTIC)
         .docs(
-            "key cursor [MATCH pattern] [COUNT count]",
+            "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
             "Scans the members and scores of a sorted set with a cursor.",
         ),
     Row::new("zscore", 3, Shard(sorted_sets::zscore))
@@ -362,8 +362,8 @@ const COMMANDS: &[Row] = &[
     combine("zunion", -3, Shard(algebra::zunion))
         .about("6.2.0", "O(n log n) in the members of all inputs")
         .docs(
-            "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] \
-             [WITHSCORES]",
+            "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX | \
+             COUNT)] [WITHSCORES]",
             "Returns the members that are in any of the given sorted sets.",
         ),
     combine_and_store("zunionstore", -4, Shard(algebra::zunionstore))
@@ -375,7 +375,7 @@ const COMMANDS: &[Row] = &[
         )
         .docs(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | \
-             MIN | MAX)]",
+             MIN | MAX | COUNT)]",
             "Stores the result of a ZUNION in another key.",
         ),
 ];

@@ -12,6 +12,7 @@ use crate::command::streams;
 use crate::events::{Classes, Events, KeyChange};
 use crate::modified_keys::Fate;
 use crate::storage::record::Kind;
+use store::FeatureLevel;
 
 pub(super) const GROUP: Group = Group {
     name: "stream",
@@ -46,8 +47,8 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
         .docs(
-            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold \
-             [LIMIT count]] (* | id) (field value)...",
+            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [(MAXLEN | \
+             MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
             "Appends an entry to a stream, creating it if needed, and optionally trims it.",
         ),
     Row::new("xautoclaim", -6, Shard(streams::xautoclaim))
@@ -62,6 +63,16 @@ const COMMANDS: &[Row] = &[
         .docs(
             "key group consumer min-idle-time start:string [COUNT count] [JUSTID]",
             "Scans for idle pending entries and transfers them to a consumer.",
+        ),
+    Row::new("xcfgset", -2, Shard(streams::xcfgset))
+        .about("8.6.0", "O(n) in the messages that are forgotten")
+        .flags(&[Flags::WRITE, Flags::FAST])
+        .key(1, UPDATE)
+        .level(FeatureLevel::V6)
+        .writes(Form::Dispensable, Events::None)
+        .docs(
+            "key [IDMP-DURATION idmp-duration:integer] [IDMP-MAXSIZE idmp-maxsize:integer]",
+            "Sets for how long, and for how many messages, a stream recognizes retries.",
         ),
     Row::new("xclaim", -6, Shard(streams::xclaim))
         .about("5.0.0", "O(log n) for each entry")
@@ -94,6 +105,16 @@ const COMMANDS: &[Row] = &[
              reference.",
         ),
     Row::container("xgroup", "5.0.0", XGROUP).docs("", "Manages consumer groups."),
+    Row::new("xidmprecord", 5, Shard(streams::xidmprecord))
+        .about("8.6.2", "O(log n)")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, UPDATE)
+        .level(FeatureLevel::V6)
+        .writes(Form::Dispensable, Events::None)
+        .docs(
+            "key pid iid stream-id",
+            "Records the entry of a producer's message; used for replication.",
+        ),
     Row::container("xinfo", "5.0.0", XINFO)
         .docs("", "Describes streams, consumer groups and consumers."),
     Row::new("xlen", 2, Shard(streams::xlen))
@@ -101,6 +122,16 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .docs("key", "Counts the entries of a stream."),
+    Row::new("xnack", -7, Shard(streams::xnack))
+        .about("8.8.0", "O(log n) for each entry")
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
+        .key(1, UPDATE)
+        .level(FeatureLevel::V6)
+        .writes(Form::Outcome, Events::None)
+        .docs(
+            "key group (SILENT | FAIL | FATAL) IDS numids:integer id... [RETRYCOUNT count] [FORCE]",
+            "Releases pending entries, so that any consumer can claim them at once.",
+        ),
     Row::new("xpending", -3, Shard(streams::xpending))
         .about(
             "5.0.0",

@@ -9,8 +9,9 @@ use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, Handler, KeyAccess, KeyAccesses, Spread};
-use crate::command::{counters, lcs, strings};
+use crate::command::{counters, increx, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
+use store::FeatureLevel;
 use wire::Args;
 
 pub(super) const GROUP: Group = Group {
@@ -128,6 +129,18 @@ const COMMANDS: &[Row] = &[
         .docs(
             "key increment:double",
             "Adds a floating-point amount to a number; a missing key counts as 0.",
+        ),
+    Row::new("increx", -2, Shard(increx::increx))
+        .about("8.8.0", "O(1)")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
+        .level(FeatureLevel::V6)
+        .writes(Form::Outcome, Events::Custom(increx_events))
+        .docs(
+            "key [BYFLOAT float:double | BYINT integer:integer] [SATURATE] [LBOUND lowerbound] \
+             [UBOUND upperbound] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+             unix-time-milliseconds | PERSIST] [ENX]",
+            "Adds to a number within bounds, and optionally changes its TTL.",
         ),
     Row::new("lcs", -3, Shard(lcs::lcs))
         .about("7.0.0", "O(n*m) in the lengths of both strings")
@@ -294,6 +307,20 @@ fn set_events(change: &mut KeyChange<'_>) {
     change.emit_if_written(Classes::STRING, "set");
     if has_option(change.args, 3, EXPIRY_OPTIONS) {
         change.emit_if_written(Classes::GENERIC, "expire");
+    }
+}
+
+fn increx_events(change: &mut KeyChange<'_>) {
+    let args = change.args;
+    if has_option(args, 2, &["byfloat"]) {
+        change.emit_if_written(Classes::STRING, "incrbyfloat");
+    } else {
+        change.emit_if_written(Classes::STRING, "incrby");
+    }
+    if has_option(args, 2, EXPIRY_OPTIONS) {
+        change.emit_if_written(Classes::GENERIC, "expire");
+    } else if has_option(args, 2, &["persist"]) {
+        change.emit_if_written(Classes::GENERIC, "persist");
     }
 }
 

@@ -336,7 +336,14 @@ fn buffer_boundaries_change_neither_the_elements_nor_their_charge() {
         let expected = expected.finish().unwrap();
         for capacity in 1..=body.len() {
             let source = || Source::new(std::io::BufReader::with_capacity(capacity, &*body), 0, 0);
-            let read = read(&mut source(), kind, form, &mut Vec::new()).unwrap();
+            let read = read(
+                &mut source(),
+                kind,
+                form,
+                &Templates::default(),
+                &mut Vec::new(),
+            )
+            .unwrap();
             assert_eq!(read, expected, "{kind:?} in pieces of {capacity}");
             let mut builder = Builder::new(kind);
             members(&mut source(), layout, &mut Vec::new(), &mut builder).unwrap();

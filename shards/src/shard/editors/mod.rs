@@ -3,6 +3,7 @@
 //! An editor borrows the shard, and changes a value in whichever form it has. Closing the editor
 //! stores the result and reports the change, or deletes a key that has become empty.
 
+mod bloom;
 mod hash;
 mod json;
 mod list;

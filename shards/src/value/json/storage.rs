@@ -6,7 +6,7 @@ use super::{Document, Value, cbor, encoding};
 use crate::collection::PackLimits;
 use crate::collection::{LargeId, Larges, WrongKind};
 use crate::key::PartitionId;
-use crate::rdb::{self, Encoder};
+use crate::rdb::{self, Encoder, ModuleItem};
 use crate::storage::heap::Heap;
 use crate::storage::record::{Record, Tag};
 use crate::value::{Large, LargeValue, Stored, Type, UnpackContext, ValueType};
@@ -24,8 +24,8 @@ impl ValueType for JsonType {
     const NAME: &'static str = "ReJSON-RL";
     const EXTENSION_CODE: Option<u64> = Some(CODE as u64);
     const LEVEL: FeatureLevel = FeatureLevel::V4;
-    /// The name, and encoding version 3: the document as JSON text.
-    const RDB_MODULE: Option<u64> = Some(0x45E2_5238_DF91_2C03);
+    /// Version 3 is the document as JSON text.
+    const RDB_MODULE: Option<u64> = Some(rdb::module_id(b"ReJSON-RL", 3));
 
     fn is_valid(packed: &[u8]) -> bool {
         encoding::is_valid(packed)
@@ -52,10 +52,13 @@ impl ValueType for JsonType {
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {
         let mut text = Vec::new();
         Value::root(packed, None).write(&mut text);
-        out.string(&text);
+        out.module_string(&text);
     }
 
-    fn decode_rdb_module(version: u64, data: Vec<u8>) -> Option<Vec<u8>> {
+    fn decode_rdb_module(version: u64, items: Vec<ModuleItem>) -> Option<Vec<u8>> {
+        let Ok([ModuleItem::String(data)]) = <[_; 1]>::try_from(items) else {
+            return None;
+        };
         let text = match version {
             3 => data,
             4 => cbor::to_text(&data)?,

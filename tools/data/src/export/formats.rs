@@ -81,7 +81,7 @@ impl Encoding {
                     all
                 }
                 Value::Collection(value) => value.elements().all(is_text),
-                Value::Json(_) | Value::Other(_) => true,
+                Value::Json(_) | Value::Bloom(_) | Value::Other(_) => true,
             };
         if all {
             Encoding::Text
@@ -108,6 +108,7 @@ impl Encoding {
 /// A value as JSON. Lists and sets are arrays, hashes are objects, sorted sets are
 /// `[member, score]` pairs (with `"inf"` and `"-inf"` as strings), and streams are
 /// `[id, [field, value, ...]]` pairs. A document is itself, or a string if it is base64-encoded.
+/// A Bloom filter is its `DUMP` payload in base64.
 struct Shown<'a> {
     value: &'a Value<'a>,
     encoding: Encoding,
@@ -157,6 +158,7 @@ impl Serialize for Shown<'_> {
                     serializer.serialize_str(&STANDARD.encode(document.root().to_json()))
                 }
             },
+            Value::Bloom(filter) => serializer.serialize_str(&STANDARD.encode(filter.dump())),
             Value::Other(_) => serializer.serialize_none(),
         }
     }
@@ -188,6 +190,7 @@ impl<'a> Record<'a> {
                 Kind::String => "string",
             },
             Value::Json(_) => "json",
+            Value::Bloom(_) => "bloom",
             Value::Other(kind) => kind.name(),
         };
         let dump = match value {
@@ -216,6 +219,7 @@ impl<'a> Record<'a> {
             Value::Json(document) if self.encoding == Encoding::Base64 => {
                 STANDARD.encode(document.root().to_json())
             }
+            Value::Bloom(filter) => STANDARD.encode(filter.dump()),
             _ => serde_json::to_string(&self.value)?,
         };
         Ok([self.encoding.put(key).into_owned(), value])
@@ -371,6 +375,7 @@ impl Sink {
                 Value::String(value) => writer.string(key, value, expires_at_ms),
                 Value::Collection(value) => writer.collection(key, value, expires_at_ms),
                 Value::Json(document) => document.write_rdb(writer, key, expires_at_ms),
+                Value::Bloom(filter) => filter.write_rdb(writer, key, expires_at_ms),
                 Value::Other(_) => Ok(()),
             },
             Sink::Jsonl(output) => {

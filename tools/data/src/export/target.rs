@@ -99,6 +99,10 @@ impl Target {
         };
         match value {
             Value::Json(_) => Support::Conditional("JSON documents need a JSON module"),
+            Value::Bloom(_) if matches!(self.server, Server::Valkey(_)) => {
+                Support::Never("Valkey's Bloom filters have another hash function")
+            }
+            Value::Bloom(_) => Support::Conditional("Bloom filters need Redis's Bloom module"),
             Value::Collection(stream) if stream.kind() == Kind::Stream && !has_streams => {
                 Support::Never("streams need Redis 7.0")
             }

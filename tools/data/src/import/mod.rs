@@ -23,7 +23,7 @@ use super::export::formats::Format;
 use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, conclude};
 use crate::server::{ADDRESS_FLAGS, OwnFlags, PASSWORD_FLAGS, Server};
-use crate::value::{Entry, Value, document_of};
+use crate::value::{Entry, extension_of};
 use checkpoint::{Position, PositionFile};
 use clap::{Args, ValueEnum};
 use client::TlsConfig;
@@ -526,7 +526,8 @@ impl Import {
     /// Imports one file from the current position: its RDB keys, then its commands.
     fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
         let mut reader = match self.position.keys() {
-            Some(place) => Reader::resume(input, place),
+            Some(place) => Reader::resume_in_file(input, place)
+                .map_err(|error| ToolError::new(error.to_string()))?,
             None if self.position.at == 0 && files::starts_with_rdb(&mut input)? => {
                 Reader::begin(input).map_err(|error| ToolError::new(error.to_string()))?
             }
@@ -602,13 +603,13 @@ impl Import {
                 expires_at_ms,
                 ..
             }) => {
-                if let Some((key, document)) = document_of(reader) {
+                if let Some((key, value)) = extension_of(reader) {
                     return self
                         .store(
                             Entry {
                                 db,
                                 key,
-                                value: Value::Json(&document),
+                                value: value.value(),
                                 expires_at_ms,
                             },
                             usage,

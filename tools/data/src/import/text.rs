@@ -416,6 +416,12 @@ fn decode_value(
                 .map(Decoded::Json)
                 .map_err(describe);
         }
+        "bloom" => {
+            let filter = shards::bloom::OwnedFilter::from_dump(&from_base64(&text)?);
+            return Ok(Decoded::Bloom(
+                filter.ok_or("the value is not the dump of a Bloom filter")?,
+            ));
+        }
         "list" | "set" => {
             elements = all(serde_json::from_str(&text).map_err(malformed)?)?;
             if kind == "list" {
@@ -455,7 +461,7 @@ fn decode_value(
         }
         _ => {
             return Err(format!(
-                "type {kind:?} is not string, list, set, zset, hash, stream or json"
+                "type {kind:?} is not string, list, set, zset, hash, stream, json or bloom"
             ));
         }
     };

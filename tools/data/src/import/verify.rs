@@ -37,6 +37,7 @@ impl Digest {
             Value::String(text) if text.starts_with(b"HYLL") => digest.add("hyperloglog"),
             Value::String(text) => digest.add(("string", text)),
             Value::Json(document) => digest.add(("json", document.root().to_json())),
+            Value::Bloom(filter) => digest.add(("bloom", filter.packed())),
             Value::Other(_) => {}
             Value::Collection(value) => match value.kind() {
                 Kind::List | Kind::String => value

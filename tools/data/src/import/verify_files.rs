@@ -7,7 +7,7 @@ use super::reference::Reference;
 use super::verify::{KeyState, Verdict};
 use super::{Go, Import};
 use crate::ToolError;
-use crate::value::{Entry, Value, document_of};
+use crate::value::{Entry, extension_of};
 use shards::rdb::{self, Item, ReadError, Reader};
 use upstream::{Next, Requests};
 
@@ -47,11 +47,11 @@ impl Import {
                             expires_at_ms,
                             ..
                         }) => {
-                            if let Some((key, document)) = document_of(&reader) {
+                            if let Some((key, value)) = extension_of(&reader) {
                                 expect(Entry {
                                     db,
                                     key,
-                                    value: Value::Json(&document),
+                                    value: value.value(),
                                     expires_at_ms,
                                 })?;
                             }
