@@ -269,6 +269,7 @@ impl View {
             "executable": path(std::env::current_exe().ok().as_deref()),
             "config_file": path(settings.config_file.as_deref()),
             "io_threads_active": u8::from(ctx.slot_map().core_count() > 1),
+            "availability_zone": settings.extended().availability_zone,
             "listener0": format_args!("name=tcp{bind},port={port}"),
         );
         if let Some(socket) = &settings.unix_socket {
@@ -568,7 +569,7 @@ impl View {
                 .map(|core| core.prefixes)
                 .max()
                 .unwrap_or(0),
-            "unexpected_error_replies": 0,
+            "unexpected_error_replies": ctx.shared().following.skipped().total(),
             "total_error_replies": metrics.errors_total,
             "dump_payload_sanitizations": 0,
             "total_reads_processed": metrics.reads_total,
@@ -967,6 +968,7 @@ fn write_primary_link<K: Kernel>(
     fields!(text,
         "slave_priority": settings.replica_priority,
         "slave_read_only": u8::from(settings.replica_read_only),
+        "replica_skipped_writes": ctx.shared().following.skipped().since_full_sync(),
         "replica_announced": u8::from(settings.extended().is_announced),
     );
     report

@@ -393,6 +393,10 @@ fn collect_replication<K: Kernel>(
     cores: &[CoreStats],
     out: &mut Scrape,
 ) {
+    if ctx.settings().origin.is_some() {
+        let skipped = ctx.shared().following.skipped().since_full_sync();
+        out.add(catalog::REPLICA_SKIPPED_WRITES, skipped);
+    }
     let Some(status) = cores.iter().find_map(|stats| stats.replication.as_deref()) else {
         return;
     };

@@ -283,6 +283,15 @@ fn replication(info: &Info, found: &mut Vec<Problem>) {
                 .to_owned(),
         });
     }
+    let skipped = info.get("replica_skipped_writes");
+    if let Some(count) = skipped.filter(|count| *count != "0") {
+        found.push(Problem {
+            what: format!("this replica differs from its primary: skipped writes: {count}"),
+            fix: "do not promote it before you have read the log, which names each kind of \
+                command or key that was skipped"
+                .to_owned(),
+        });
+    }
     for (_, row) in info.numbered("slave") {
         let name = format!(
             "{}:{}",
@@ -590,6 +599,10 @@ mod tests {
         check(
             "master_link_status:down master_host:h master_port:1",
             &["the link to the primary at h:1 is down"],
+        );
+        check(
+            "replica_skipped_writes:3",
+            &["this replica differs from its primary: skipped writes: 3"],
         );
         check(
             "slave0:ip=r,port=2,state=online,lag=11",

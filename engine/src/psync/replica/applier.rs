@@ -3,6 +3,7 @@
 //! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the
 //! largest request.
 
+use super::skipped::SkipCounters;
 use shards::command::find;
 use shards::command::properties::{Action, KeyspaceAction};
 use std::collections::{HashSet, VecDeque};
@@ -54,10 +55,11 @@ pub(super) struct Applier {
     is_lost: bool,
     has_emptied: bool,
     logged: HashSet<String>,
+    skipped: SkipCounters,
 }
 
 impl Applier {
-    pub(super) fn new(socket: UnixStream) -> Applier {
+    pub(super) fn new(socket: UnixStream, skipped: SkipCounters) -> Applier {
         Applier {
             peer: Peer::over(socket, "local server"),
             batch: Vec::new(),
@@ -67,6 +69,7 @@ impl Applier {
             is_lost: false,
             has_emptied: false,
             logged: HashSet::new(),
+            skipped,
         }
     }
 
@@ -226,7 +229,7 @@ impl Applier {
         }
     }
 
-    /// Logs a skipped command, once per name and reason.
+    /// Counts a skipped command, and logs it once per name and reason.
     pub(super) fn log_skipped(&mut self, name: &str, why: &str) {
         self.report_skipped(name, why, "from the primary");
     }
@@ -235,8 +238,9 @@ impl Applier {
         !self.logged.is_empty()
     }
 
-    /// Logs the first skipped item of each kind and reason.
+    /// Counts a skipped item, and logs the first of each kind and reason.
     pub(super) fn report_skipped(&mut self, name: &str, why: &str, location: &str) {
+        self.skipped.count();
         if self.logged.len() < LOGGED_MAX && self.logged.insert(format!("{name} {why}")) {
             tracing::error!("skipped {name} {location}; data may differ: {why}");
         }
@@ -266,6 +270,7 @@ impl Applier {
         self.put_command(&[b"FLUSHALL"])?;
         self.drain()?;
         self.has_emptied = true;
+        self.skipped.start_full_sync();
         self.put_command(&[b"FUNCTION", b"FLUSH"])?;
         self.drain()
     }
@@ -324,7 +329,7 @@ mod tests {
                 .into_boxed_slice(),
         );
         let other = answers(theirs, long);
-        let mut applier = Applier::new(ours);
+        let mut applier = Applier::new(ours, SkipCounters::default());
         for _ in 0..200 {
             applier
                 .put_command(&[b"GETDEL", &[b'k'; 2000]])
@@ -348,7 +353,7 @@ mod tests {
         ] {
             let (ours, theirs) = UnixStream::pair().expect("sockets");
             let other = answers(theirs, answer);
-            let mut applier = Applier::new(ours);
+            let mut applier = Applier::new(ours, SkipCounters::default());
             applier
                 .put_command(&[b"APPEND", b"k", b"v"])
                 .expect("the request is queued");

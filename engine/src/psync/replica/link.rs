@@ -287,7 +287,8 @@ impl Link {
             .control()
             .activate(config.number)
             .map_err(UpstreamError::step("cannot create a socket pair"))?;
-        Ok(socket.map(Applier::new))
+        let skipped = self.server.control().skipped();
+        Ok(socket.map(|socket| Applier::new(socket, skipped.clone())))
     }
 
     /// Connects and performs the handshake.
@@ -622,6 +623,11 @@ impl Stream {
             Action::Apply(raw) => self.applier.put(args.get(0), &raw),
             Action::Acknowledge => self.acknowledge(),
             Action::Define(note) => self.applier.put_command(&[b"REPLCONF", b"note", note]),
+            Action::Remove(key) => {
+                self.applier
+                    .log_skipped("RESTORE", "unsupported value type");
+                self.applier.put_command(&[b"DEL", key])
+            }
             Action::Nothing => Ok(()),
             Action::Skip(why) => {
                 let name = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();

@@ -13,6 +13,7 @@ mod link;
 mod offset;
 mod read_ahead;
 mod relay;
+mod skipped;
 pub(crate) mod state;
 
 pub(crate) use exchange::{FailoverState, LinkUpdate};
@@ -115,6 +116,7 @@ pub struct ReplicaControl {
     is_half: AtomicBool,
     /// The link is in [`Stage::Connected`].
     is_up: AtomicBool,
+    skipped: skipped::SkipCounters,
 }
 
 #[derive(Debug, Default)]
@@ -214,6 +216,11 @@ impl ReplicaControl {
         self.lock().report.clone()
     }
 
+    /// Counts of the keys and commands from the primary that were not applied.
+    pub(crate) fn skipped(&self) -> &skipped::SkipCounters {
+        &self.skipped
+    }
+
     /// Closes the connection; the link then reconnects and resumes. Returns whether there was one.
     pub(crate) fn cut(&self) -> bool {
         self.lock().cut()
@@ -294,7 +301,7 @@ impl ReplicaControl {
         if self.is_half() {
             let caller = state.activate().map_err(|error| error.to_string())?;
             drop(state);
-            let mut applier = applier::Applier::new(caller);
+            let mut applier = applier::Applier::new(caller, self.skipped.clone());
             // The deletion must be durable before the state file is removed, or partial data would
             // look complete.
             let emptied = applier

@@ -73,6 +73,8 @@ pub(super) enum Action<'a> {
     Nothing,
     /// Apply this encoded [`Note::Definitions`].
     Define(&'a [u8]),
+    /// Delete this key, because the command replaces it with a value that cannot be stored.
+    Remove(&'a [u8]),
     /// Skip it, for this reason.
     Skip(&'static str),
 }
@@ -122,11 +124,7 @@ impl OffsetTracker {
                     Action::Apply(Cow::Owned(request))
                 })
             }
-            CommandClass::Remove(key) => {
-                let mut gone = Vec::new();
-                put_request(&mut gone, &[b"DEL", key]);
-                Action::Apply(Cow::Owned(gone))
-            }
+            CommandClass::Remove(key) => Action::Remove(key),
             CommandClass::Acknowledge => Action::Acknowledge,
             CommandClass::Nothing => match Note::of(args) {
                 Some(Note::Definitions(_)) => Action::Define(args.get(1)),
@@ -251,7 +249,7 @@ mod tests {
         assert_eq!(track.position, position("a", 40, 5));
         assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
         assert_eq!(
-            take(&mut track, &["BF.ADD k"]),
+            take(&mut track, &["TS.ADD k"]),
             ["Skip(\"unsupported command\")"]
         );
     }

@@ -281,4 +281,6 @@ metrics! {
         "Replication stream offset.";
     REPLICA_LAG_SECONDS: Gauge "corewheel_replica_lag_seconds" [replica]
         "Time since a replica's last acknowledgment.";
+    REPLICA_SKIPPED_WRITES: Gauge "corewheel_replica_skipped_writes" []
+        "Keys and commands from the primary that this replica has not applied since its full sync.";
 }
