@@ -125,7 +125,7 @@ def case_reloaded(program):
         at.write("corewheel.toml", at.read("corewheel.toml") + f'timeout = 9\naudit-log = "{at.path("audit")}"\n')
         at.write("corewheel.toml", at.read("corewheel.toml") + "lua-time-limit = 2000\n")
         said = at.reload(lines=3)
-        assert "timeout: changed from '0' to '9'" in said and "busy-reply-threshold: changed from '1000' to '2000'" in said and f"audit-log: changing '' to '{at.path('audit')}' needs a restart" in said, said
+        assert "timeout: changed from '0' to '9'" in said and "busy-reply-threshold: changed from '5000' to '2000'" in said and f"audit-log: changing '' to '{at.path('audit')}' needs a restart" in said, said
         environment = dict(os.environ, COREWHEEL_PASSWORD="second")
         words = [program, "config", "diff", "--running", f"127.0.0.1:{at.server.port}", *at.server.words[2:]]
         told = subprocess.run(words, capture_output=True, text=True, env=environment, timeout=60, check=False)

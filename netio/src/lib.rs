@@ -62,6 +62,8 @@ pub use files::release_unwritten;
 pub use kernel::{
     BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake,
 };
+#[doc(hidden)]
+pub use listener::set_keepalive;
 pub use options::Options;
 pub use process::Process;
 pub use sim::{Sim, SimDisk, SimNet, SimOptions};

@@ -27,6 +27,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -41,10 +42,10 @@ enum Socket {
     Unix(Arc<UnixSocket>),
 }
 
-/// Idle seconds before the first keep-alive probe, like Redis's `tcp-keepalive`.
-const KEEPALIVE_IDLE_S: libc::c_int = 300;
-/// Seconds between probes: a third of the idle time, as Redis does it.
-const KEEPALIVE_INTERVAL_S: libc::c_int = KEEPALIVE_IDLE_S / 3;
+/// Idle seconds before the first keep-alive probe; 0 for no probes. See [`set_keepalive`].
+static KEEPALIVE_IDLE_S: AtomicU32 = AtomicU32::new(300);
+/// The longest idle time that Linux accepts.
+const KEEPALIVE_IDLE_S_MAX: u32 = 32_767;
 /// Probes without an answer until the connection is dead.
 const KEEPALIVE_PROBES: libc::c_int = 3;
 
@@ -96,11 +97,11 @@ impl Listener {
                             .map_err(|e| error("open a socket", e))?;
                         set_option(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)
                             .map_err(|e| error("share the port between cores", e))?;
-                        inherit_options(fd.as_raw_fd()).map_err(|e| error("set options", e))?;
                         bind(fd.as_raw_fd(), &Address::tcp(*addr)).map_err(|e| error("bind", e))?;
                         fd
                     }
                 };
+                inherit_options(fd.as_raw_fd()).map_err(|e| error("set options", e))?;
                 listen(fd.as_raw_fd(), backlog).map_err(|e| error("listen", e))?;
                 let bound = bound_address(fd.as_raw_fd()).unwrap_or(*addr);
                 let fd = Arc::new(fd);
@@ -134,6 +135,22 @@ impl Listener {
 
 /// This process's listening TCP sockets and their addresses.
 static TCP_SOCKETS: Mutex<Vec<(SocketAddr, Weak<OwnedFd>)>> = Mutex::new(Vec::new());
+
+/// Sets the idle time after which the kernel probes connections that this process accepts from now
+/// on. 0 turns probes off.
+#[doc(hidden)]
+pub fn set_keepalive(idle_s: u32) -> io::Result<()> {
+    // The lock orders this with the creation of listeners.
+    let sockets = lock(&TCP_SOCKETS);
+    let idle_s = idle_s.min(KEEPALIVE_IDLE_S_MAX);
+    if KEEPALIVE_IDLE_S.swap(idle_s, Ordering::Relaxed) == idle_s {
+        return Ok(());
+    }
+    sockets
+        .iter()
+        .filter_map(|(_, socket)| socket.upgrade())
+        .try_for_each(|socket| inherit_options(socket.as_raw_fd()))
+}
 
 /// Every socket on which this process listens, other than those at `except` and `except.SUFFIX`.
 pub(crate) fn all_listeners(except: Option<&Path>) -> Vec<Arc<OwnedFd>> {
@@ -322,14 +339,20 @@ fn tcp_socket(addr: SocketAddr, nonblocking: bool) -> io::Result<OwnedFd> {
 
 fn inherit_options(fd: RawFd) -> io::Result<()> {
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
-    set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, KEEPALIVE_IDLE_S)?;
+    let idle_s = KEEPALIVE_IDLE_S.load(Ordering::Relaxed) as libc::c_int;
     set_option(
         fd,
-        libc::IPPROTO_TCP,
-        libc::TCP_KEEPINTVL,
-        KEEPALIVE_INTERVAL_S,
+        libc::SOL_SOCKET,
+        libc::SO_KEEPALIVE,
+        (idle_s > 0).into(),
     )?;
+    if idle_s == 0 {
+        return Ok(());
+    }
+    // As in Redis, a dead peer is detected after twice the idle time.
+    let interval_s = (idle_s / KEEPALIVE_PROBES).max(1);
+    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, idle_s)?;
+    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, interval_s)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, KEEPALIVE_PROBES)
 }
 

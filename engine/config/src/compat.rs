@@ -22,6 +22,7 @@ impl Settings {
         // In reverse, so that the first of two entries with one name applies.
         for (name, text) in self.inert.iter().skip(INERT.len()).rev() {
             match *name {
+                "availability-zone" => extended.availability_zone.clone_from(text),
                 "cache" => extended.is_cache = text == "yes",
                 "connection-migration" => extended.migrates_connections = text != "no",
                 "disk-limit" => extended.disk_limit = Some(parse(name, text)?),
@@ -72,11 +73,12 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 16] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 17] {
     let ExtendedSettings {
         announced_host,
         announced_port,
         is_announced,
+        availability_zone,
         is_cache,
         migrates_connections,
         disk_limit,
@@ -100,6 +102,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 16] {
     };
     let disk_limit = disk_limit.map_or_else(String::new, |bytes| bytes.to_string());
     [
+        ("availability-zone", availability_zone),
         ("cache", flag(is_cache, "yes")),
         ("connection-migration", flag(!migrates_connections, "no")),
         ("disk-limit", disk_limit),
@@ -135,6 +138,7 @@ mod tests {
             announced_host: "cache.example".to_owned(),
             announced_port: 7000,
             is_announced: false,
+            availability_zone: "eu-west-1a".to_owned(),
             is_cache: true,
             migrates_connections: false,
             disk_limit: Some(0),

@@ -159,7 +159,8 @@ pub(super) fn hello<K: Kernel>(
     let client_id = conn.client_id;
     let proto = conn.proto;
     let mut reply = Reply::new(out, proto);
-    reply.map(7);
+    let zone = ctx.settings().extended().availability_zone;
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     reply.bulk(server.as_bytes());
     reply.bulk(b"version");
@@ -174,6 +175,10 @@ pub(super) fn hello<K: Kernel>(
     reply.bulk(role);
     reply.bulk(b"modules");
     super::module::write_list(&mut reply);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// `SELECT index`, or the name of a namespace.

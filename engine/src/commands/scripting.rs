@@ -3,6 +3,7 @@
 use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse, Killed};
+use crate::net::connection::Modes;
 use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};
@@ -99,14 +100,20 @@ pub(super) fn flush<K: Kernel>(
 
 /// `SCRIPT DEBUG YES | SYNC | NO`
 pub(super) fn debug<K: Kernel>(
-    _ctx: &mut CommandContext<'_, K>,
+    ctx: &mut CommandContext<'_, K>,
     request: &Request,
     out: &mut Vec<u8>,
 ) {
     let mut reply = Reply::new(out, request.proto);
     match request.args().get(2).to_ascii_lowercase().as_slice() {
         b"no" => reply.ok(),
-        b"yes" | b"sync" => reply.error("ERR the script debugger is not supported"),
+        b"yes" | b"sync" => {
+            // `redis-cli --ldb` ignores the error and sends its script, which would then write.
+            if let Some(conn) = ctx.connection() {
+                conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+            }
+            reply.error("ERR the script debugger is not supported; closing the connection");
+        }
         _ => reply.error("ERR Use SCRIPT DEBUG YES/SYNC/NO"),
     }
 }

@@ -391,6 +391,11 @@ impl<K: Kernel> Core<K> {
         if self.id == CoreId(0) && self.executor.settings.logging != settings.logging {
             logging::switch(settings.logging.clone());
         }
+        if self.id == CoreId(0)
+            && let Err(error) = netio::set_keepalive(settings.tcp_keepalive_s)
+        {
+            tracing::warn!("cannot apply tcp-keepalive: {error}");
+        }
         self.executor.settings = settings;
         self.refresh_users();
         self.share_memory();

@@ -100,7 +100,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "array-slice-size",
     "array-sparse-kmax",
     "array-sparse-kmin",
-    "availability-zone",
     "bgsave-cpulist",
     "bio-cpulist",
     "cluster-announce-bus-port",
@@ -214,7 +213,7 @@ pub fn without_effect() -> impl Iterator<Item = &'static str> {
     });
     inert
         .chain(DISCARDED.iter().copied())
-        .chain(["maxmemory-samples", "tcp-keepalive"])
+        .chain(["maxmemory-samples"])
         .filter(|name| !DATA_FILES.contains(name))
 }
 

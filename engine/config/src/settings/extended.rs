@@ -23,6 +23,8 @@ pub struct ExtendedSettings {
     pub announced_port: u16,
     /// `replica-announced`.
     pub is_announced: bool,
+    /// `availability-zone`.
+    pub availability_zone: String,
     /// `connection-migration`.
     pub migrates_connections: bool,
     /// `disk-limit`. `None` if it was not configured: the data directory's value then applies,
@@ -58,6 +60,7 @@ impl Default for ExtendedSettings {
             announced_host: String::new(),
             announced_port: 0,
             is_announced: true,
+            availability_zone: String::new(),
             migrates_connections: true,
             disk_limit: None,
             is_cache: false,

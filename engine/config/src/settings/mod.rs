@@ -401,7 +401,7 @@ impl Default for Settings {
             hides_user_data: false,
             heat_sample: 256,
             trace_sample: 0,
-            busy_ms: 1000,
+            busy_ms: 5000,
             latency_threshold_ms: 0,
             latency_tracking: true,
             latency_percentiles: vec![50.0, 99.0, 99.9],

@@ -110,6 +110,18 @@ pub static SETTINGS: &[Setting] = &[
         set: Some(set_appendonly),
     },
     Setting {
+        name: "availability-zone",
+        summary: "The zone that INFO and HELLO report, so that clients can prefer a near replica.",
+        kind: Text("a zone name"),
+        get: |s| s.extended().availability_zone,
+        set: Some(|s, text| {
+            if text.len() > HOST_BYTES_MAX || text.chars().any(char::is_control) {
+                return Err(format!("expected a line of at most {HOST_BYTES_MAX} bytes"));
+            }
+            s.put_extended(|to| &mut to.availability_zone, text)
+        }),
+    },
+    Setting {
         name: "bind",
         summary: "Listen addresses: * for all IPv4, ::* for all IPv6. A - prefix marks an address \
             as optional.",
@@ -840,7 +852,10 @@ pub static SETTINGS: &[Setting] = &[
         tcp_keepalive_s,
         Count(0, I32_MAX, "seconds")
     )
-    .summary("No effect: the TCP keepalive interval is always 300 seconds."),
+    .summary(
+        "Idle time before the kernel probes a client's connection, capped at 32767; 0 disables. \
+        Applies to new connections.",
+    ),
     Setting {
         name: "threads",
         summary: "Worker threads, one shard each; 0 chooses by the available CPUs and maxmemory. \
