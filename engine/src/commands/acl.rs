@@ -355,7 +355,13 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
 
 /// Like [`is_level_4`], for the release of levels 4 and 5.
 fn is_level_6(name: &str) -> bool {
-    ["client|restore-expiry", "region|resume"].contains(&name)
+    let command = name.split('|').next().unwrap_or(name);
+    command.starts_with("bf.")
+        || matches!(
+            command,
+            "@bloom" | "increx" | "xcfgset" | "xidmprecord" | "xnack"
+        )
+        || matches!(name, "client|restore-expiry" | "region|resume")
 }
 
 /// Whether the release of level 3 does not know this command or category, and so could not load a
