@@ -134,6 +134,9 @@ def accepted_writes(client: resp.Client, rng: random.Random, name: str, docs: Do
         for _ in range(WRITES_PER_ROUND):
             generator = Generator(rng, name, keys, payload, repeats=rng.randint(1, 2))
             request = [*name.split("|"), *generator.arguments(specs)]
+            # Redis 8.8 can propagate such a trim with the wrong ID, and then its own replica differs too.
+            if {"MINID", "~"} <= generator.tokens and {"DELREF", "ACKED"} & generator.tokens:
+                continue
             if not isinstance(client.call(*request), resp.Error):
                 untried -= {"", *generator.tokens}
                 yield request
