@@ -158,8 +158,8 @@ def comparable(value):
     if isinstance(value, list):
         items = [comparable(item) for item in value]
         if items[:1] == ["keyspace"]:
-            # `ACL CAT`: the references have no JSON module.
-            return [name for name in items if name != "json"]
+            # `ACL CAT`: the references have no JSON or Bloom module.
+            return [name for name in items if name not in ("json", "bloom")]
         fields = dict(zip(items[::2], items[1::2])) if len(items) % 2 == 0 and all(isinstance(item, str) for item in items[::2]) else {}
         if "selectors" in fields or {"commands", "keys"} <= fields.keys():
             # The rules of commands are put in other words by 7.0, and it does not tell what is the default.
