@@ -117,13 +117,15 @@ def backup_over_http(cluster: ShardedCluster, folder: Path) -> None:
     assert "no complete cluster backup" in run_tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
 
 
-def partial_copies(cluster: ShardedCluster, folder: Path) -> None:
+def export_and_import(cluster: ShardedCluster, folder: Path) -> None:
     main, other = (f"127.0.0.1:{group.leader().port}" for group in cluster.groups.values())
     password = folder / "password"
     password.write_text("secret")
     export = ["export", "rdb", folder / "main.rdb", "--force", "--from", main, "--from-password-file", password]
-    assert "incomplete" in run_tool(*export, status=3) and "incomplete" not in run_tool(*export, "--partial")
-    assert "the import is incomplete" in run_tool("import", folder / "main.rdb", "--to", other, "--to-password-file", password, status=1)
+    assert f"verified: {cluster.first.leader().call('DBSIZE')} keys" in run_tool(*export, "--partial")
+    assert f"verified: {len(KEYS)} keys" in run_tool(*export)
+    target = ["--to", other, "--to-password-file", password, "--existing", "replace"]
+    assert f"verified: {len(KEYS)} keys" in run_tool("import", folder / "main.rdb", *target)
 
 
 def administration() -> None:
@@ -137,7 +139,7 @@ def administration() -> None:
         plans(cluster)
         backup_and_restore(cluster, Path(folder))
         backup_over_http(cluster, Path(folder))
-        partial_copies(cluster, Path(folder))
+        export_and_import(cluster, Path(folder))
 
 
 if __name__ == "__main__":

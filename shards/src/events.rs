@@ -13,7 +13,7 @@ use wire::Args;
 
 /// A bit set of event classes and of the channels on which they are published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Classes(u16);
+pub struct Classes(u32);
 
 macro_rules! classes {
     ($($(#[$doc:meta])* $name:ident = $bit:literal, $letter:literal;)*) => {
@@ -48,17 +48,36 @@ classes! {
     MODULE = 9, 'd';
     /// New keys.
     NEW = 10, 'n';
+    /// Keys whose value a command replaces as a whole.
+    OVERWRITTEN = 14, 'o';
+    /// Those of them that get a value of another type.
+    TYPE_CHANGED = 15, 'c';
     /// Publish on `__keyspace@<db>__:<key>`.
     BY_KEY = 11, 'K';
     /// Publish on `__keyevent@<db>__:<event>`.
     BY_EVENT = 12, 'E';
     /// Reads of missing keys.
     MISSED = 13, 'm';
+    /// Publish hash fields on `__subkeyspace@<db>__:<key>`.
+    FIELDS_BY_KEY = 16, 'S';
+    /// Publish hash fields on `__subkeyevent@<db>__:<event>`.
+    FIELDS_BY_EVENT = 17, 'T';
+    /// Publish on `__subkeyspaceitem@<db>__:<key>\n<field>`.
+    BY_FIELD = 18, 'I';
+    /// Publish hash fields on `__subkeyspaceevent@<db>__:<event>|<key>`.
+    FIELDS_BY_EVENT_AND_KEY = 19, 'V';
 }
 
 impl Classes {
     /// What `A` stands for.
     const ALL: Classes = Classes(0x3ff);
+    /// The channels that name hash fields.
+    #[doc(hidden)]
+    pub const WITH_FIELDS: Classes = Classes(0xf << 16);
+    /// What needs the state of the keys before a command.
+    #[doc(hidden)]
+    pub const DETAILED: Classes =
+        Classes(Classes::WITH_FIELDS.0 | Classes::OVERWRITTEN.0 | Classes::TYPE_CHANGED.0);
 
     /// Parses class letters; `None` if one is unknown.
     pub fn parse(text: &str) -> Option<Classes> {
@@ -85,7 +104,7 @@ impl Classes {
     /// Whether at least one class and one channel are enabled.
     #[inline]
     pub fn tells(self) -> bool {
-        let channels = Classes::BY_KEY.0 | Classes::BY_EVENT.0;
+        let channels = Classes::BY_KEY.0 | Classes::BY_EVENT.0 | Classes::WITH_FIELDS.0;
         self.0 & channels != 0 && self.0 & !channels != 0
     }
 }

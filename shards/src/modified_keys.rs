@@ -64,6 +64,10 @@ pub struct ModifiedKeys {
     kept: usize,
 }
 
+/// The database, key and name of a hash field.
+#[doc(hidden)]
+pub type ExpiredField = (Db, Box<[u8]>, Box<[u8]>);
+
 /// Orders the events that one transaction causes on several shards: by command, then by the key's
 /// position in it.
 pub type Rank = (u64, u32);

@@ -16,6 +16,7 @@ mod lzf;
 mod module;
 mod pieces;
 mod reader;
+mod search;
 mod small;
 mod source;
 pub(crate) mod stream;

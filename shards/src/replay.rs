@@ -19,6 +19,7 @@ use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::shard::{ReplayBuffers, Shard};
 use crate::stores::StoreId;
+use crate::value::json::Rules;
 use crate::wal::{Body, Entry, LogError, PARTITION_ALL, refused};
 use server_operation::ServerOperation;
 use wire::slot::Slot;
@@ -288,7 +289,9 @@ impl LoggedCommand<'_> {
             now,
             reply: Reply::new(self.reply, Proto::Resp2),
         };
+        shard.json_rules = Rules::Logged;
         shard.without_admission(|shard| (self.handler)(shard, &mut call));
+        shard.json_rules = Rules::Redis;
         match self.reply.first() {
             Some(b'-') => Err(format!(
                 "{} failed with {}",

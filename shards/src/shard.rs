@@ -70,6 +70,7 @@ use crate::indexing::Indexing;
 use crate::key::{Db, Key, KeySeed};
 use crate::keyspace::Keyspace;
 use crate::libraries::Libraries;
+use crate::modified_keys::ExpiredField;
 use crate::modified_keys::ModifiedKeys;
 use crate::propagation::Propagation;
 use crate::quota::Quotas;
@@ -78,6 +79,7 @@ use crate::storage::arena::Prefaulter;
 use crate::storage::heap::{BufferOffer, Heap};
 use crate::store_host::StoreHost;
 use crate::system::Records;
+use crate::value::json::Rules;
 use digest::DigestScan;
 use headroom::Headroom;
 use partitions::Partitions;
@@ -161,6 +163,14 @@ pub struct Shard {
     pack_limits: PackLimits,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
+    /// See [`Shard::note_expired_field_names`].
+    expired_field_names: Option<Vec<ExpiredField>>,
+    /// The rules for the JSON command that is running.
+    pub(crate) json_rules: Rules,
+    /// See [`Shard::set_only_writes_touch`].
+    only_writes_touch: bool,
+    /// Either of those two is set.
+    no_read_touch: bool,
     pub(crate) long_reply: long_reply::Mode,
     /// See [`Shard::set_passive`].
     is_passive: bool,
@@ -231,6 +241,10 @@ impl Shard {
         Shard {
             pack_limits: PackLimits::default(),
             no_touch: false,
+            expired_field_names: None,
+            json_rules: Rules::Redis,
+            only_writes_touch: false,
+            no_read_touch: false,
             long_reply: long_reply::Mode::default(),
             is_passive: false,
             refuses_services: false,

@@ -6,10 +6,14 @@
 
 mod renamed;
 
+use crate::redis_conf::directives::without_effect;
 use crate::settings::extended::{ADAPTIVE, ExtendedSettings};
 use crate::settings::{INERT, Settings};
 use std::fmt::Display;
 use std::str::FromStr;
+
+/// The entry for `maxmemory-policy` that refines either LRU policy.
+const LRM: &str = "lrm";
 
 #[doc(hidden)]
 impl Settings {
@@ -24,13 +28,28 @@ impl Settings {
             match *name {
                 "availability-zone" => extended.availability_zone.clone_from(text),
                 "cache" => extended.is_cache = text == "yes",
+                "commandlog-large-reply-max-len" => {
+                    extended.large_replies.entries_max = parse(name, text)?;
+                }
+                "commandlog-large-request-max-len" => {
+                    extended.large_requests.entries_max = parse(name, text)?;
+                }
+                "commandlog-reply-larger-than" => {
+                    extended.large_replies.bytes_min = parse(name, text)?;
+                }
+                "commandlog-request-larger-than" => {
+                    extended.large_requests.bytes_min = parse(name, text)?;
+                }
                 "connection-migration" => extended.migrates_connections = text != "no",
                 "disk-limit" => extended.disk_limit = Some(parse(name, text)?),
                 "disk-spill-all" => extended.spills_all = text == "yes",
                 "history-max-percent" => extended.history_percent_max = parse(name, text)?,
                 "http-max-connections" => extended.http_connections_max = parse(name, text)?,
                 "load-redis-data" => extended.load_redis_data = parse(name, text)?,
-                "maxmemory-policy" => extended.is_lru_adaptive = text == ADAPTIVE,
+                "maxmemory-policy" => {
+                    extended.is_lru_adaptive = text == ADAPTIVE;
+                    extended.is_lrm = text == LRM;
+                }
                 "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text)?,
                 "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text)?,
                 "replica-announce-ip" => extended.announced_host.clone_from(text),
@@ -38,6 +57,7 @@ impl Settings {
                 "replica-announced" => extended.is_announced = text != "no",
                 "restore-point-every-s" => extended.restore_point_every_s = parse(name, text)?,
                 "sql-memory-mb" => extended.sql_memory_mib = parse(name, text)?,
+                "tcp-backlog" => extended.tcp_backlog = parse(name, text)?,
                 "threads" => extended.threads = parse(name, text)?,
                 _ => {}
             }
@@ -66,6 +86,16 @@ impl Settings {
         }
     }
 
+    /// The Redis parameters that have been changed although they have no effect.
+    pub fn ignored_names(&self) -> Vec<&'static str> {
+        let parameters = self.inert_parameters().zip(INERT);
+        parameters
+            .filter(|((_, value), inert)| !inert.is_default(value))
+            .map(|((name, _), _)| *name)
+            .filter(|name| without_effect().any(|ignored| ignored == *name))
+            .collect()
+    }
+
     /// The names and values of the inert parameters, without the entries that follow them.
     pub(crate) fn inert_parameters(&self) -> impl Iterator<Item = &(&'static str, String)> {
         self.inert.iter().take(INERT.len())
@@ -73,7 +103,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 17] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 22] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -88,6 +118,10 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 17] {
         keyspace_scope,
         load_redis_data,
         is_lru_adaptive,
+        is_lrm,
+        large_requests,
+        large_replies,
+        tcp_backlog,
         otlp_metrics_every_s,
         restore_point_every_s,
         sql_memory_mib,
@@ -100,17 +134,37 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 17] {
             String::new()
         }
     };
+    let refinement = match is_lrm {
+        true => LRM.to_owned(),
+        false => flag(is_lru_adaptive, ADAPTIVE),
+    };
     let disk_limit = disk_limit.map_or_else(String::new, |bytes| bytes.to_string());
     [
         ("availability-zone", availability_zone),
         ("cache", flag(is_cache, "yes")),
+        (
+            "commandlog-large-reply-max-len",
+            large_replies.entries_max.to_string(),
+        ),
+        (
+            "commandlog-large-request-max-len",
+            large_requests.entries_max.to_string(),
+        ),
+        (
+            "commandlog-reply-larger-than",
+            large_replies.bytes_min.to_string(),
+        ),
+        (
+            "commandlog-request-larger-than",
+            large_requests.bytes_min.to_string(),
+        ),
         ("connection-migration", flag(!migrates_connections, "no")),
         ("disk-limit", disk_limit),
         ("disk-spill-all", flag(spills_all, "yes")),
         ("history-max-percent", history_percent_max.to_string()),
         ("http-max-connections", http_connections_max.to_string()),
         ("load-redis-data", load_redis_data.to_string()),
-        ("maxmemory-policy", flag(is_lru_adaptive, ADAPTIVE)),
+        ("maxmemory-policy", refinement),
         ("notify-keyspace-scope", keyspace_scope.to_string()),
         ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
         ("replica-announce-ip", announced_host),
@@ -118,6 +172,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 17] {
         ("replica-announced", flag(!is_announced, "no")),
         ("restore-point-every-s", restore_point_every_s.to_string()),
         ("sql-memory-mb", sql_memory_mib.to_string()),
+        ("tcp-backlog", tcp_backlog.to_string()),
         ("threads", threads.to_string()),
     ]
 }
@@ -130,7 +185,7 @@ fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::extended::{KeyspaceScope, LoadRedisData};
+    use crate::settings::extended::{KeyspaceScope, LoadRedisData, SizeLog};
 
     #[test]
     fn extended_settings_survive_the_released_type() {
@@ -148,6 +203,16 @@ mod tests {
             keyspace_scope: KeyspaceScope::Primary,
             load_redis_data: LoadRedisData::Partial,
             is_lru_adaptive: true,
+            is_lrm: false,
+            large_requests: SizeLog {
+                bytes_min: -1,
+                entries_max: 1,
+            },
+            large_replies: SizeLog {
+                bytes_min: 0,
+                entries_max: 2,
+            },
+            tcp_backlog: 511,
             otlp_metrics_every_s: 86_400,
             restore_point_every_s: 0,
             sql_memory_mib: 16_777_216,

@@ -359,9 +359,24 @@ fn is_level_6(name: &str) -> bool {
     command.starts_with("bf.")
         || matches!(
             command,
-            "@bloom" | "increx" | "xcfgset" | "xidmprecord" | "xnack"
+            "@bloom"
+                | "clusterscan"
+                | "commandlog"
+                | "increx"
+                | "json.numpowby"
+                | "xcfgset"
+                | "xidmprecord"
+                | "xnack"
         )
-        || matches!(name, "client|restore-expiry" | "region|resume")
+        || name.starts_with("hotkeys|")
+        || matches!(
+            name,
+            "client|capa"
+                | "client|restore-expiry"
+                | "cluster|slot-stats"
+                | "region|resume"
+                | "script|show"
+        )
 }
 
 /// Whether the release of level 3 does not know this command or category, and so could not load a

@@ -1,15 +1,17 @@
 //! The `CLIENT` commands.
 
+mod selection;
+
 use crate::commands::{CommandContext, sum_of};
 use crate::exec::blocking::UnblockReason;
-use crate::mesh::scatter_gather::{ClientFilter, ClientKind, CoreQuery, CoreResponse};
+use crate::mesh::scatter_gather::{ClientFilter, CoreQuery, CoreResponse};
 use crate::net::connection::Modes;
-use auth::Users;
 use base::request::Request;
 use netio::Kernel;
+use selection::Selection;
 use shards::command::errors;
 use shards::number;
-use wire::{Args, Reply};
+use wire::Reply;
 
 /// The maximum length of a client or library name.
 const NAME_BYTES_MAX: usize = 4096;
@@ -113,60 +115,50 @@ pub(super) fn info<K: Kernel>(
     Reply::new(out, request.proto).verbatim(line.unwrap_or_default().as_bytes());
 }
 
-/// `CLIENT LIST [TYPE type] [ID client-id ...]`
+/// `CLIENT CAPA capability ...`: recorded for `CLIENT LIST`. A client that accepts redirects must
+/// accept the usual errors too, and gets those.
+pub(super) fn capa<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let Some(conn) = ctx.connection() else { return };
+    let mut capabilities = request.args().iter_from(2);
+    conn.accepts_redirects |= capabilities.any(|name| name.eq_ignore_ascii_case(b"redirect"));
+    Reply::new(out, request.proto).ok();
+}
+
+/// `CLIENT LIST [filter ...]`
 pub(super) fn list<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
     out: &mut Vec<u8>,
 ) {
-    let args = request.args();
-    let mut reply = Reply::new(out, request.proto);
-    let mut filter = ClientFilter::default();
-    let mut index = 2;
-    while index < args.len() {
-        let argument = args.get(index);
-        let has_value = index + 1 < args.len();
-        if argument.eq_ignore_ascii_case(b"TYPE") && has_value {
-            match kind_at(args, index + 1, &mut reply) {
-                Some(kind) => filter.kind = Some(kind),
-                None => return,
-            }
-            index += 2;
-        } else if argument.eq_ignore_ascii_case(b"ID") && has_value {
-            for text in args.iter_from(index + 1) {
-                match number::parse_u64(text).filter(|id| *id > 0) {
-                    Some(id) => filter.ids.push(id),
-                    None => return reply.error("ERR Invalid client ID"),
-                }
-            }
-            index = args.len();
-        } else {
-            return reply.error(errors::SYNTAX);
-        }
-    }
-    ctx.scatter(
-        CoreQuery::Clients(filter),
-        Box::new(|_, responses, reply| {
-            let mut lines: Vec<(u64, String)> = Vec::new();
-            for response in responses {
-                if let CoreResponse::Clients(some) = response {
-                    lines.extend(some);
-                }
-            }
-            lines.sort_unstable_by_key(|(id, _)| *id);
-            let text: String = lines.into_iter().map(|(_, line)| line).collect();
+    let own = ctx.connection().map_or(0, |conn| conn.client_id);
+    let selection = match Selection::parse(request.args(), ctx.users(), own, false) {
+        Ok(selection) => selection,
+        Err(why) => return Reply::new(out, request.proto).error(&why),
+    };
+    ctx.scatter_in_node(
+        CoreQuery::Clients(selection.filter.clone()),
+        Box::new(move |_, responses, reply| {
+            let lines = selected_lines(&selection, responses).into_iter();
+            let text: String = lines.map(|(_, line)| line).collect();
             reply.verbatim(text.as_bytes());
         }),
     );
 }
 
-fn kind_at(args: Args<'_>, index: usize, reply: &mut Reply<'_>) -> Option<ClientKind> {
-    let argument = args.get(index);
-    let kind = ClientKind::named(argument);
-    if kind.is_none() {
-        reply.error_bytes(&[b"ERR Unknown client type '", argument, b"'"].concat());
+/// Sorted by client ID.
+fn selected_lines(selection: &Selection, responses: Vec<CoreResponse>) -> Vec<(u64, String)> {
+    let mut lines: Vec<(u64, String)> = Vec::new();
+    for response in responses {
+        if let CoreResponse::Clients(some) = response {
+            lines.extend(some.into_iter().filter(|(_, line)| selection.admits(line)));
+        }
     }
-    kind
+    lines.sort_unstable_by_key(|(id, _)| *id);
+    lines
 }
 
 /// `CLIENT KILL (ip:port | filter ...)`
@@ -193,68 +185,29 @@ pub(super) fn kill<K: Kernel>(
         };
         return ctx.kill_clients(filter, then);
     }
-    let Some(filter) = parse_kill(ctx.users(), args, own, &mut reply) else {
-        return;
+    let selection = match Selection::parse(args, ctx.users(), own, true) {
+        Ok(selection) => selection,
+        Err(why) => return reply.error(&why),
     };
-    ctx.kill_clients(filter, |killed, reply| reply.integer(killed as i64));
-}
-
-fn parse_kill(
-    users: &Users,
-    args: Args<'_>,
-    own: u64,
-    reply: &mut Reply<'_>,
-) -> Option<ClientFilter> {
-    let mut filter = ClientFilter {
-        skip: Some(own),
-        ..ClientFilter::default()
-    };
-    for index in (2..args.len()).step_by(2) {
-        let argument = args.get(index).to_ascii_lowercase();
-        if index + 1 >= args.len() {
-            reply.error(errors::SYNTAX);
-            return None;
-        }
-        let value = args.get(index + 1);
-        let text = || Some(String::from_utf8_lossy(value).into_owned());
-        match argument.as_slice() {
-            b"id" => match number::parse_u64(value).filter(|id| *id > 0) {
-                Some(id) => filter.ids.push(id),
-                None => {
-                    reply.error("ERR client-id should be greater than 0");
-                    return None;
-                }
-            },
-            b"maxage" => match number::parse_i64(value) {
-                Some(age @ 1..) => filter.age_s_min = Some(age as u64),
-                Some(_) => {
-                    reply.error("ERR maxage should be greater than 0");
-                    return None;
-                }
-                None => {
-                    reply.error("ERR maxage is not an integer or out of range");
-                    return None;
-                }
-            },
-            b"type" => filter.kind = Some(kind_at(args, index + 1, reply)?),
-            b"addr" => filter.addr = text(),
-            b"laddr" => filter.laddr = text(),
-            b"user" => {
-                if users.get(value).is_none() {
-                    reply.error_bytes(&[b"ERR No such user '", value, b"'"].concat());
-                    return None;
-                }
-                filter.user = Some(value.to_vec());
-            }
-            b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.skip = Some(own),
-            b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skip = None,
-            _ => {
-                reply.error(errors::SYNTAX);
-                return None;
-            }
-        }
+    let write_count = |killed: u64, reply: &mut Reply<'_>| reply.integer(killed as i64);
+    if selection.is_only_filter() {
+        return ctx.kill_clients(selection.filter, write_count);
     }
-    Some(filter)
+    ctx.scatter(
+        CoreQuery::Clients(selection.filter.clone()),
+        Box::new(move |ctx, responses, reply| {
+            let lines = selected_lines(&selection, responses);
+            // A filter without IDs would select every client.
+            if lines.is_empty() {
+                return write_count(0, reply);
+            }
+            let filter = ClientFilter {
+                ids: lines.into_iter().map(|(id, _)| id).collect(),
+                ..ClientFilter::default()
+            };
+            ctx.kill_clients(filter, write_count);
+        }),
+    );
 }
 
 /// `CLIENT REPLY (ON | OFF | SKIP)`

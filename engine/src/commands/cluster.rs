@@ -10,6 +10,10 @@
 //! answers too, because that is how such clients find the leader.
 
 mod layout;
+mod scan;
+mod slot_stats;
+
+pub(super) use scan::clusterscan;
 
 use crate::commands::{CommandContext, NO_CLUSTER, replica_set};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
@@ -51,9 +55,10 @@ pub(super) fn cluster<K: Kernel>(
         b"info" => reply.verbatim(Layout::new(ctx).info().as_bytes()),
         b"myid" | b"myshardid" => reply.bulk(Layout::new(ctx).myself.as_bytes()),
         b"keyslot" => reply.integer(i64::from(Slot::of(args.get(2)).0)),
+        b"slot-stats" => slot_stats::report(ctx, args, &mut reply),
         b"countkeysinslot" => match slot_at(args.get(2)) {
             Ok(slot) => {
-                let owner = ctx.slot_map().core_of(slot);
+                let owner = ctx.core_to_ask_about(slot);
                 ctx.scatter_to(
                     &[owner],
                     CoreQuery::CountInSlot(slot),
@@ -120,7 +125,7 @@ impl<K: Kernel> CommandContext<'_, K> {
         count_max: usize,
         then: fn(Vec<Vec<u8>>, &mut Reply<'_>),
     ) {
-        let owner = self.slot_map().core_of(slot);
+        let owner = self.core_to_ask_about(slot);
         self.scatter_to(
             &[owner],
             CoreQuery::KeysInSlot { slot, count_max },
@@ -137,6 +142,17 @@ impl<K: Kernel> CommandContext<'_, K> {
     pub(super) fn sees_cluster(&mut self) -> bool {
         self.connection()
             .is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
+    }
+
+    /// The core that the client's port stands for. `None` if it stands for the whole server.
+    pub(super) fn node(&mut self) -> Option<CoreId> {
+        let is_node = self.sees_cluster() && self.slot_map().core_count() > 1;
+        is_node.then(|| self.core_id())
+    }
+
+    /// A node knows only its own keys.
+    fn core_to_ask_about(&mut self, slot: Slot) -> CoreId {
+        self.node().unwrap_or_else(|| self.slot_map().core_of(slot))
     }
 
     /// The CPU number of `core`, for display.

@@ -108,6 +108,12 @@ impl<K: Kernel> CommandContext<'_, K> {
         {
             tracing::warn!("{warning}");
         }
+        let ignored_before = self.settings().ignored_names();
+        for name in next.ignored_names() {
+            if !ignored_before.contains(&name) {
+                tracing::warn!("CONFIG SET: {name} has no effect on this server");
+            }
+        }
         let sets_password = changes
             .iter()
             .any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN);
@@ -225,7 +231,7 @@ pub(super) fn resetstat<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(CoreQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter_in_node(CoreQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
 }
 
 /// `CONFIG REWRITE`: writes the non-default settings to the configuration file and preserves its

@@ -325,6 +325,15 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.scatter_to(&cores, query, then);
     }
 
+    /// [`CommandContext::scatter`] for the cores that the client's port stands for, so that a
+    /// cluster tool that asks every node counts everything once.
+    pub(super) fn scatter_in_node(&mut self, query: CoreQuery, then: GatherCallback<K>) {
+        match self.node() {
+            Some(core) => self.scatter_to(&[core], query, then),
+            None => self.scatter(query, then),
+        }
+    }
+
     /// [`CommandContext::scatter`] for some cores.
     pub(super) fn scatter_to(
         &mut self,
@@ -399,6 +408,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     });
     forward!(with_psync {
         fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
+        fn locate_stream_end(&mut self, handle: ReplyHandle);
         fn request_sync(&mut self, request: SyncRequest);
         fn begin_failover(&mut self, options: FailoverOptions);
         fn abort_failover(&mut self);

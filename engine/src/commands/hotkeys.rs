@@ -1,5 +1,7 @@
 //! `HOTKEYS` and `BIGKEYS`: the most accessed and the largest keys across all cores.
 
+pub(super) mod session;
+
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
@@ -22,7 +24,7 @@ pub(super) fn hotkeys<K: Kernel>(
     let Some(count_max) = count_of(request, out) else {
         return;
     };
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::HotKeys { count_max },
         Box::new(move |_, responses, reply| {
             let found = responses.into_iter().flat_map(|each| {
@@ -63,7 +65,7 @@ pub(super) fn bigkeys<K: Kernel>(
     let Some(count_max) = count_of(request, out) else {
         return;
     };
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::BigKeys { count_max },
         Box::new(move |_, responses, reply| {
             let found = responses.into_iter().flat_map(|each| {
@@ -108,7 +110,6 @@ fn count_of(request: &Request, out: &mut Vec<u8>) -> Option<usize> {
     let count = match args.len() {
         1 => return Some(COUNT_DEFAULT),
         3 if args.get(1).eq_ignore_ascii_case(b"count") => number::parse_u64(args.get(2)),
-        // Includes the Redis 8 subcommands that start and stop tracking.
         _ => {
             Reply::new(out, request.proto).error(errors::SYNTAX);
             return None;

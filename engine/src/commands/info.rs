@@ -52,6 +52,9 @@ const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 /// Sections that need no core's statistics.
 const WITHOUT_STATISTICS: &[&str] = &["server", "cpu", "modules", "cluster", "spill"];
 
+/// Sections that describe the whole server on a per-core port too. The others describe its core.
+const OF_SERVER: &[&str] = &["replication", "engine", "cores"];
+
 /// `INFO [section ...]`
 pub(super) fn info<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
@@ -61,16 +64,21 @@ pub(super) fn info<K: Kernel>(
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
     let cores = cores_to_ask(&wanted, ctx.core_id(), ctx.slot_map());
+    let node = ctx.node();
     ctx.scatter_to(
         &cores,
         CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| {
-            let view = View::new(ctx, stats_of(responses));
+            let cores = stats_of(responses);
+            let node_view = node.map(|core| View::of_node(ctx, &cores, core));
+            let server_view = View::new(ctx, cores);
             let mut text = Vec::new();
             for section in wanted {
                 if !text.is_empty() {
                     text.extend_from_slice(b"\r\n");
                 }
+                let node_view = node_view.as_ref().filter(|_| !OF_SERVER.contains(&section));
+                let view = node_view.unwrap_or(&server_view);
                 view.write_section(ctx, section, &mut text);
             }
             reply.verbatim(&text);
@@ -116,6 +124,12 @@ struct View {
     counts: Counts,
     usage: Usage,
     sees_cluster: bool,
+    /// The core that the client's port stands for.
+    node: Option<CoreId>,
+    /// The port that the client has connected to, if it is a per-core port.
+    core_port: Option<u16>,
+    /// The number of nodes among which the quantities of the process are divided.
+    node_count: u64,
     uptime_s: u64,
     now_us: u64,
 }
@@ -178,9 +192,27 @@ impl View {
             usage: Usage::of(&cores, &ctx.shared().memory_accounts),
             cores,
             sees_cluster: ctx.sees_cluster() || ctx.shared().groups.is_sharded(),
+            node: ctx.node(),
+            core_port: ctx
+                .sees_cluster()
+                .then(|| ctx.node_address(ctx.core_id()).1),
+            node_count: 1,
             uptime_s: ctx.now().monotonic.since(ctx.started()) / 1_000_000_000,
             now_us: ctx.now().wall.0 * 1000 + u64::from(ctx.now().wall_us_part),
         }
+    }
+
+    /// The view of a per-core port. The figures of all such ports add up to those of the server.
+    fn of_node<K: Kernel>(
+        ctx: &mut CommandContext<'_, K>,
+        cores: &[CoreStats],
+        core: CoreId,
+    ) -> View {
+        let own = cores.iter().filter(|stats| stats.core == core);
+        let mut view = View::new(ctx, own.cloned().collect());
+        view.node_count = ctx.slot_map().core_count().into();
+        view.usage.resident_bytes /= view.node_count;
+        view
     }
 
     fn write_section<K: Kernel>(
@@ -202,7 +234,7 @@ impl View {
             "persistence" => self.write_persistence(ctx, text),
             "stats" => self.write_stats(ctx, text),
             "replication" => self.write_replication(ctx, text),
-            "cpu" => write_cpu(text),
+            "cpu" => write_cpu(self.node_count, text),
             "spill" => ctx
                 .shared()
                 .spill
@@ -259,7 +291,7 @@ impl View {
             "process_id": std::process::id(),
             "process_supervised": "no",
             "run_id": ctx.shared().run_id,
-            "tcp_port": port,
+            "tcp_port": self.core_port.unwrap_or(port),
             "server_time_usec": self.now_us,
             "uptime_in_seconds": self.uptime_s,
             "uptime_in_days": self.uptime_s / 86_400,
@@ -270,8 +302,12 @@ impl View {
             "config_file": path(settings.config_file.as_deref()),
             "io_threads_active": u8::from(ctx.slot_map().core_count() > 1),
             "availability_zone": settings.extended().availability_zone,
+            "ignored_settings": settings.ignored_names().join(","),
             "listener0": format_args!("name=tcp{bind},port={port}"),
         );
+        if self.core_port.is_some() {
+            fields!(text, "main_port": port);
+        }
         if let Some(socket) = &settings.unix_socket {
             fields!(text, "listener1": format_args!("name=unix,bind={}", socket.display()));
         }
@@ -315,9 +351,11 @@ impl View {
         let (scripts, scripts_bytes) = ctx.shared().scripts.texts();
         let (libraries, libraries_bytes) = ctx.shared().scripts.libraries();
         let used = self.usage.used_bytes();
-        let peak = ctx.shared().memory_bytes_peak().max(used);
+        let peak = (ctx.shared().memory_bytes_peak() / self.node_count).max(used);
+        let bytes_max = settings.memory_bytes_max / self.node_count;
         let percent =
             |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
+        let limited_bytes = self.usage.limited_bytes() * self.node_count;
         let excess = resident as i64 - used as i64;
         let pressure = ctx.shared().memory_pressure.stats();
         fields!(text,
@@ -352,8 +390,8 @@ impl View {
             "used_memory_functions": libraries_bytes,
             "used_memory_scripts": scripts_bytes + libraries_bytes,
             "used_memory_scripts_human": human((scripts_bytes + libraries_bytes) as u64),
-            "maxmemory": settings.memory_bytes_max,
-            "maxmemory_human": human(settings.memory_bytes_max),
+            "maxmemory": bytes_max,
+            "maxmemory_human": human(bytes_max),
             "maxmemory_policy": config::settings::extended::policy_name(settings),
             "allocator_frag_ratio": format_args!("{:.2}", self.usage.fragmentation()),
             "allocator_frag_bytes": excess.max(0),
@@ -381,7 +419,7 @@ impl View {
                 ctx.shared().outlook.memory_full_in_s(
                     ctx.shared()
                         .spill
-                        .available_bytes((self.usage.limited_bytes(), settings.memory_bytes_max)),
+                        .available_bytes((limited_bytes, settings.memory_bytes_max)),
                 ),
             ),
             "memory_full": u8::from(ctx.is_memory_full(None)),
@@ -602,6 +640,7 @@ impl View {
         let Some(primary_status) = self.primary_status() else {
             return;
         };
+        let primary_status = primary_status.of_node(self.node);
         let report = ctx
             .settings()
             .origin
@@ -877,16 +916,17 @@ fn write_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     );
 }
 
-/// Writes the CPU time of the process and of the calling core's thread. The kernel's resolution is
-/// 10 ms.
-fn write_cpu(text: &mut Vec<u8>) {
+/// Writes a node's share of the process's CPU time, and that of the calling core's thread. The
+/// kernel's resolution is 10 ms.
+fn write_cpu(node_count: u64, text: &mut Vec<u8>) {
     let times = |path: &str| {
         fs::read_to_string(path)
             .ok()
             .and_then(|stat| cpu_times(&stat))
             .unwrap_or([0.0; 4])
     };
-    let [user, system, user_children, system_children] = times("/proc/self/stat");
+    let [user, system, user_children, system_children] =
+        times("/proc/self/stat").map(|seconds| seconds / node_count as f64);
     let [user_main, system_main, ..] = times("/proc/thread-self/stat");
     for (name, seconds) in [
         ("used_cpu_sys", system),

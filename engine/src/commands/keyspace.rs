@@ -145,6 +145,22 @@ impl ScanPage {
     }
 }
 
+/// The cursor and the keys of a shard's `SCAN` reply. `None` for an error.
+pub(super) fn parse_scan_page(page: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
+    fn take_bulk<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+        let start = line_bytes(rest);
+        let end = start + integer_of(rest) as usize;
+        let bulk = &rest[start..end];
+        *rest = &rest[end + b"\r\n".len()..];
+        bulk
+    }
+    let mut rest = page.strip_prefix(b"*2\r\n")?;
+    let cursor = number::parse_u64(take_bulk(&mut rest))?;
+    let count = integer_of(rest);
+    rest = &rest[line_bytes(rest)..];
+    Some((cursor, (0..count).map(|_| take_bulk(&mut rest)).collect()))
+}
+
 /// The `COUNT` of a `SCAN`, or its default.
 fn scan_count(args: Args<'_>) -> usize {
     const COUNT_DEFAULT: usize = 10;
@@ -160,7 +176,7 @@ fn scan_count(args: Args<'_>) -> usize {
 
 /// A cursor's high half is its partition. Cores own ascending partition ranges, so the cursor
 /// identifies its core.
-const PARTITION_SHIFT: u32 = 32;
+pub(super) const PARTITION_SHIFT: u32 = 32;
 
 /// The core that owns a `SCAN` cursor.
 pub(crate) fn core_of_cursor(placement: SlotMap, cursor: u64) -> CoreId {

@@ -82,7 +82,7 @@ pub(super) fn reset<K: Kernel>(
         .iter_from(2)
         .map(|name| String::from_utf8_lossy(name).into_owned())
         .collect();
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::LatencyReset(names),
         Box::new(|_, responses, reply| reply.integer(sum_of(&responses) as i64)),
     );
@@ -157,7 +157,7 @@ pub(super) fn histogram<K: Kernel>(
             .map(|(number, _)| number);
         named.flat_map(with_subcommands).collect()
     });
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::Stats,
         Box::new(move |_, responses, reply| {
             let metrics = merged_metrics(responses);
@@ -216,7 +216,7 @@ fn gather_events<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static,
 ) {
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::Latency,
         Box::new(move |_, responses, reply| {
             let mut merged: Vec<Event> = Vec::new();

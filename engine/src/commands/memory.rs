@@ -95,7 +95,8 @@ pub(super) fn stats<K: Kernel>(
             .filter(|(_, db)| db.keys > 0)
             .collect();
         let used = usage.used_bytes();
-        let peak = ctx.shared().memory_bytes_peak().max(used);
+        let share = cores.len() as f64 / f64::from(ctx.slot_map().core_count());
+        let peak = ((ctx.shared().memory_bytes_peak() as f64 * share) as u64).max(used);
         let memory = usage.memory;
         let numbers: [(&str, u64); 16] = [
             ("peak.allocated", peak),
@@ -303,7 +304,7 @@ fn gather_stats<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     then: impl FnOnce(&mut CommandContext<'_, K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static,
 ) {
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::Stats,
         Box::new(move |ctx, responses, reply| then(ctx, super::stats_of(responses), reply)),
     );

@@ -9,6 +9,7 @@ mod changes;
 mod client;
 mod cluster;
 mod command;
+mod commandlog;
 mod config;
 mod connection;
 mod context;
@@ -115,6 +116,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "client|getredir" => tracking::getredir,
         "client|id" => client::id,
         "client|info" => client::info,
+        "client|capa" => client::capa,
         "client|kill" => client::kill,
         "client|list" => client::list,
         "client|maint_notifications" => client::maint_notifications,
@@ -136,6 +138,10 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "command|getkeysandflags" => command::getkeysandflags,
         "command|info" => command::info,
         "command|list" => command::list,
+        "clusterscan" => cluster::clusterscan,
+        "commandlog|get" => commandlog::get,
+        "commandlog|len" => commandlog::len,
+        "commandlog|reset" => commandlog::reset,
         "config|get" => config::get,
         "config|resetstat" => config::resetstat,
         "config|rewrite" => config::rewrite,
@@ -147,7 +153,10 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "exec" => multi::exec,
         "failover" => failover::failover,
         "hello" => connection::hello,
-        "hotkeys" => hotkeys::hotkeys,
+        "hotkeys" | "hotkeys|count" => hotkeys::hotkeys,
+        "hotkeys|get" | "hotkeys|reset" | "hotkeys|start" | "hotkeys|stop" => {
+            hotkeys::session::control
+        }
         "bigkeys" => hotkeys::bigkeys,
         "gateway|as" => gateway::act_as,
         "gateway|backup" => gateway::backup,
@@ -216,6 +225,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "script|kill" => scripting::kill,
         "script|load" => scripting::load,
         "select" => connection::select,
+        "script|show" => scripting::show,
         "shutdown" => server::shutdown,
         "slowlog|get" => slowlog::get,
         "slowlog|len" => slowlog::len,

@@ -28,13 +28,20 @@ pub(super) fn save<K: Kernel>(
     ctx.wait_for_snapshot(handle, number);
 }
 
-/// `BGSAVE [SCHEDULE]`: replies immediately.
+/// `BGSAVE [SCHEDULE | CANCEL]`: replies immediately.
 pub(super) fn bgsave<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
     out: &mut Vec<u8>,
 ) {
     let args = request.args();
+    if args.len() == 2 && args.get(1).eq_ignore_ascii_case(b"cancel") {
+        let mut reply = Reply::new(out, request.proto);
+        return match ctx.shared().snapshots.withdraw() {
+            true => reply.status("Background saving cancelled"),
+            false => reply.error("ERR Background saving is currently not in progress or scheduled"),
+        };
+    }
     let scheduled = args.len() == 2 && args.get(1).eq_ignore_ascii_case(b"schedule");
     if args.len() > 2 || (args.len() == 2 && !scheduled) {
         return Reply::new(out, request.proto).error(errors::SYNTAX);

@@ -149,7 +149,7 @@ pub(super) fn channels<K: Kernel>(
     }
     let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
     let space = requested_kind(request);
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::SubscribedNames {
             kind: space,
             pattern,
@@ -168,7 +168,7 @@ pub(super) fn numpat<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::SubscribedNames {
             kind: ChannelKind::Pattern,
             pattern: None,
@@ -184,7 +184,7 @@ pub(super) fn numsub<K: Kernel>(
     _out: &mut Vec<u8>,
 ) {
     let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::SubscriberCounts {
             kind: requested_kind(request),
             names: names.clone(),

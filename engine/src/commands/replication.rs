@@ -54,11 +54,25 @@ pub(super) fn replconf<K: Kernel>(
             }
         }
         b"getack" => {}
+        b"stream-offset" if args.len() == 2 => report_stream_offset(ctx, &mut reply),
         _ if args.len().is_multiple_of(2) => reply.error(errors::SYNTAX),
         _ => match record_handshake(ctx, args) {
             Ok(()) => reply.ok(),
             Err(why) => reply.error(&why),
         },
+    }
+}
+
+/// `REPLCONF stream-offset`: the offset at which the `PSYNC` stream has every earlier write. The
+/// offset in `INFO` may precede writes that a core has yet to pass on, and on a member of a replica
+/// set it is that of the Raft log.
+fn report_stream_offset<K: Kernel>(ctx: &mut CommandContext<'_, K>, reply: &mut Reply<'_>) {
+    if ctx.node().is_some() {
+        return reply.error("ERR REPLCONF stream-offset needs the main port");
+    }
+    ctx.wait_for_timeout(NEVER, b"-ERR the server is stopping\r\n".to_vec());
+    if let Some(handle) = ctx.gather_of() {
+        ctx.locate_stream_end(handle);
     }
 }
 
@@ -201,9 +215,13 @@ fn request_sync<K: Kernel>(
     known: Option<(String, u64)>,
     is_plain: bool,
 ) {
+    let is_for_node = ctx.node().is_some();
+    let announced = ctx.handshake();
     let handshake = Handshake {
         is_plain,
-        ..ctx.handshake()
+        // Notes describe the whole server.
+        reads_notes: announced.reads_notes && !is_for_node,
+        ..announced
     };
     let peer = ctx
         .kernel()
@@ -217,6 +235,7 @@ fn request_sync<K: Kernel>(
         no_keys: handshake.no_keys,
         no_libraries: handshake.no_libraries,
         reads_notes: handshake.reads_notes,
+        is_for_node,
         known,
     };
     ctx.admit_replica(handshake);
@@ -358,14 +377,14 @@ pub(super) fn role<K: Kernel>(
     ctx.scatter_to(
         &[CoreId(0)],
         CoreQuery::ReplicationStatus,
-        Box::new(|_, responses, reply| {
+        Box::new(|ctx, responses, reply| {
             let Some(CoreResponse::ReplicationStatus(Some(status))) = responses.into_iter().next()
             else {
                 unreachable!("core 0 has the status")
             };
             let PrimaryStatus {
                 offset, followers, ..
-            } = *status;
+            } = status.of_node(ctx.node());
             reply.array(3);
             reply.bulk(b"master");
             reply.integer(offset as i64);

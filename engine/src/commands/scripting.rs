@@ -80,6 +80,19 @@ pub(super) fn exists<K: Kernel>(
         .for_each(|digest| reply.integer(ctx.shared().scripts.get(digest).is_some().into()));
 }
 
+/// `SCRIPT SHOW sha1`
+pub(super) fn show<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    out: &mut Vec<u8>,
+) {
+    let mut reply = Reply::new(out, request.proto);
+    match ctx.shared().scripts.get(request.args().get(2)) {
+        Some(text) => reply.bulk(&text),
+        None => reply.error("NOSCRIPT No matching script."),
+    }
+}
+
 /// `SCRIPT FLUSH [ASYNC | SYNC]`
 pub(super) fn flush<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,

@@ -139,8 +139,8 @@ fn write_synced(is_synced: bool, reply: &mut Reply<'_>) {
     reply.integer(0);
 }
 
-/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`: on success, the connection closes without a
-/// reply.
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT] [SAFE] [FAILOVER]`: on success, the connection
+/// closes without a reply.
 pub(super) fn shutdown<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -153,6 +153,8 @@ pub(super) fn shutdown<K: Kernel>(
     let mut abort = false;
     let mut now = false;
     let mut force = false;
+    let mut safe = false;
+    let mut failover = false;
     for argument in args.iter_from(1) {
         match argument.to_ascii_lowercase().as_slice() {
             b"save" => save = true,
@@ -160,10 +162,12 @@ pub(super) fn shutdown<K: Kernel>(
             b"abort" => abort = true,
             b"now" => now = true,
             b"force" => force = true,
+            b"safe" => safe = true,
+            b"failover" => failover = true,
             _ => return reply.error(errors::SYNTAX),
         }
     }
-    if (abort && (save || nosave || now || force)) || (save && nosave) {
+    if (abort && (save || nosave || now || force || safe || failover)) || (save && nosave) {
         return reply.error(errors::SYNTAX);
     }
     if abort {
@@ -172,6 +176,16 @@ pub(super) fn shutdown<K: Kernel>(
         } else {
             reply.error("ERR No shutdown in progress.")
         };
+    }
+    // A leader that stops always transfers leadership first, which is all that FAILOVER asks for.
+    let replica_set = &ctx.shared().replica_set;
+    if failover && !replica_set.is_member() {
+        return reply.error("ERR SHUTDOWN FAILOVER is only supported in a replica set.");
+    }
+    if safe && !force && !failover && replica_set.is_member() && replica_set.is_leading() {
+        return reply.error(
+            "ERR Errors trying to SHUTDOWN. This node is the leader. Use SHUTDOWN FAILOVER.",
+        );
     }
     let settings = ctx.settings();
     if save && !force && settings.dir.is_none() {

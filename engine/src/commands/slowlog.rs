@@ -13,6 +13,8 @@ use wire::tokens::redact_tokens;
 /// The default count of `SLOWLOG GET`.
 const COUNT_DEFAULT: usize = 10;
 
+pub(super) const BAD_COUNT: &str = "ERR count should be greater than or equal to -1";
+
 /// `SLOWLOG GET [count]`; -1 for all.
 pub(super) fn get<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
@@ -45,7 +47,7 @@ fn list<K: Kernel>(
         3 => match number::parse_i64(args.get(2)) {
             Some(-1) => usize::MAX,
             Some(count) if count >= 0 => count as usize,
-            _ => return reply.error("ERR count should be greater than or equal to -1"),
+            _ => return reply.error(BAD_COUNT),
         },
         _ => {
             let name = String::from_utf8_lossy(args.get(1)).to_lowercase();
@@ -55,9 +57,17 @@ fn list<K: Kernel>(
             ));
         }
     };
+    list_newest(ctx, count_max, write_entry);
+}
+
+pub(super) fn list_newest<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    count_max: usize,
+    write_entry: fn(&SlowRequest, &mut Reply<'_>),
+) {
     // Each core retains the full maximum, because the newest entries may all come from one core.
     let count_max = count_max.min(ctx.settings().slowlog_entries_max);
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::Slowlog { count_max },
         Box::new(move |_, responses, reply| {
             let mut all: Vec<SlowRequest> = Vec::new();
@@ -74,7 +84,7 @@ fn list<K: Kernel>(
     );
 }
 
-fn write_entry(slow: &SlowRequest, reply: &mut Reply<'_>) {
+pub(super) fn write_entry(slow: &SlowRequest, reply: &mut Reply<'_>) {
     reply.array(6);
     reply.integer(slow.id as i64);
     reply.integer((slow.at_ms / 1000) as i64);
@@ -117,7 +127,7 @@ pub(super) fn len<K: Kernel>(
     _out: &mut Vec<u8>,
 ) {
     let entries_max = ctx.settings().slowlog_entries_max as u64;
-    ctx.scatter(
+    ctx.scatter_in_node(
         CoreQuery::SlowlogLen,
         Box::new(move |_, responses, reply| {
             reply.integer(super::sum_of(&responses).min(entries_max) as i64)
@@ -131,5 +141,5 @@ pub(super) fn reset<K: Kernel>(
     _request: &Request,
     _out: &mut Vec<u8>,
 ) {
-    ctx.scatter(CoreQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
+    ctx.scatter_in_node(CoreQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
 }

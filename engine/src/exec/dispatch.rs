@@ -441,7 +441,7 @@ impl<K: Kernel> Core<K> {
             }
             CoreMessage::MonitorLines(lines) => {
                 self.monitors
-                    .deliver(&lines, &mut self.clients, &self.pubsub)
+                    .deliver(&lines, false, &mut self.clients, &self.pubsub)
             }
             CoreMessage::Psync(message) => {
                 self.with_psync(|psync| psync.on_message(from, *message))

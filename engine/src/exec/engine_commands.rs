@@ -173,6 +173,15 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.count_error(reply);
             }
         }
+        let args = request.args();
+        let now = self.now.wall.0;
+        if let Some(entry) = self
+            .executor
+            .note_if_large(request.command, args, reply.len(), now)
+        {
+            self.executor
+                .name_client_of(entry, &self.kernel, &self.clients, id);
+        }
         if self.executor.is_slow(ns) && !(reply.is_empty() && is_script(&request)) {
             self.sessions().note_slow(id, &request, ns);
         }

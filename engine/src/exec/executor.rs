@@ -6,6 +6,7 @@
 mod change_index;
 mod changes;
 pub(crate) mod fused;
+mod large_commands;
 
 use crate::exec::admission::shard::{Demand, NEEDS_ADMISSION};
 use crate::exec::blocking::is_null_reply;
@@ -24,11 +25,14 @@ use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
 use shards::cold::Reader;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, Handler, keys_of};
+use shards::events::Classes;
 use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 use telemetry::hotkeys::KeyStats;
+use telemetry::key_costs::Cost;
+use telemetry::large_commands::Measure;
 use telemetry::latency::{CommandTime, LONG_COMMAND_NS, LatencyEventKind, LatencyMonitor};
 use telemetry::metrics::Metrics;
 use telemetry::request_trace::{Times, TraceSample, Tracer};
@@ -203,7 +207,8 @@ impl Executor {
             if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
                 self.revive_keys(job, command);
             }
-            has_rules = self.quotas.rule_writes() && command.flags.has(Flags::WRITE);
+            has_rules = (self.quotas.rule_writes() || self.notices.needs_details())
+                && command.flags.has(Flags::WRITE);
         }
         if has_rules {
             if let Some(error) = self
@@ -213,7 +218,13 @@ impl Executor {
                 self.report_removals(job.now);
                 return self.reject(job, &error, out, started_ns, clock);
             }
+            let notices = &self.notices;
+            let before =
+                (notices.needs_details()).then(|| notices.before(&self.shard, job, command));
             self.perform_with_rules(job, command, handler, out);
+            if let Some(before) = before {
+                self.notices.add_details(&self.shard, job, before);
+            }
         } else {
             self.perform(job, command, handler, out);
         }
@@ -229,26 +240,27 @@ impl Executor {
         }
         self.metrics.count_failure(job.command, &out[reply_from..]);
         let is_due = self.heat.is_due(job.args.size_bytes());
-        if self.streak.goes_on && self.streak.may_be && !is_due {
+        let is_large = self.may_be_logged_as_large(job.args, out.len() - reply_from);
+        if self.streak.goes_on && self.streak.may_be && !is_due && !is_large {
             self.streak.untimed += 1;
             return started_ns;
         }
         self.conclude(
             job,
-            &out[reply_from..],
+            (&out[reply_from..], 0),
             (started_ns, clock()),
             evicted_before,
             is_due,
         )
     }
 
-    /// Ends a timing batch with the request that has just run. `is_due` if it is sampled. Returns
-    /// the end time.
+    /// Ends a timing batch with the request that has just run. `is_due` if it is sampled.
+    /// `shared_bytes` is the size of a value that follows the reply. Returns the end time.
     #[inline]
     fn conclude(
         &mut self,
         job: &Job<'_>,
-        reply: &[u8],
+        (reply, shared_bytes): (&[u8], usize),
         (started_ns, ended_ns): (u64, u64),
         evicted_before: u64,
         is_due: bool,
@@ -275,6 +287,14 @@ impl Executor {
                     is_due,
                 },
             );
+        }
+        let reply_bytes = reply.len() + shared_bytes;
+        if self.may_be_logged_as_large(job.args, reply_bytes) {
+            let request = (Measure::Request, job.args.size_bytes());
+            self.note_large_job(job, &[request, (Measure::Reply, reply_bytes)], ended_ns);
+        }
+        if is_slow && self.heat.costs.is_tracking() {
+            self.record_costs(job, batch_ns, reply_bytes);
         }
         ended_ns
     }
@@ -352,6 +372,20 @@ impl Executor {
                 is_syncing: false,
             };
             self.noticed = Some(Box::new(sample));
+        }
+    }
+
+    /// Adds a request to the `HOTKEYS` session.
+    #[cold]
+    fn record_costs(&mut self, job: &Job<'_>, ns: u64, reply_bytes: usize) {
+        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
+        let keys: Vec<&[u8]> = keys_of(command, job.args)
+            .map(|index| job.args.get(index))
+            .collect();
+        let bytes = (job.args.size_bytes() + reply_bytes) as u64;
+        self.heat.costs.record(&keys, Cost { ns, bytes }, job.now);
+        if !self.heat.costs.is_tracking() {
+            self.watch_slow(&self.settings.clone());
         }
     }
 
@@ -478,8 +512,23 @@ impl Executor {
             .slowlog
             .slower_than_ns()
             .min(self.latency.threshold_ns());
+        let extended = settings.extended();
+        for (measure, log) in [
+            (Measure::Request, extended.large_requests),
+            (Measure::Reply, extended.large_replies),
+        ] {
+            let large = &mut self.slowlog.large;
+            large.configure(measure, log.bytes_min, log.entries_max);
+        }
+        // A `HOTKEYS` session needs the time of every request.
+        let slow_ns = match self.heat.costs.is_tracking() {
+            true => 0,
+            false => slow_ns,
+        };
         self.slow_ns = slow_ns.min(LONG_COMMAND_NS);
-        self.streak.may_be = slow_ns >= TIMING_BATCH_SLOW_NS_MIN;
+        self.streak.may_be = slow_ns >= TIMING_BATCH_SLOW_NS_MIN
+            && self.slowlog.large.bytes_min() >= fused::LARGE_BYTES
+            && !settings.notices.has(Classes::DETAILED);
         self.heat
             .configure(settings.heat_sample, settings.trace_sample);
         self.tracer.every = settings.trace_sample;

@@ -6,6 +6,7 @@
 //! shard, and after expiry and eviction.
 
 use crate::exec::executor::Executor;
+use crate::pubsub::event_details::add_expired_fields;
 use crate::pubsub::group::{KeyPush, PushGroup};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::TrackingClient;
@@ -32,6 +33,8 @@ impl<K: Kernel> Core<K> {
                 has_notifications && classes.has(Classes::NEW),
                 has_notifications && classes.has(Classes::MISSED),
             );
+            let names_fields = has_notifications && classes.has(Classes::WITH_FIELDS);
+            self.executor.shard.note_expired_field_names(names_fields);
         }
     }
 
@@ -107,7 +110,10 @@ impl<K: Kernel> Core<K> {
             // Changes not made by a command: expiry and eviction.
             self.executor.name_events();
         }
-        let events = self.executor.notices.take();
+        let mut events = self.executor.notices.take();
+        if self.executor.notices.needs_details() {
+            add_expired_fields(&mut events, self.executor.shard.take_expired_field_names());
+        }
         let touched = self.executor.shard.take_touched();
         let now = self.now_ms();
         for touch in touched.iter() {

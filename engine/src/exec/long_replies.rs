@@ -18,6 +18,7 @@ use shards::command::Call;
 use shards::command::long_reply::LongReply;
 use shards::wal::Lsn;
 use std::collections::VecDeque;
+use telemetry::large_commands::Measure;
 use wire::{Args, Reply};
 
 /// The reads that hold their lock, oldest first. The connections' reply windows bound them.
@@ -138,7 +139,9 @@ impl<K: Kernel> Core<K> {
         let job = read.job(self.now.wall.0);
         executor.run(&job, &mut pieces[0], started_ns, || kernel.stamp_ns());
         if executor.shard.end_written_reply() {
-            pieces.append(&mut read.pieces);
+            let reply_bytes = pieces.iter().chain(&read.pieces).map(Vec::len).sum();
+            executor.note_large_job(&job, &[(Measure::Reply, reply_bytes)], kernel.stamp_ns());
+            pieces.extend(std::mem::take(&mut read.pieces));
         }
         let until = executor.take_depends();
         let sample = executor.noticed.take();

@@ -139,13 +139,20 @@ impl Monitors {
         Some(feed)
     }
 
-    /// Delivers lines to this core's monitors.
-    pub(crate) fn deliver(&self, feed: &[u8], clients: &mut Clients, pubsub: &Pubsub) {
+    /// Delivers lines to this core's monitors. Those on its own port get only its own lines.
+    pub(crate) fn deliver(
+        &self,
+        feed: &[u8],
+        is_own: bool,
+        clients: &mut Clients,
+        pubsub: &Pubsub,
+    ) {
         for id in self.connections.iter().copied() {
             // A client still awaiting the reply to `MONITOR` would mistake the first line for it.
             let Some(conn) = clients
                 .get_mut(id)
                 .filter(|conn| conn.modes.has(Modes::MONITOR))
+                .filter(|conn| is_own || !conn.modes.has(Modes::CLUSTER_PORT))
             else {
                 continue;
             };

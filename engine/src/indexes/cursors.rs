@@ -1,8 +1,9 @@
 //! The unread rows of aggregations with `WITHCURSOR`. All cores share them, because a client may
 //! read through another connection.
 
+use base::request::Request;
 use netio::MonotonicNs;
-use search::{Args, Error, Page, Paging, Record, Result};
+use search::{Args, Error, Page, Paging, Record, Result, Stream};
 use shards::Db;
 use shards::acl::Permissions;
 use shards::share::{Limit, Permit, Refusal, Shares, Tenant};
@@ -39,8 +40,22 @@ pub(crate) struct Opening {
     pub(crate) owner: Owner,
     pub(crate) tenant: Tenant,
     pub(crate) paging: Paging,
-    pub(crate) entropy: u64,
+    /// The cursor gets the first free ID from this one on.
+    pub(crate) id: u64,
     pub(crate) at: MonotonicNs,
+}
+
+/// The aggregation that yields a cursor's further rows.
+pub(crate) struct Remainder {
+    pub(crate) request: Request,
+    pub(crate) stream: Stream,
+}
+
+pub(crate) enum Read {
+    /// With the cursor's ID, or zero after the last page.
+    Page(Page, u64),
+    /// The cursor is closed until the caller opens it again with further rows.
+    Exhausted(Box<Remainder>, Paging),
 }
 
 struct Cursor {
@@ -48,6 +63,7 @@ struct Cursor {
     paging: Paging,
     total: u64,
     unread: std::vec::IntoIter<Record>,
+    remainder: Option<Box<Remainder>>,
     expires_ns: u64,
     _permit: Permit,
 }
@@ -60,30 +76,36 @@ impl Cursors {
         shares: &Shares,
         opening: Opening,
         mut result: Page,
+        remainder: Option<Box<Remainder>>,
     ) -> Result<(Page, u64)> {
         let Opening {
             owner,
             tenant,
             paging,
-            entropy,
+            id,
             at,
         } = opening;
-        if result.records.len() <= paging.count {
+        if result.records.len() <= paging.count && remainder.is_none() {
             return Ok((result, 0));
         }
         self.expire(at);
-        let unread = result.records.split_off(paging.count);
+        let unread = result
+            .records
+            .split_off(paging.count.min(result.records.len()));
+        let request_bytes = remainder
+            .as_ref()
+            .map_or(0, |rest| rest.request.args().size_bytes());
         let bytes = unread
             .iter()
             .map(Record::bytes)
             .sum::<usize>()
-            .max(CURSOR_BYTES_MIN);
+            .max(CURSOR_BYTES_MIN)
+            + request_bytes;
         let refused =
             |rejection: Refusal| Error::new("LIMIT", wire::error::split(&rejection.to_string()).1);
         let _permit = shares.try_take(BYTES, &tenant, bytes).map_err(refused)?;
         let mut open = self.lock();
-        // JavaScript reads integers of up to 53 bits exactly.
-        let id = ((entropy >> 12) + 1..)
+        let id = (id..)
             .find(|id| !open.contains_key(id))
             .expect("few IDs are in use");
         let expires_ns = self.schedule(at, paging);
@@ -94,6 +116,7 @@ impl Cursors {
                 paging,
                 total: result.total,
                 unread: unread.into_iter(),
+                remainder,
                 expires_ns,
                 _permit,
             },
@@ -101,15 +124,14 @@ impl Cursors {
         Ok((result, id))
     }
 
-    /// Returns the next page, and `id` unless that was the last. `options` may change the page size
-    /// and the idle time.
+    /// `options` may change the page size and the idle time.
     pub(crate) fn read(
         &self,
         id: u64,
         owner: &Owner,
         options: &mut Args<'_>,
         now: MonotonicNs,
-    ) -> Result<(Page, u64)> {
+    ) -> Result<Read> {
         self.expire(now);
         let mut open = self.lock();
         let cursor = open.get_mut(&id).filter(|cursor| cursor.owner == *owner);
@@ -118,16 +140,23 @@ impl Cursors {
             .paging
             .parse(options)
             .and_then(|paging| options.finish().map(|()| paging))?;
-        cursor.expires_ns = self.schedule(now, cursor.paging);
+        let paging = cursor.paging;
+        if cursor.unread.len() == 0
+            && let Some(remainder) = cursor.remainder.take()
+        {
+            open.remove(&id);
+            return Ok(Read::Exhausted(remainder, paging));
+        }
+        cursor.expires_ns = self.schedule(now, paging);
         let page = Page {
             total: cursor.total,
             records: cursor.unread.by_ref().take(cursor.paging.count).collect(),
         };
-        if cursor.unread.len() > 0 {
-            return Ok((page, id));
+        if cursor.unread.len() > 0 || cursor.remainder.is_some() {
+            return Ok(Read::Page(page, id));
         }
         open.remove(&id);
-        Ok((page, 0))
+        Ok(Read::Page(page, 0))
     }
 
     pub(crate) fn delete(&self, id: u64, owner: &Owner) -> Result<()> {

@@ -22,6 +22,8 @@ use shards::change_index::SinkPage;
 use shards::shard::{Counts, Cursor, Memory};
 use std::sync::Arc;
 use telemetry::hotkeys::{BigKey, HotKey};
+use telemetry::key_costs::{Control, Session};
+use telemetry::large_commands::{LargeCommand, Measure};
 use telemetry::latency::Event;
 use telemetry::metrics::Metrics;
 use telemetry::request_trace::Trace;
@@ -95,6 +97,12 @@ pub enum CoreQuery {
         /// Maximum number of results.
         count_max: usize,
     },
+    /// Controls the `HOTKEYS` session.
+    KeyCosts(Control),
+    /// Returns a log of large commands.
+    LargeCommands(Measure),
+    /// Clears it.
+    ClearLargeCommands(Measure),
     /// Takes the finished traces.
     Traces,
     /// Returns the length of the slow log.
@@ -133,6 +141,8 @@ pub enum CoreQuery {
     },
     /// Counts the keys of a slot in database 0.
     CountInSlot(Slot),
+    /// Counts the keys of each slot of a partition in database 0.
+    CountSlotsOf(shards::PartitionId),
     /// `DEBUG OBJECT`, sent to the key's owner.
     DebugObject(base::request::Request, u64),
     /// `DEBUG SLEEP`.
@@ -238,6 +248,7 @@ impl CoreQuery {
                 | CoreQuery::Clients(_)
                 | CoreQuery::KeysInSlot { .. }
                 | CoreQuery::CountInSlot(_)
+                | CoreQuery::CountSlotsOf(_)
                 | CoreQuery::DebugObject(..)
                 | CoreQuery::Digest
                 | CoreQuery::DigestValues(..)
@@ -295,7 +306,7 @@ impl ClientKind {
     pub fn named(name: &[u8]) -> Option<ClientKind> {
         match name.to_ascii_lowercase().as_slice() {
             b"normal" => Some(ClientKind::Normal),
-            b"master" => Some(ClientKind::Master),
+            b"master" | b"primary" => Some(ClientKind::Master),
             b"slave" | b"replica" => Some(ClientKind::Replica),
             b"pubsub" => Some(ClientKind::Pubsub),
             _ => None,
@@ -332,6 +343,10 @@ pub enum CoreResponse {
     HotKeys(Vec<HotKey>),
     /// The largest keys.
     BigKeys(Vec<BigKey>),
+    /// The `HOTKEYS` session before the query.
+    KeyCosts(Option<Box<Session>>),
+    /// Large commands, the newest first.
+    LargeCommands(Vec<LargeCommand>),
     /// Requests that were traced.
     Traces(Vec<Trace>),
     /// Latency events.

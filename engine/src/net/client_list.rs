@@ -13,7 +13,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::fmt::Write;
 use std::time::Duration;
 use wire::Proto;
@@ -152,7 +152,15 @@ impl<K: Kernel> Sessions<'_, K> {
     }
 
     fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
-        self.clients.ids_where(|conn| self.matches(conn, filter))
+        // `CLIENT KILL` may name every connection.
+        let ids: HashSet<u64> = filter.ids.iter().copied().collect();
+        let others = ClientFilter {
+            ids: Vec::new(),
+            ..filter.clone()
+        };
+        self.clients.ids_where(|conn| {
+            (ids.is_empty() || ids.contains(&conn.client_id)) && self.matches(conn, &others)
+        })
     }
 
     /// Excludes blocked clients that have disconnected, even if the key's owner does not know yet.
@@ -202,7 +210,7 @@ impl<K: Kernel> Sessions<'_, K> {
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \
              ssub={} multi={} watch={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs={} rbp=0 \
              obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} \
-             lib-name={} lib-ver={} durability={}",
+             lib-name={} lib-ver={} durability={} capa={}",
             conn.client_id,
             conn.peer_text(self.cx.kernel, &self.cx.executor.settings),
             conn.local_text(self.cx.kernel, &self.cx.executor.settings),
@@ -236,6 +244,7 @@ impl<K: Kernel> Sessions<'_, K> {
             names.map_or("", |names| &names.lib_name),
             names.map_or("", |names| &names.lib_version),
             self.cx.executor.journal.durability_policy().level(conn.db),
+            if conn.accepts_redirects { "r" } else { "" },
         );
         Some(line)
     }

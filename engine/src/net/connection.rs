@@ -46,6 +46,8 @@ pub struct Connection {
     pub multi: Option<Box<Multi>>,
     /// Client metadata, allocated on demand to keep idle connections small.
     pub names: Option<Box<Names>>,
+    /// It has sent `CLIENT CAPA redirect`.
+    pub(crate) accepts_redirects: bool,
     /// The time of connection.
     pub since: MonotonicNs,
     /// The time of the last input.
@@ -418,6 +420,7 @@ impl Connection {
             modes: Modes::default(),
             multi: None,
             names: None,
+            accepts_redirects: false,
             since: now,
             active: now,
             last_command: None,

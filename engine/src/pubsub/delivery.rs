@@ -9,6 +9,7 @@ use base::mesh::endpoint::Channel;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::settings::ClientClass;
+use config::settings::extended::KeyspaceScope;
 use netio::{ConnId, Kernel, Sent};
 use persistence::commit::CommitLog;
 use shards::Db;
@@ -19,10 +20,8 @@ use std::sync::Arc;
 
 /// The database of a keyspace notification channel, such as `__keyspace@1__:cart`.
 fn notified_database(channel: &[u8]) -> Option<Db> {
-    let number = channel
-        .strip_prefix(b"__keyspace@")
-        .or_else(|| channel.strip_prefix(b"__keyevent@"))?;
-    by_number(number.split(|byte| *byte == b'_').next()?)
+    let (_, number, _) = super::keyspace_events::event_channel(channel)?;
+    by_number(number)
 }
 
 impl<K: Kernel, M: Envelope> Context<'_, K, M> {
@@ -43,9 +42,8 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     pub(crate) fn on_peer_publication(&mut self, message: &[u8]) {
         match Publication::decode(message) {
             Some(publication)
-                if publication
-                    .scoped_slot(self.state.keyspace_scope)
-                    .is_some_and(self.is_in_other_group) => {}
+                if self.state.keyspace_scope == KeyspaceScope::Primary
+                    && publication.event_slot().is_some_and(self.is_in_other_group) => {}
             Some(publication) => _ = self.publish_on_node(publication, None),
             None => self.state.dropped += 1,
         }
@@ -157,9 +155,10 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let message = publication.message();
         let bytes_max = self.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         // The subscribers on this core's port do not get the scoped events of other cores.
-        let skips_core_port = publication
-            .scoped_slot(self.state.keyspace_scope)
-            .is_some_and(|slot| self.placement.core_of(slot) != self.id);
+        let is_elsewhere =
+            |slot| self.placement.core_of(slot) != self.id || (self.is_in_other_group)(slot);
+        let skips_core_port = self.state.keyspace_scope != KeyspaceScope::Cluster
+            && publication.event_slot().is_some_and(is_elsewhere);
         let mut receivers = 0;
         let mut over = Vec::new();
         let db = notified_database(channel);

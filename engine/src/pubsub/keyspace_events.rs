@@ -4,15 +4,18 @@
 //! and for a cross-shard command after all parts are applied. Like replies, they wait for the
 //! namespace's durability level. There is no cost while `notify-keyspace-events` is empty.
 
+use super::event_details::field_notifications;
 use super::group::{Content, KeyPush, PushGroup, Stage};
 use super::{Action, Context, Envelope, Publication};
-use config::settings::extended::KeyspaceScope;
+use base::request::DbKey;
 use netio::Kernel;
 use persistence::commit::CommitLog;
 use shards::events::{Classes, Event};
 use shards::modified_keys::Rank;
+use shards::number::parse_u64;
 use shards::wal::Lsn;
 use shards::{Db, Slot};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The enabled event classes and the pending events.
@@ -20,15 +23,20 @@ use std::sync::Arc;
 pub struct KeyspaceEvents {
     classes: Classes,
     pending: Vec<KeyspaceEvent>,
+    /// While a command runs on the scratch shard, the types of the keys that it stands in for.
+    pub(super) original_types: HashMap<DbKey, &'static str>,
 }
 
 /// One event.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyspaceEvent {
-    name: &'static str,
-    db: Db,
-    key: Box<[u8]>,
-    rank: Rank,
+    pub(super) class: Classes,
+    pub(super) name: &'static str,
+    pub(super) db: Db,
+    pub(super) key: Box<[u8]>,
+    /// The hash fields that it concerns, if a channel needs them.
+    pub(super) fields: Vec<Box<[u8]>>,
+    pub(super) rank: Rank,
 }
 
 impl KeyspaceEvents {
@@ -48,16 +56,27 @@ impl KeyspaceEvents {
         self.classes.tells()
     }
 
-    /// Queues an event if its class is enabled.
+    /// Queues an event if its class is enabled, or if others may follow from it.
     pub(crate) fn push(&mut self, event: Event<'_>) {
-        if self.classes.has(event.class) {
+        if self.classes.has(event.class) || self.needs_details() {
             self.pending.push(KeyspaceEvent {
+                class: event.class,
+                fields: Vec::new(),
                 name: event.name,
                 db: event.db,
                 key: event.key.into(),
                 rank: Rank::default(),
             });
         }
+    }
+
+    pub(super) fn push_own(&mut self, event: KeyspaceEvent) {
+        self.pending.push(event);
+    }
+
+    /// Removes the pending events after the first `from`.
+    pub(super) fn split_off(&mut self, from: usize) -> Vec<KeyspaceEvent> {
+        self.pending.split_off(from)
     }
 
     /// The number of pending events.
@@ -133,13 +152,18 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         event: KeyspaceEvent,
         pushes: &mut Vec<KeyPush>,
     ) -> Option<Lsn> {
+        let classes = self.event_classes;
+        if !classes.has(event.class) {
+            return None;
+        }
+        let with_fields = field_notifications(&event, classes);
         let KeyspaceEvent {
             name,
             db,
             key,
             rank,
+            ..
         } = event;
-        let classes = self.event_classes;
         let from = pushes.len();
         let mut add = |channel: &[u8], message: &[u8]| {
             if self.has_subscribers(channel) && !self.is_demoting {
@@ -159,6 +183,9 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         if classes.has(Classes::BY_EVENT) {
             add(format!("__keyevent@{}__:{name}", db.0).as_bytes(), &key);
         }
+        for [channel, message] in with_fields {
+            add(&channel, &message);
+        }
         // Keys of other cores are durable by now.
         let key = self.wal.is_on().then(|| self.shard.key(&key))?;
         self.wal.observe_key(self.shard, db, &key, self.now.wall.0);
@@ -171,20 +198,42 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
 }
 
 impl Publication {
-    /// The slot of an event's key under `notify-keyspace-scope primary`, where a subscriber gets
-    /// only the events of keys that its port serves. Events are filtered on delivery, so the
-    /// setting concerns one node and needs no agreement between the groups.
-    pub(super) fn scoped_slot(&self, scope: KeyspaceScope) -> Option<Slot> {
-        let (kind, rest) = self
-            .channel()
-            .strip_prefix(b"__key")
-            .filter(|_| !self.is_shard)?
-            .split_at_checked(6)?;
+    /// The slot of an event's key, for subscribers that get only the events of keys that their port
+    /// serves. Events are filtered on delivery, so `notify-keyspace-scope` concerns one node and
+    /// needs no agreement between the groups.
+    pub(super) fn event_slot(&self) -> Option<Slot> {
+        let (kind, _, subject) = event_channel(self.channel()).filter(|_| !self.is_shard)?;
         let key = match kind {
-            b"space@" => rest.splitn(2, |byte| *byte == b':').nth(1)?,
-            b"event@" => self.message(),
-            _ => return None,
+            b"keyspace" | b"subkeyspace" => subject,
+            b"keyevent" => self.message(),
+            b"subkeyspaceitem" => split_once(subject, b'\n')?.0,
+            b"subkeyspaceevent" => split_once(subject, b'|')?.1,
+            _ => {
+                let (len, rest) = split_once(self.message(), b':')?;
+                rest.get(..usize::try_from(parse_u64(len)?).ok()?)?
+            }
         };
-        (scope == KeyspaceScope::Primary).then(|| Slot::of(key))
+        Some(Slot::of(key))
     }
+}
+
+/// The kind, the database number and the rest of a channel such as `__keyspace@1__:cart`.
+pub(super) fn event_channel(channel: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    const KINDS: [&[u8]; 6] = [
+        b"keyspace",
+        b"keyevent",
+        b"subkeyspace",
+        b"subkeyevent",
+        b"subkeyspaceitem",
+        b"subkeyspaceevent",
+    ];
+    let (kind, rest) = split_once(channel.strip_prefix(b"__")?, b'@')?;
+    let (number, rest) = split_once(rest, b'_').unwrap_or((rest, b""));
+    let subject = rest.strip_prefix(b"_:").unwrap_or(rest);
+    KINDS.contains(&kind).then_some((kind, number, subject))
+}
+
+fn split_once(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
+    let at = text.iter().position(|byte| *byte == separator)?;
+    Some((&text[..at], &text[at + 1..]))
 }

@@ -12,6 +12,7 @@
 
 mod context;
 mod delivery;
+pub(crate) mod event_details;
 pub(crate) mod group;
 mod interest;
 pub mod keyspace_events;

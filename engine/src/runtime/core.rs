@@ -46,7 +46,7 @@ use base::coordinator::COORDINATOR;
 use base::request::Arrival;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
-use config::settings::extended::is_adaptive;
+use config::settings::extended::{is_adaptive, is_lrm};
 use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
@@ -377,6 +377,7 @@ impl<K: Kernel> Core<K> {
         } else {
             self.executor.shard.set_eviction(settings.policy, lfu);
         }
+        self.executor.shard.set_only_writes_touch(is_lrm(&settings));
         self.executor.shard.set_pack_limits(settings.pack_limits);
         self.apply_durability(&settings);
         self.replication.apply(&settings);

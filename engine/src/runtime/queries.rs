@@ -76,6 +76,20 @@ impl<K: Kernel> Core<K> {
                     *count_max,
                 ));
             }
+            CoreQuery::KeyCosts(control) => {
+                let before = self.executor.heat.costs.control(control, self.now.wall.0);
+                self.executor.watch_slow(&self.executor.settings.clone());
+                return CoreResponse::KeyCosts(before);
+            }
+            CoreQuery::LargeCommands(measure) => {
+                let entries = self.executor.slowlog.large.entries(*measure);
+                return CoreResponse::LargeCommands(entries.cloned().collect());
+            }
+            CoreQuery::ClearLargeCommands(measure) => self.executor.slowlog.large.clear(*measure),
+            CoreQuery::CountSlotsOf(partition) => {
+                let now = self.now_ms();
+                return CoreResponse::Counts(self.executor.shard.count_slots_of(*partition, now));
+            }
             CoreQuery::Traces => return CoreResponse::Traces(self.traces.take_finished()),
             CoreQuery::SlowlogLen => {
                 return CoreResponse::Count(self.executor.slowlog.requests().len() as u64);

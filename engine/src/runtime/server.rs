@@ -130,7 +130,8 @@ impl Server {
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_native(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
-        Server::start(settings, native_opener(backend))
+        let opener = native_opener(backend, &settings);
+        Server::start(settings, opener)
     }
 
     /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before
@@ -138,12 +139,8 @@ impl Server {
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_private(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
-        Server::launch(
-            &Arc::new(settings),
-            &native_opener(backend),
-            Mode::Private,
-            false,
-        )
+        let opener = native_opener(backend, &settings);
+        Server::launch(&Arc::new(settings), &opener, Mode::Private, false)
     }
 
     /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
@@ -374,8 +371,15 @@ impl Server {
 
 fn native_opener(
     backend: Backend,
-) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + 'static {
-    move |_| Native::open(&backend, Options::default()).map_err(|error| error.to_string())
+    settings: &Settings,
+) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + use<> {
+    // Invalid settings are reported when the server starts.
+    let extended = settings.try_extended().unwrap_or_default();
+    let options = Options {
+        accept_backlog: extended.tcp_backlog.max(1),
+        ..Options::default()
+    };
+    move |_| Native::open(&backend, options.clone()).map_err(|error| error.to_string())
 }
 
 #[expect(

@@ -23,7 +23,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn flush_monitor_feed(&mut self) {
         if let Some(feed) = self.monitors.broadcast(&mut self.mesh, &self.shared) {
             self.monitors
-                .deliver(&feed, &mut self.clients, &self.pubsub);
+                .deliver(&feed, true, &mut self.clients, &self.pubsub);
         }
     }
 }

@@ -34,7 +34,7 @@ use netio::{ConnId, Kernel};
 use persistence::wal::buffer::PartTag;
 use shards::shard::HashedKey;
 use std::sync::{Arc, OnceLock};
-use telemetry::slowlog::Deferred;
+use telemetry::slowlog::{Deferred, SlowlogRef};
 use wire::{Proto, Reply};
 
 /// A slot keeps its buffers for reuse if the request and the reply together are no larger than
@@ -105,7 +105,7 @@ impl OneHop {
         &mut self,
         slot: usize,
         executor: &mut Executor,
-        slow: &mut Deferred,
+        (slow, large): (&mut Deferred, &mut Vec<SlowlogRef>),
         reply: &mut Vec<u8>,
     ) -> ReplyHandle {
         let InFlight {
@@ -136,7 +136,14 @@ impl OneHop {
                     let (command, args) = plan.command(index);
                     let ns = replies.duration_ns(plan, index);
                     executor.defer_if_slow(slow, command, args, ns, now);
+                    let reply_from = reply.len();
                     replies.merge(plan, index, &mut executor.metrics, reply);
+                    large.extend(executor.note_if_large(
+                        command,
+                        args,
+                        reply.len() - reply_from,
+                        now,
+                    ));
                 }
             }
         }
@@ -320,10 +327,17 @@ impl<K: Kernel> Core<K> {
         if *pending == 0 {
             let mut reply = self.txn.take_buffer();
             let mut slow = Deferred::new();
-            let handle = self
-                .txn
-                .one_hop
-                .finish(slot, &mut self.executor, &mut slow, &mut reply);
+            let mut large = Vec::new();
+            let handle = self.txn.one_hop.finish(
+                slot,
+                &mut self.executor,
+                (&mut slow, &mut large),
+                &mut reply,
+            );
+            for entry in large {
+                self.executor
+                    .name_client_of(entry, &self.kernel, &self.clients, handle.conn);
+            }
             self.executor
                 .log_deferred(&self.kernel, &self.clients, handle.conn, &slow);
             self.complete_reply(handle, &reply);

@@ -64,6 +64,9 @@ impl<K: Kernel> Runner<'_, K> {
         for ((db, key), excerpt) in excerpts {
             if let Some(excerpt) = excerpt {
                 scratch.put_excerpt(*db, &scratch.key(key), excerpt, now);
+                executor
+                    .notices
+                    .note_original(*db, key, excerpt.type_name());
             }
         }
         let classes = executor.notices.classes();
@@ -81,6 +84,7 @@ impl<K: Kernel> Runner<'_, K> {
                 kernel.stamp_ns()
             })
         });
+        executor.notices.forget_originals();
         executor.journal.mute(false);
         executor.effects.mute(false);
         std::mem::swap(scratch, &mut executor.shard);

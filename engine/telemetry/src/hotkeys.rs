@@ -3,6 +3,7 @@
 //! They come from request sampling and an incremental scan on each periodic tick. Memory use is
 //! bounded, and an unsampled request costs one subtraction.
 
+use crate::key_costs::KeyCosts;
 use shards::command::{Command, Flags, keys_of};
 use shards::key::PARTITION_COUNT;
 use shards::shard::Cursor;
@@ -75,6 +76,8 @@ pub struct KeyStats {
     big_next: usize,
     /// The scan cursor.
     cursor: (Db, Cursor),
+    #[doc(hidden)]
+    pub costs: KeyCosts,
 }
 
 /// A big key, ranked by value size. Its memory use is computed on demand, since that is slower for
@@ -145,6 +148,7 @@ impl KeyStats {
             *self = KeyStats {
                 every,
                 records_keys,
+                costs: std::mem::take(&mut self.costs),
                 ..KeyStats::default()
             };
         }

@@ -8,6 +8,10 @@ mod compat;
 pub mod custom;
 pub mod history;
 pub mod hotkeys;
+#[doc(hidden)]
+pub mod key_costs;
+#[doc(hidden)]
+pub mod large_commands;
 pub mod latency;
 pub mod logging;
 pub mod metrics;

@@ -1,6 +1,7 @@
 //! The slow log. The number and size of entries are bounded.
 
-use crate::redaction::shortened_to;
+use crate::large_commands::{LargeCommand, LargeCommands, Measure};
+use crate::redaction::{shortened_to, shown};
 use crate::request_trace::{Times, TraceCompletion};
 use base::slot_map::CoreId;
 use std::collections::VecDeque;
@@ -74,6 +75,8 @@ pub struct Slowlog {
     /// Part of a cross-shard command is running.
     is_muted: bool,
     deferred: Option<Deferred>,
+    #[doc(hidden)]
+    pub large: LargeCommands,
 }
 
 impl Slowlog {
@@ -87,6 +90,7 @@ impl Slowlog {
             id_next,
             is_muted: false,
             deferred: None,
+            large: LargeCommands::default(),
         }
     }
 
@@ -127,6 +131,11 @@ impl Slowlog {
 
     /// Adds the final timings and client details to an entry, if it is still in the log.
     pub fn complete(&mut self, completion: TraceCompletion) {
+        self.large.set_client(
+            completion.slow,
+            &completion.client_addr,
+            &completion.client_name,
+        );
         if let Some(slow) = self
             .requests
             .iter_mut()
@@ -136,6 +145,39 @@ impl Slowlog {
             slow.client_addr = completion.client_addr;
             slow.client_name = completion.client_name;
         }
+    }
+
+    /// Logs a command whose request or reply is large, unless the log is muted. `entry` is what
+    /// the same command has been logged as already.
+    #[doc(hidden)]
+    #[cold]
+    pub fn note_sizes(
+        &mut self,
+        (command, args): (u16, Args<'_>),
+        sizes: &[(Measure, usize)],
+        at_ms: u64,
+        mut entry: Option<SlowlogRef>,
+    ) -> Option<SlowlogRef> {
+        for (measure, bytes) in sizes.iter().copied() {
+            if self.is_muted || !self.large.is_large(measure, bytes) {
+                continue;
+            }
+            let SlowlogRef { id, .. } = *entry.get_or_insert_with(|| SlowlogRef {
+                core: self.core,
+                id: self.id_next.fetch_add(1, Ordering::Relaxed),
+            });
+            let args = shown(command, args);
+            let large = LargeCommand {
+                id,
+                at_ms,
+                bytes,
+                args: shorten_each(args.iter().map(|arg| &**arg), args.len()),
+                client_addr: String::new(),
+                client_name: String::new(),
+            };
+            self.large.push(measure, large);
+        }
+        entry
     }
 
     /// The newest entry, so that the caller can add client details.
@@ -198,14 +240,14 @@ impl Slowlog {
 }
 
 fn shorten_all(args: Args<'_>) -> Vec<Vec<u8>> {
-    let count = if args.len() > ARGS_MAX {
-        ARGS_MAX - 1
-    } else {
-        args.len()
-    };
-    let mut shown: Vec<Vec<u8>> = args.iter_from(0).take(count).map(shorten).collect();
-    if count < args.len() {
-        shown.push(format!("... ({} more arguments)", args.len() - count).into_bytes());
+    shorten_each(args.iter_from(0), args.len())
+}
+
+fn shorten_each<'a>(args: impl Iterator<Item = &'a [u8]>, len: usize) -> Vec<Vec<u8>> {
+    let count = if len > ARGS_MAX { ARGS_MAX - 1 } else { len };
+    let mut shown: Vec<Vec<u8>> = args.take(count).map(shorten).collect();
+    if count < len {
+        shown.push(format!("... ({} more arguments)", len - count).into_bytes());
     }
     shown
 }

@@ -14,7 +14,7 @@ fn notifications_are_off_by_default() {
         w> CONFIG GET notify-keyspace-events
         = ["notify-keyspace-events" ""]
         w> CONFIG SET notify-keyspace-events q
-        = -ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. Use 'Ag$lshzxeKEtmdn'.
+        = -ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. Use 'Ag$lshzxeKEtmdnocSTIV'.
         w> CONFIG SET notify-keyspace-events KEA
         = +OK
         w> CONFIG GET notify-keyspace-events

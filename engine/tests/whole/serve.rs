@@ -753,7 +753,7 @@ fn hotkeys_and_bigkeys_cover_all_cores() {
         );
         assert!(
             world
-                .ask(&mut a, "HOTKEYS START METRICS 1 CPU")
+                .ask(&mut a, "HOTKEYS START METRICS 1 CPU OTHER")
                 .to_string()
                 .starts_with("-ERR syntax")
         );

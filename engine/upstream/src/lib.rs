@@ -11,6 +11,7 @@ mod handshake;
 mod peer;
 mod requests;
 mod restore;
+mod search;
 
 pub use address::{Address, Password};
 pub use classify::{CommandClass, replay_arguments};
@@ -18,6 +19,7 @@ pub use handshake::{announce_capabilities, stream_database};
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
 pub use restore::{Storing, put_store};
+pub use search::{is_repeated_definition, search_definition};
 
 use std::fmt;
 use std::io;

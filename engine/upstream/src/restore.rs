@@ -1,7 +1,7 @@
 //! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
 use crate::{Answer, Peer, UpstreamError};
-use shards::rdb::{self, KeyUsage, Value};
+use shards::rdb::{self, Dialect, KeyUsage, Value};
 use std::io::{Read, Write};
 use wire::put_request;
 
@@ -18,6 +18,8 @@ pub struct Storing {
     pub replaces: bool,
     /// If it has a use count, the server must [accept that](Peer::accepts_use_counts).
     pub usage: KeyUsage,
+    /// The encoding that the server reads. `None` for Corewheel, which reads all of them.
+    pub dialect: Option<Dialect>,
 }
 
 /// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an
@@ -32,7 +34,7 @@ pub fn put_store(
     let storing = Storing {
         expires_at_ms,
         replaces,
-        usage: KeyUsage::default(),
+        ..Storing::default()
     };
     storing.put_value(out, key, value);
 }
@@ -48,7 +50,14 @@ impl Storing {
                 return self.put_set(out, key, value);
             }
             Value::String(value) => rdb::encode_string_plain(value, &mut payload),
-            Value::Collection(value) => value.encode(&mut payload),
+            Value::Collection(value) => match self.dialect {
+                // Only this form keeps a stream's producers, which other dialects lack.
+                None => value.encode(&mut payload),
+                Some(Dialect::Redis8_8) if !value.depends_on_dialect() => {
+                    value.encode(&mut payload)
+                }
+                Some(dialect) => value.encode_for(dialect, &mut payload),
+            },
             Value::Other(_) => return,
         }
         self.put_payload(out, key, &payload);

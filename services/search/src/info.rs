@@ -94,6 +94,10 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
         ("hash_indexing_failures", stats.failures.into()),
         ("Index Errors", Value::Map(errors)),
         ("text_rules", u64::from(schema.rules.0).into()),
+        (
+            "create_arguments",
+            schema.arguments().into_iter().map(Vec::from).collect(),
+        ),
     ];
     pairs.extend(schema.has_own_stop_words.then(|| {
         (

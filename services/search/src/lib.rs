@@ -40,6 +40,8 @@ pub use query::plan::{Form, Paging};
 pub use query::plan::{Plan, Verb};
 #[doc(hidden)]
 pub use query::spelling::Correction;
+#[doc(hidden)]
+pub use query::stream::Stream;
 pub use schema::Schema;
 pub use source::{Hash, Source};
 #[doc(hidden)]

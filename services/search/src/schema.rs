@@ -16,6 +16,8 @@ const STOP_WORDS_MAX: usize = 1024;
 /// The stored arguments start with these if the index has the text rules of level 4. No index has
 /// an empty name.
 const LEVEL_4_RULES: [&[u8]; 2] = [b"", b"4"];
+/// Likewise for those of level 6.
+const LEVEL_6_RULES: [&[u8]; 2] = [b"", b"6"];
 const TYPES: [&str; 6] = ["TAG", "TEXT", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"];
 
 /// Which keys an index covers, and how their fields are indexed.
@@ -64,6 +66,12 @@ pub(crate) enum Kind {
     Vector(VectorOptions),
 }
 
+impl Field {
+    pub(crate) fn is_sorted_in_lower_case(&self) -> bool {
+        self.has("SORTABLE") && !self.has("UNF") && !self.has("CASESENSITIVE")
+    }
+}
+
 impl Kind {
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -77,6 +85,14 @@ impl Kind {
     }
 }
 
+fn marker_of(rules: FeatureLevel) -> &'static [&'static [u8]] {
+    match rules {
+        FeatureLevel::V6 => &LEVEL_6_RULES,
+        FeatureLevel::V4 => &LEVEL_4_RULES,
+        _ => &[],
+    }
+}
+
 impl Schema {
     /// Parses the arguments after `FT.CREATE`.
     pub fn parse(arguments: &[&[u8]]) -> Result<Schema> {
@@ -87,7 +103,11 @@ impl Schema {
     /// understands.
     #[doc(hidden)]
     pub fn parse_at(level: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
-        let schema = Schema::parse_with_rules(level.min(FeatureLevel::V4), arguments)?;
+        let rules = match level >= FeatureLevel::V6 {
+            true => FeatureLevel::V6,
+            false => level.min(FeatureLevel::V4),
+        };
+        let schema = Schema::parse_with_rules(rules, arguments)?;
         schema
             .level_4_feature()
             .map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))?;
@@ -101,11 +121,11 @@ impl Schema {
             "bytes in an index definition",
         )?;
         let args = &mut Args::new(arguments);
-        let is_level_4 = rules == FeatureLevel::V4;
-        let stored = LEVEL_4_RULES.iter().filter(|_| is_level_4).chain(arguments);
+        let has_level_4_rules = rules >= FeatureLevel::V4;
+        let stored = marker_of(rules).iter().chain(arguments);
         let stop_words = DEFAULT_STOP_WORDS
             .split(' ')
-            .filter(|_| is_level_4)
+            .filter(|_| has_level_4_rules)
             .map(Vec::from)
             .collect();
         let mut schema = Schema {
@@ -115,11 +135,12 @@ impl Schema {
             fields: Vec::new(),
             rules,
             analyzer: Analyzer {
-                uses_word_boundaries: is_level_4,
+                uses_word_boundaries: has_level_4_rules,
+                reads_escapes: rules >= FeatureLevel::V6,
                 stop_words,
             },
             has_own_stop_words: false,
-            language: if is_level_4 {
+            language: if has_level_4_rules {
                 Language::ENGLISH
             } else {
                 Language::NONE
@@ -261,10 +282,17 @@ impl Schema {
     }
 
     fn from_stored(arguments: &[&[u8]]) -> Result<Schema> {
-        match arguments.strip_prefix(&LEVEL_4_RULES) {
-            Some(arguments) => Schema::parse_with_rules(FeatureLevel::V4, arguments),
-            None => Schema::parse_with_rules(FeatureLevel::V3, arguments),
-        }
+        let marked = [FeatureLevel::V6, FeatureLevel::V4]
+            .into_iter()
+            .find(|rules| arguments.starts_with(marker_of(*rules)));
+        let rules = marked.unwrap_or(FeatureLevel::V3);
+        Schema::parse_with_rules(rules, &arguments[marker_of(rules).len()..])
+    }
+
+    /// The arguments after `FT.CREATE` that define this index, with its added fields.
+    pub(crate) fn arguments(&self) -> Vec<&[u8]> {
+        let mut stored = split_stored(&self.encoded).expect("this module has encoded them");
+        stored.split_off(marker_of(self.rules).len())
     }
 
     /// The name of the index.

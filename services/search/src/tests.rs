@@ -5,6 +5,7 @@ mod graphs;
 mod hybrid;
 mod pipelines;
 mod text;
+mod windows;
 
 use crate::vector::Metric;
 use crate::*;

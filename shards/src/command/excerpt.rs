@@ -73,6 +73,7 @@ impl Shard {
         };
         Some(Excerpt::new(
             content,
+            self.type_name(db, key, now)?,
             found.deadline,
             self.memory_of(db, key, now),
         ))

@@ -16,8 +16,8 @@ const OPCODE_STRING: u64 = 5;
 /// A module ID ends with the version of its encoding.
 pub(crate) const MODULE_VERSIONS: u64 = 1 << 10;
 
-/// More than a value of any supported type has.
-const ITEMS_MAX: usize = 16_384;
+/// More than a value of any supported type has, or the search indexes of a server.
+const ITEMS_MAX: usize = 1 << 20;
 
 /// The types that Redis and Valkey bundle and this server does not have.
 const UNSUPPORTED: [(u64, &str); 7] = [
@@ -56,7 +56,7 @@ pub(crate) const fn module_id(name: &[u8; 9], version: u64) -> u64 {
     id * MODULE_VERSIONS + version
 }
 
-fn is_same_type(one: u64, other: u64) -> bool {
+pub(super) fn is_same_type(one: u64, other: u64) -> bool {
     one / MODULE_VERSIONS == other / MODULE_VERSIONS
 }
 
@@ -90,7 +90,7 @@ pub(super) fn skip<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> 
 }
 
 /// Reads all items. Returns them if `keeps`, unless no supported type has such items.
-fn read_items<R: BufRead>(
+pub(super) fn read_items<R: BufRead>(
     source: &mut Source<R>,
     keeps: bool,
 ) -> Result<Option<Vec<ModuleItem>>, ReadError> {

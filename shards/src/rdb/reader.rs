@@ -11,7 +11,7 @@ use super::structure::{
 };
 use super::template::{self, OPCODE_TEMPLATE, Templates};
 use super::usage::{KeyUsage, OPCODE_FREQUENCY, OPCODE_IDLE};
-use super::{TYPE_MODULE, TYPE_STRING, module};
+use super::{TYPE_MODULE, TYPE_STRING, module, search};
 use std::io::{BufRead, Seek, SeekFrom};
 
 /// An item of the file, valid until the next one is read.
@@ -37,7 +37,7 @@ pub enum Item<'a> {
     Key(Entry<'a>),
     /// The source code of a function library.
     Library(&'a [u8]),
-    /// Auxiliary module data, which was skipped.
+    /// Auxiliary module data. It was skipped, unless it defines search indexes.
     ModuleData,
     /// The end of the file. The checksum is correct or was omitted by the writer.
     End,
@@ -107,6 +107,8 @@ pub struct Reader<R> {
     key_type: Option<u8>,
     /// The module of the last key that had one.
     module_id: u64,
+    /// The commands in the current item, if that is the search module's data.
+    search_definitions: Option<Vec<search::Command>>,
     templates: Templates,
     ended: bool,
     name: Vec<u8>,
@@ -190,6 +192,7 @@ impl<R: BufRead> Reader<R> {
             expires_at_ms: None,
             key_type: None,
             module_id: 0,
+            search_definitions: None,
             templates: Templates::default(),
             ended: false,
             name: Vec::new(),
@@ -232,6 +235,13 @@ impl<R: BufRead> Reader<R> {
     pub fn extension_value(&self) -> Option<(&[u8], &[u8])> {
         (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty())
             .then_some((&self.name, &self.packed))
+    }
+
+    /// The `FT.*` commands that recreate what was just returned as [`Item::ModuleData`]. `None` if
+    /// that belongs to another module, or has an unknown encoding.
+    #[doc(hidden)]
+    pub fn search_definitions(&self) -> Option<&[Vec<Vec<u8>>]> {
+        self.search_definitions.as_deref()
     }
 
     /// Formats an error from [`Reader::next`] with the key and type that were being read.
@@ -321,9 +331,12 @@ impl<R: BufRead> Reader<R> {
                         .damaged("the function format of Redis 7.0 RC is not supported");
                 }
                 OPCODE_MODULE_AUX => {
-                    // The module ID, and whether its data precedes or follows the keys.
-                    self.skip_lengths(3)?;
-                    return module::skip(&mut self.source).map(|()| Item::ModuleData);
+                    let id = self.source.length()?;
+                    // Whether the data precedes or follows the keys.
+                    self.skip_lengths(2)?;
+                    let items = module::read_items(&mut self.source, search::is_known(id))?;
+                    self.search_definitions = items.and_then(|items| search::commands(id, &items));
+                    return Ok(Item::ModuleData);
                 }
                 OPCODE_END => return self.end(),
                 kind => return self.key(kind),

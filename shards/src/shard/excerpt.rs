@@ -16,6 +16,7 @@ use crate::storage::record::Record;
 #[derive(Clone, Debug)]
 pub struct Excerpt {
     content: Content,
+    type_name: &'static str,
     expires_at: Option<Deadline>,
     /// The memory of the whole key.
     memory_bytes: usize,
@@ -38,14 +39,22 @@ pub(crate) enum Content {
 impl Excerpt {
     pub(crate) fn new(
         content: Content,
+        type_name: &'static str,
         expires_at: Option<Deadline>,
         memory_bytes: usize,
     ) -> Excerpt {
         Excerpt {
             content,
+            type_name,
             expires_at,
             memory_bytes,
         }
+    }
+
+    /// What `TYPE` returns for the key. Its placeholder may have another type.
+    #[doc(hidden)]
+    pub fn type_name(&self) -> &'static str {
+        self.type_name
     }
 
     /// Whether the command needs access to the key's shard.

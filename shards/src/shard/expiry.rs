@@ -232,6 +232,7 @@ impl Shard {
         if self.records_key_events {
             self.key_events
                 .note(db, record.key(), Some(Fate::of_expired(record)));
+            self.note_withered_fields(db, handle);
         }
         self.remove_at(db, partition, place, handle);
     }
@@ -240,6 +241,9 @@ impl Shard {
     pub(super) fn note_expired_field(&mut self, db: Db, key: &[u8], field: &[u8]) {
         self.counts.expired_fields += 1;
         self.expirer.reports_mut().push_field(db, key, field);
+        if let Some(names) = &mut self.expired_field_names {
+            names.push((db, key.into(), field.into()));
+        }
     }
 
     /// The earliest time at which [`Shard::tick`] has work; it may be early, but never late. In the

@@ -67,6 +67,20 @@ impl Shard {
         self.records_misses = missed;
     }
 
+    /// Sets whether the names of expired hash fields are kept for
+    /// [`Shard::take_expired_field_names`].
+    #[doc(hidden)]
+    pub fn note_expired_field_names(&mut self, on: bool) {
+        let names = self.expired_field_names.take();
+        self.expired_field_names = on.then(|| names.unwrap_or_default());
+    }
+
+    #[doc(hidden)]
+    pub fn take_expired_field_names(&mut self) -> Vec<crate::modified_keys::ExpiredField> {
+        let names = self.expired_field_names.as_mut();
+        names.map(std::mem::take).unwrap_or_default()
+    }
+
     /// Suspends hit and miss counting and key-miss events, for internal lookups that Redis does not
     /// make. Pass the result to [`Shard::resume_lookup_counts`].
     pub fn pause_lookup_counts(&mut self) -> LookupCounts {

@@ -155,7 +155,7 @@ impl Shard {
         if is_stub {
             return self.read_cold(db, key, (place, handle), now, may_defer);
         }
-        if !self.no_touch {
+        if !self.no_read_touch {
             self.update_access(handle, access, now);
         }
         Ok(Some((handle, self.raw_record(handle))))
@@ -209,6 +209,14 @@ impl Shard {
     /// and [`Shard::touch`] still update it.
     pub fn set_no_touch(&mut self, on: bool) {
         self.no_touch = on;
+        self.no_read_touch = on || self.only_writes_touch;
+    }
+
+    /// Sets whether reads leave access data unchanged, which turns an LRU policy into LRM.
+    #[doc(hidden)]
+    pub fn set_only_writes_touch(&mut self, on: bool) {
+        self.only_writes_touch = on;
+        self.no_read_touch = on || self.no_touch;
     }
 
     /// Looks up a key without side effects, for conditions and `OBJECT`.

@@ -73,7 +73,7 @@ impl Shard {
             self.note_miss(db, key);
             return Ok(None);
         }
-        if !self.no_touch {
+        if !self.no_read_touch {
             self.mark_used(stub, now);
         }
         let used_bytes = self.used_bytes();

@@ -73,6 +73,21 @@ impl Shard {
         count
     }
 
+    /// Counts the keys of each of a partition's slots in database 0. Reads every record of it.
+    #[doc(hidden)]
+    pub fn count_slots_of(&self, partition: PartitionId, now: u64) -> Vec<u64> {
+        let slot_count = wire::slot::SLOT_COUNT / PARTITION_COUNT;
+        let mut counts = vec![0; slot_count.into()];
+        let start = Cursor::at(partition.0, 0);
+        self.scan_ranges(Db(0), start, partition.0 + 1, &mut |record| {
+            if let Some(record) = record.filter(|record| !record.is_over(now)) {
+                counts[usize::from(Slot::of(record.key()).0 % slot_count)] += 1;
+            }
+            true
+        });
+        counts
+    }
+
     /// Visits the keys of one slot in database 0 until `visit` returns false, for
     /// `CLUSTER GETKEYSINSLOT`.
     #[doc(hidden)]

@@ -89,7 +89,7 @@ impl Shard {
         };
         self.counts.hits += 1;
         let access = record::access_of(string.head);
-        let used = if self.no_touch {
+        let used = if self.no_read_touch {
             access
         } else {
             self.access.used(access, now, &mut self.rng)

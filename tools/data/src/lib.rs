@@ -12,14 +12,18 @@
 extern crate client;
 
 pub mod backup;
+mod deployment;
 pub mod discovery;
 pub mod export;
 mod fork;
 pub mod import;
 pub mod integrity;
 mod journal;
-mod partial;
+mod key_filter;
+mod key_reader;
 mod progress;
+mod reply;
+mod search_indexes;
 mod server;
 mod value;
 
@@ -101,8 +105,25 @@ pub(crate) enum Outcome {
     Stopped,
 }
 
+impl Outcome {
+    /// Reports that a cluster has slots without a primary, whose keys were therefore not copied.
+    fn unless_unassigned(self, slots: usize) -> Outcome {
+        if slots == 0 {
+            return self;
+        }
+        eprintln!(
+            "incomplete: {slots} slots of the source have no primary; pass --partial to copy one \
+             server"
+        );
+        match self {
+            Outcome::Whole => Outcome::Skipped,
+            other => other,
+        }
+    }
+}
+
 /// Set when a termination signal arrives.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Stop(Arc<AtomicBool>);
 
 impl Stop {

@@ -12,6 +12,8 @@ pub(crate) struct Progress {
     bar: ProgressBar,
     /// When the last line was printed; `None` on a terminal or when hidden.
     printed: Option<Instant>,
+    /// What is being done, or how far a live source is ahead.
+    note: String,
 }
 
 impl Progress {
@@ -37,6 +39,7 @@ impl Progress {
         Progress {
             bar: bar.with_style(style).with_prefix(label),
             printed: (!std::io::stderr().is_terminal()).then(Instant::now),
+            note: String::new(),
         }
     }
 
@@ -48,6 +51,7 @@ impl Progress {
         Progress {
             bar: ProgressBar::hidden(),
             printed: None,
+            note: String::new(),
         }
     }
 
@@ -55,12 +59,17 @@ impl Progress {
         self.set(self.bar.position() + bytes, 0);
     }
 
+    /// Shows this after the counts, until the next note.
+    pub(super) fn set_note(&mut self, note: &str) {
+        self.note = format!(", {note}");
+    }
+
     /// Sets the totals so far. An item count of 0 is not shown.
     pub(super) fn set(&mut self, bytes: u64, items: u64) {
         self.bar.set_position(bytes);
         let message = || {
             if items > 0 {
-                format!("  {items} keys and commands")
+                format!("  {items} keys and commands{}", self.note)
             } else {
                 String::new()
             }

@@ -221,6 +221,7 @@ const MEMBERS: &[Member] = &[
             module("gateway", "etcd_messages"),
             free("objects"),
             free("replication"),
+            free("search"),
             free("shards"),
             // Only as a dev-dependency: Cargo refuses the cycle otherwise.
             free("engine"),

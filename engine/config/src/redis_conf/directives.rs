@@ -124,10 +124,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "cluster-slot-migration-log-max-len",
     "cluster-slot-migration-write-pause-timeout",
     "cluster-slot-stats-enabled",
-    "commandlog-large-reply-max-len",
-    "commandlog-large-request-max-len",
-    "commandlog-reply-larger-than",
-    "commandlog-request-larger-than",
     "crash-log-enabled",
     "crash-memcheck-enabled",
     "dbfilename",
@@ -170,7 +166,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "syslog-enabled",
     "syslog-facility",
     "syslog-ident",
-    "tcp-backlog",
     "tls-dh-params-file",
     "tls-session-cache-size",
     "tls-session-cache-timeout",
@@ -227,8 +222,6 @@ pub(crate) fn canonical_name(name: &str) -> String {
     match resolve_alias(&name.to_ascii_lowercase().replace('_', "-")) {
         "primaryauth" => "masterauth".to_owned(),
         "primaryuser" => "masteruser".to_owned(),
-        "commandlog-execution-slower-than" => "slowlog-log-slower-than".to_owned(),
-        "commandlog-slow-execution-max-len" => "slowlog-max-len".to_owned(),
         name => name.replace("slave-", "replica-"),
     }
 }

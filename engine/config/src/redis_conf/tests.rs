@@ -262,14 +262,14 @@ fn unsafe_or_malformed_directives_are_errors_that_hide_secrets() {
 fn directives_without_effect_are_listed_once() {
     let loaded = Sandbox::new("ignored")
         .load_conf(
-            "dir $DIR\nhz 5\nhz 6\ntcp-backlog 1\ntimeout 1",
+            "dir $DIR\nhz 5\nhz 6\nlookahead 1\ntimeout 1",
             "--io-threads 4",
         )
         .unwrap();
     assert_eq!(
         loaded.warnings,
         [
-            "these Redis directives have no effect: hz, io-threads, tcp-backlog; threads sets the \
+            "these Redis directives have no effect: hz, io-threads, lookahead; threads sets the \
              number of workers"
         ]
     );

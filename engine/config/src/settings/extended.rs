@@ -44,6 +44,14 @@ pub struct ExtendedSettings {
     pub load_redis_data: LoadRedisData,
     /// Refines [`Eviction::AllKeysLru`] to `allkeys-adaptive`. Other policies ignore it.
     pub is_lru_adaptive: bool,
+    /// Refines the LRU policies to LRM, in which reads do not count as use.
+    pub is_lrm: bool,
+    /// The `commandlog-*` settings for large requests.
+    pub large_requests: SizeLog,
+    /// The `commandlog-*` settings for large replies.
+    pub large_replies: SizeLog,
+    /// `tcp-backlog`. Fixed at start.
+    pub tcp_backlog: u32,
     /// Seconds between OTLP metric exports; 0 disables them. Fixed at start.
     pub otlp_metrics_every_s: u32,
     /// Seconds between a sharded cluster's restore points; 0 disables them.
@@ -67,9 +75,13 @@ impl Default for ExtendedSettings {
             spills_all: false,
             history_percent_max: 25,
             http_connections_max: 1024,
-            keyspace_scope: KeyspaceScope::Cluster,
+            keyspace_scope: KeyspaceScope::Core,
             load_redis_data: LoadRedisData::Yes,
             is_lru_adaptive: false,
+            is_lrm: false,
+            large_requests: SizeLog::default(),
+            large_replies: SizeLog::default(),
+            tcp_backlog: 4096,
             otlp_metrics_every_s: 0,
             restore_point_every_s: 60,
             sql_memory_mib: 0,
@@ -85,11 +97,30 @@ impl ExtendedSettings {
     }
 }
 
+/// The settings of a log of large requests or replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLog {
+    /// The threshold; -1 disables the log.
+    pub bytes_min: i64,
+    pub entries_max: usize,
+}
+
+impl Default for SizeLog {
+    fn default() -> SizeLog {
+        SizeLog {
+            bytes_min: 1 << 20,
+            entries_max: 128,
+        }
+    }
+}
+
 /// The value of `notify-keyspace-scope`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyspaceScope {
     /// Subscribers on any node receive the notification.
     Cluster,
+    /// Those on a main port do, and those on the port of the key's core.
+    Core,
     /// Only those on the primary of the key do, as in Redis Cluster.
     Primary,
 }
@@ -98,6 +129,7 @@ impl fmt::Display for KeyspaceScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             KeyspaceScope::Cluster => "cluster",
+            KeyspaceScope::Core => "core",
             KeyspaceScope::Primary => "primary",
         })
     }
@@ -109,8 +141,9 @@ impl FromStr for KeyspaceScope {
     fn from_str(text: &str) -> Result<KeyspaceScope, Self::Err> {
         match text {
             "cluster" => Ok(KeyspaceScope::Cluster),
+            "core" => Ok(KeyspaceScope::Core),
             "primary" => Ok(KeyspaceScope::Primary),
-            _ => Err("expected cluster or primary"),
+            _ => Err("expected cluster, core or primary"),
         }
     }
 }
@@ -171,21 +204,25 @@ impl Settings {
 
 /// The name of the eviction policy that refines LRU.
 pub(crate) const ADAPTIVE: &str = "allkeys-adaptive";
+const ALL_KEYS_LRM: &str = "allkeys-lrm";
+const VOLATILE_LRM: &str = "volatile-lrm";
 
 /// The values of `maxmemory-policy`.
-pub(super) const POLICY_NAMES: [&str; Eviction::NAMES.len() + 1] = {
-    let mut names = [ADAPTIVE; Eviction::NAMES.len() + 1];
-    let (redis_names, _) = names.split_at_mut(Eviction::NAMES.len());
-    redis_names.copy_from_slice(&Eviction::NAMES);
+pub(super) const POLICY_NAMES: [&str; Eviction::NAMES.len() + 3] = {
+    let mut names = [""; Eviction::NAMES.len() + 3];
+    let (released, refinements) = names.split_at_mut(Eviction::NAMES.len());
+    released.copy_from_slice(&Eviction::NAMES);
+    refinements.copy_from_slice(&[ADAPTIVE, VOLATILE_LRM, ALL_KEYS_LRM]);
     names
 };
 
 /// The value of `maxmemory-policy`.
 pub fn policy_name(settings: &Settings) -> &'static str {
-    if is_adaptive(settings) {
-        ADAPTIVE
-    } else {
-        settings.policy.name()
+    match settings.policy {
+        _ if is_adaptive(settings) => ADAPTIVE,
+        Eviction::AllKeysLru if is_lrm(settings) => ALL_KEYS_LRM,
+        Eviction::VolatileLru if is_lrm(settings) => VOLATILE_LRM,
+        policy => policy.name(),
     }
 }
 
@@ -194,8 +231,22 @@ pub fn is_adaptive(settings: &Settings) -> bool {
     settings.policy == Eviction::AllKeysLru && settings.extended().is_lru_adaptive
 }
 
+/// Whether the least recently modified keys are evicted.
+pub fn is_lrm(settings: &Settings) -> bool {
+    matches!(
+        settings.policy,
+        Eviction::AllKeysLru | Eviction::VolatileLru
+    ) && settings.extended().is_lrm
+}
+
 pub(super) fn set_policy(settings: &mut Settings, name: &str) -> Result<(), String> {
-    settings.policy = Eviction::named(name).unwrap_or(Eviction::AllKeysLru);
-    settings.change_extended(|extended| extended.is_lru_adaptive = name == ADAPTIVE);
+    settings.policy = match name {
+        VOLATILE_LRM => Eviction::VolatileLru,
+        _ => Eviction::named(name).unwrap_or(Eviction::AllKeysLru),
+    };
+    settings.change_extended(|extended| {
+        extended.is_lru_adaptive = name == ADAPTIVE;
+        extended.is_lrm = [ALL_KEYS_LRM, VOLATILE_LRM].contains(&name);
+    });
     Ok(())
 }

@@ -17,6 +17,10 @@ pub(crate) struct Inert(
 );
 
 impl Inert {
+    pub(crate) fn is_default(&self, value: &str) -> bool {
+        self.1 == value
+    }
+
     /// Validates and normalizes a value.
     pub(super) fn check(&self, text: &str) -> Result<String, SettingError> {
         let Inert(_, actual, kind) = self;
@@ -127,8 +131,13 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("syslog-enabled", "no", None),
 ];
 
-/// Legacy and current parameter names. Both are accepted and reported.
+/// Legacy or Valkey names of parameters, and their names here. Both are accepted and reported.
 pub(super) const OLD_NAMES: &[(&str, &str)] = &[
+    (
+        "commandlog-execution-slower-than",
+        "slowlog-log-slower-than",
+    ),
+    ("commandlog-slow-execution-max-len", "slowlog-max-len"),
     ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
     ("hash-max-ziplist-value", "hash-max-listpack-value"),
     ("list-max-ziplist-size", "list-max-listpack-size"),

@@ -584,7 +584,7 @@ impl Settings {
     }
 
     /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
-    pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+    pub(crate) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
         let inert = self.inert.iter_mut().find(|(known, _)| *known == name);
         let result = match (name, inert) {
             ("cache", _) => Kind::Switch
@@ -614,6 +614,9 @@ impl Settings {
             ("sql-memory-mb", _) => table::SQL_MEMORY
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),
+            ("tcp-backlog", _) => table::TCP_BACKLOG
+                .check(value)
+                .and_then(|value| self.put_extended(|to| &mut to.tcp_backlog, &value)),
             ("threads", _) => table::THREADS
                 .check(value)
                 .map_err(|why| {

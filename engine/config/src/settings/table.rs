@@ -26,6 +26,7 @@ pub(super) const OTLP_INTERVAL: Kind = Count(0, 86_400, "seconds");
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
+pub(super) const TCP_BACKLOG: Kind = Count(0, I32_MAX, "connections");
 pub(super) const THREADS: Kind = Count(0, CORE_COUNT_MAX as i64, "");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const REDIS_DATA_MODES: Kind = Word(&["yes", "partial", "no"]);
@@ -205,6 +206,34 @@ pub static SETTINGS: &[Setting] = &[
         kind: Switch,
         get: |s| yes(s.cluster_port_first.is_some()),
         set: None,
+    },
+    Setting {
+        name: "commandlog-large-reply-max-len",
+        summary: "Number of large replies that COMMANDLOG retains.",
+        kind: Count(0, I32_MAX, "entries"),
+        get: |s| s.extended().large_replies.entries_max.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.large_replies.entries_max, text)),
+    },
+    Setting {
+        name: "commandlog-large-request-max-len",
+        summary: "Number of large requests that COMMANDLOG retains.",
+        kind: Count(0, I32_MAX, "entries"),
+        get: |s| s.extended().large_requests.entries_max.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.large_requests.entries_max, text)),
+    },
+    Setting {
+        name: "commandlog-reply-larger-than",
+        summary: "Size from which COMMANDLOG records a reply; -1 disables.",
+        kind: Count(-1, UNBOUNDED, "bytes"),
+        get: |s| s.extended().large_replies.bytes_min.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.large_replies.bytes_min, text)),
+    },
+    Setting {
+        name: "commandlog-request-larger-than",
+        summary: "Size from which COMMANDLOG records a request; -1 disables.",
+        kind: Count(-1, UNBOUNDED, "bytes"),
+        get: |s| s.extended().large_requests.bytes_min.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.large_requests.bytes_min, text)),
     },
     Setting {
         name: "connection-migration",
@@ -596,15 +625,15 @@ pub static SETTINGS: &[Setting] = &[
             keep(
                 &mut s.notices,
                 Classes::parse(text)
-                    .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
+                    .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdnocSTIV'.")?,
             )
         }),
     },
     Setting {
         name: "notify-keyspace-scope",
-        summary: "With primary, a subscriber gets only the events of keys that its port serves, as \
-            in Redis Cluster.",
-        kind: Word(&["cluster", "primary"]),
+        summary: "Which ports deliver only the events of their own keys, as in Redis Cluster: \
+            per-core ports (core), all (primary) or none (cluster).",
+        kind: Word(&["cluster", "core", "primary"]),
         get: |s| s.extended().keyspace_scope.to_string(),
         set: Some(|s, text| s.put_extended(|to| &mut to.keyspace_scope, text)),
     },
@@ -847,6 +876,14 @@ pub static SETTINGS: &[Setting] = &[
     .summary(
         "Disconnect a client that reads none of its pending output for this long; 0 disables.",
     ),
+    Setting {
+        name: "tcp-backlog",
+        summary: "Connections that may wait to be accepted, per listener; the kernel caps it at \
+            net.core.somaxconn.",
+        kind: TCP_BACKLOG,
+        get: |s| s.extended().tcp_backlog.to_string(),
+        set: None,
+    },
     field!(
         "tcp-keepalive",
         tcp_keepalive_s,

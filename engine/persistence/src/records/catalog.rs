@@ -114,6 +114,15 @@ impl Catalog {
         self.aliases.remove(&(db, alias.into()));
     }
 
+    /// The aliases of an index, in order.
+    #[doc(hidden)]
+    pub fn aliases_of<'a>(&'a self, db: Db, index: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        let aliases = self.aliases.iter();
+        aliases
+            .filter(move |((of, _), target)| *of == db && *target == index.as_bytes())
+            .map(|((_, alias), _)| &alias[..])
+    }
+
     /// The synonyms of an index or, given an empty name, the dictionaries.
     pub fn lexicon(&self, db: Db, index: &str) -> Option<&Arc<Lexicon>> {
         self.lexicons.get(&(db, index.into()))

@@ -58,6 +58,8 @@ struct InProgress {
     compacted: u16,
     /// The Raft log refers to the snapshot.
     is_recorded: bool,
+    /// An operator has cancelled it, which says nothing about the disk.
+    is_withdrawn: bool,
 }
 
 /// The output of all cores.
@@ -208,6 +210,23 @@ impl Snapshots {
             current.failure.get_or_insert_with(|| why.to_owned());
             self.cancelled.store(true, Ordering::Release);
         }
+    }
+
+    /// Cancels a save in progress, for `BGSAVE CANCEL`. Returns whether there was one. A WAL rewrite
+    /// goes on.
+    #[doc(hidden)]
+    pub fn withdraw(&self) -> bool {
+        let mut coordination = self.coordination();
+        let current = coordination.current.as_mut();
+        let Some(save) = current.filter(|current| !current.rewrites && current.floor.is_none())
+        else {
+            return false;
+        };
+        save.is_withdrawn = true;
+        save.failure
+            .get_or_insert_with(|| "cancelled by BGSAVE CANCEL".to_owned());
+        self.cancelled.store(true, Ordering::Release);
+        true
     }
 
     /// Asks for a snapshot so that the Raft log can be purged.
@@ -400,10 +419,12 @@ impl Snapshots {
     /// Ends the snapshot in progress. `announced` is whether the other cores knew of it.
     pub(crate) fn end(&self, failure: Option<String>, announced: bool, now_ms: u64) {
         let mut coordination = self.coordination();
-        coordination.current = None;
+        let ended = coordination.current.take();
         let begun_ms = coordination.progress.begun_ms.take().unwrap_or(now_ms);
         coordination.progress.took_ms = Some(now_ms.saturating_sub(begun_ms));
-        self.failed.store(failure.is_some(), Ordering::Release);
+        if failure.is_none() || !ended.is_some_and(|ended| ended.is_withdrawn) {
+            self.failed.store(failure.is_some(), Ordering::Release);
+        }
         coordination.progress.failure = failure;
         if !announced {
             self.begun.fetch_add(1, Ordering::Release);
@@ -415,6 +436,21 @@ impl Snapshots {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_withdrawn_save_is_no_disk_failure() {
+        let snapshots = Snapshots::default();
+        snapshots.open(&[], 1);
+        assert!(!snapshots.withdraw());
+        snapshots.want(false);
+        snapshots.begin(0);
+        assert!(snapshots.withdraw() && snapshots.is_cancelled());
+        snapshots.end(Some("cancelled".to_owned()), true, 0);
+        assert!(!snapshots.failed.load(Ordering::Acquire));
+        snapshots.want(true);
+        snapshots.begin(0);
+        assert!(!snapshots.withdraw(), "a WAL rewrite goes on");
+    }
 
     #[test]
     fn second_snapshot_is_scheduled_only_for_the_other_kind() {

@@ -13,7 +13,7 @@ use std::ops::Range;
 use wire::Reply;
 use wire::slot::SLOT_COUNT;
 
-const PARTITION_SLOTS: u16 = SLOT_COUNT / PARTITION_COUNT;
+pub(super) const PARTITION_SLOTS: u16 = SLOT_COUNT / PARTITION_COUNT;
 
 /// One core of one server.
 #[derive(PartialEq)]
@@ -116,6 +116,28 @@ impl Layout {
                 .owners
                 .get(usize::from(PartitionId::of(Slot(slot)).0))
                 .is_none_or(|owner| *owner == node.group)
+    }
+
+    /// The slots from `slot` on that this node serves without a gap, or else the error that
+    /// redirects the client.
+    pub(super) fn own_slots_from(&self, slot: Slot) -> Result<Range<u16>, String> {
+        let mut primaries = self.primaries.iter();
+        let Some(owner) = primaries.find(|node| self.serves(node, slot.0)) else {
+            return Err("CLUSTERDOWN Hash slot not served".to_owned());
+        };
+        if owner.id != self.myself {
+            let Address { host, port } = &owner.address;
+            return Err(format!("MOVED {} {host}:{port}", slot.0));
+        }
+        let end = (slot.0..SLOT_COUNT).find(|next| !self.serves(owner, *next));
+        Ok(slot.0..end.unwrap_or(SLOT_COUNT))
+    }
+
+    /// Those of `slots` that this node holds, as a primary or as a replica.
+    pub(super) fn held_among(&self, slots: Range<u16>) -> Vec<u16> {
+        let own = self.nodes().find(|node| node.id == self.myself);
+        let is_held = |slot: &u16| own.is_some_and(|node| self.serves(node, *slot));
+        slots.filter(is_held).collect()
     }
 
     /// The slot ranges that a node serves.

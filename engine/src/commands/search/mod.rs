@@ -3,6 +3,7 @@
 mod definitions;
 mod queries;
 mod replies;
+mod windows;
 mod words;
 
 use crate::commands::CommandContext;

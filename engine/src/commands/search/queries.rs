@@ -4,10 +4,11 @@
 //! computes the same scores.
 
 use super::replies::Timing;
+use super::windows::{self, Streaming};
 use super::words::DICTIONARIES;
 use super::{covers, definitions, replies, restricted_user};
 use crate::commands::{CommandContext, GatherCallback};
-use crate::indexes::cursors::{Opening, Owner};
+use crate::indexes::cursors::{Opening, Owner, Read};
 use crate::indexes::{IndexQuery, fanout};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::shared_state::SharedState;
@@ -15,8 +16,10 @@ use base::request::Request;
 use netio::Kernel;
 use persistence::records::catalog::unknown_index;
 use search::{
-    Args, Error, Form, KeyFilter, Lexicon, Partial, Partitions, Plan, Result, Schema, Verb,
+    Args, Error, Form, KeyFilter, Lexicon, Partial, Partitions, Plan, Result, Schema, Stream,
+    Value, Verb,
 };
+use shards::Db;
 use shards::share::Tenant;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
@@ -163,11 +166,25 @@ pub(super) fn read_cursor<K: Kernel>(
 ) -> Result<()> {
     let args = &mut Args::new(args);
     let (owner, id) = parse_cursor(ctx, request, args)?;
-    let (page, next) = ctx
-        .shared()
-        .cursors
-        .read(id, &owner, args, ctx.now().monotonic)?;
-    replies::write_cursor_page(&page, next, reply);
+    let now = ctx.now().monotonic;
+    match ctx.shared().cursors.read(id, &owner, args, now)? {
+        Read::Page(page, next) => replies::write_cursor_page(&page, next, reply),
+        Read::Exhausted(remainder, paging) => {
+            let mut aggregation = remainder.request;
+            aggregation.proto = request.proto;
+            let opening = opening(ctx, &aggregation, remainder.stream.plan());
+            let streaming = Streaming {
+                request: aggregation,
+                stream: remainder.stream,
+                opening: opening.map(|opening| Opening {
+                    id,
+                    paging,
+                    ..opening
+                }),
+            };
+            streaming.run(ctx);
+        }
+    }
     Ok(())
 }
 
@@ -218,7 +235,8 @@ fn opening<K: Kernel>(
         owner,
         tenant,
         paging,
-        entropy: ctx.entropy(),
+        // JavaScript reads integers of up to 53 bits exactly.
+        id: (ctx.entropy() >> 12) + 1,
         at: ctx.now().monotonic,
     })
 }
@@ -275,15 +293,56 @@ fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, m
             .iter_mut()
             .for_each(|opening| opening.at.0 += timing.total_ns);
         let reply = &mut Reply::new(&mut out, request.proto);
-        if let Err(error) = merged.and_then(|merged| {
-            Ok(write_result(
-                &shared, &plan, merged, opening, &timing, reply,
-            )?)
-        }) {
+        let written = match merged {
+            Ok(merged) => write_result(
+                &shared,
+                (request.db, &plan),
+                merged,
+                opening,
+                &timing,
+                reply,
+            )
+            .map_err(Into::into),
+            Err(error) if windows::is_needed(&shared, &plan, error.to_string().as_bytes()) => {
+                let streaming = Streaming {
+                    request: request.clone(),
+                    stream: Stream::new(plan).expect("the plan can stream"),
+                    opening,
+                };
+                streaming
+                    .run_on_groups(&network, &shared, &client, reply)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = written {
             reply.error(&error.to_string());
         }
         Ok(out)
     });
+}
+
+/// What the cores need to run a plan for the caller.
+pub(super) fn index_query<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    plan: Plan,
+) -> Arc<IndexQuery> {
+    let command = request.command;
+    let db = request.db;
+    let reader = restricted_user(ctx).filter(|user| {
+        plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read)
+    });
+    let address = reader.as_ref().map_or(0, |user| Arc::as_ptr(user).addr());
+    let readable = reader.map(|user| -> KeyFilter {
+        Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read))
+    });
+    Arc::new(IndexQuery {
+        request: request.clone(),
+        plan: Arc::new(plan),
+        readable,
+        reader: address,
+    })
 }
 
 /// If `next` is given, `plan` collects its statistics.
@@ -294,28 +353,35 @@ fn run_on_cores<K: Kernel>(
     next: Option<Plan>,
     timing: Timing,
 ) {
-    let command = request.command;
-    let db = request.db;
-    let reader = restricted_user(ctx).filter(|user| {
-        plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read)
-    });
-    let address = reader.as_ref().map_or(0, |user| Arc::as_ptr(user).addr());
-    let readable = reader.map(|user| -> KeyFilter {
-        Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read))
-    });
-    let query = Arc::new(IndexQuery {
-        request: request.clone(),
-        plan: Arc::new(plan),
-        readable,
-        reader: address,
-    });
+    let query = index_query(ctx, request, plan);
     let sent = CoreQuery::Index(query.clone());
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         if let Err(error) = gather(ctx, &query, next, timing, responses, reply) {
-            reply.error(&error.to_string());
+            let text = error.to_string();
+            if !restart_as_stream(ctx, &query, text.as_bytes()) {
+                reply.error(&text);
+            }
         }
     });
     ctx.scatter(sent, then);
+}
+
+/// Runs a query again in windows if this error calls for that, and returns whether it does.
+fn restart_as_stream<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    query: &IndexQuery,
+    error: &[u8],
+) -> bool {
+    let is_needed = windows::is_needed(ctx.shared(), &query.plan, error);
+    if is_needed {
+        let streaming = Streaming {
+            request: query.request.clone(),
+            stream: Stream::new(Plan::clone(&query.plan)).expect("the plan can stream"),
+            opening: opening(ctx, &query.request, &query.plan),
+        };
+        streaming.run(ctx);
+    }
+    is_needed
 }
 
 fn gather<K: Kernel>(
@@ -350,7 +416,9 @@ fn gather<K: Kernel>(
         return Ok(());
     }
     let merged = merge(plan, results);
-    ctx.count_deferred(request, total_ns, merged.is_err());
+    let is_final = |error: &Error| !windows::is_needed(ctx.shared(), plan, error.code.as_bytes());
+    let has_failed = merged.as_ref().is_err_and(is_final);
+    ctx.count_deferred(request, total_ns, has_failed);
     let merged = merged?;
     match next {
         Some(next) => run_on_cores(ctx, request, next.with_corpus(&merged), None, timing),
@@ -359,7 +427,14 @@ fn gather<K: Kernel>(
         }
         None => {
             let opening = opening(ctx, request, plan);
-            write_merged(ctx.shared(), plan, merged, opening, &timing, reply)?;
+            write_merged(
+                ctx.shared(),
+                (request.db, plan),
+                merged,
+                opening,
+                &timing,
+                reply,
+            )?;
         }
     }
     Ok(())
@@ -377,11 +452,12 @@ fn merge_on_helper<K: Kernel>(
     let shared = ctx.shared().clone();
     let plan = query.plan.clone();
     let proto = query.request.proto;
+    let db = query.request.db;
     let work = move || {
         let mut out = Vec::new();
         let reply = &mut Reply::new(&mut out, proto);
         let written = merge(&plan, results)
-            .and_then(|merged| write_merged(&shared, &plan, merged, opening, &timing, reply));
+            .and_then(|merged| write_merged(&shared, (db, &plan), merged, opening, &timing, reply));
         if let Err(error) = written {
             reply.error(&error.to_string());
         }
@@ -391,13 +467,17 @@ fn merge_on_helper<K: Kernel>(
         let [CoreResponse::Reply(bytes)] = &responses[..] else {
             unreachable!("a helper thread gives one reply")
         };
-        ctx.count_deferred(&query.request, cores_ns, bytes.starts_with(b"-"));
-        reply.raw(bytes);
+        let error = bytes.strip_prefix(b"-");
+        let is_restarted = error.is_some_and(|error| restart_as_stream(ctx, &query, error));
+        ctx.count_deferred(&query.request, cores_ns, error.is_some() && !is_restarted);
+        if !is_restarted {
+            reply.raw(bytes);
+        }
     });
     ctx.offload(Box::new(work), then);
 }
 
-fn merge(plan: &Plan, results: Vec<Result<Partial>>) -> Result<Partial> {
+pub(super) fn merge(plan: &Plan, results: Vec<Result<Partial>>) -> Result<Partial> {
     let mut merged = Partial::default();
     for result in results {
         merged.merge(plan, result?)?;
@@ -408,7 +488,7 @@ fn merge(plan: &Plan, results: Vec<Result<Partial>>) -> Result<Partial> {
 /// Replies with this node's result, to a client or to another group.
 fn write_merged(
     shared: &SharedState,
-    plan: &Plan,
+    (db, plan): (Db, &Plan),
     merged: Partial,
     opening: Option<Opening>,
     timing: &Timing,
@@ -419,29 +499,33 @@ fn write_merged(
     } else if plan.verb != Verb::Info && merged.partitions != Partitions::ALL {
         reply.error("TRYAGAIN some partitions have moved to another group");
     } else {
-        write_result(shared, plan, merged, opening, timing, reply)?;
+        write_result(shared, (db, plan), merged, opening, timing, reply)?;
     }
     Ok(())
 }
 
 fn write_result(
     shared: &SharedState,
-    plan: &Plan,
+    (db, plan): (Db, &Plan),
     merged: Partial,
     opening: Option<Opening>,
     timing: &Timing,
     reply: &mut Reply<'_>,
 ) -> Result<()> {
     if plan.verb == Verb::Info {
-        write_value(
-            &search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3),
-            reply,
-        );
+        let mut info = search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3);
+        if let Value::Map(pairs) = &mut info {
+            let catalog = shared.catalog.get();
+            let aliases = catalog.aliases_of(db, plan.schema.name());
+            pairs.push(("aliases", aliases.map(Vec::from).collect()));
+        }
+        write_value(&info, reply);
     } else if let Some(opening) = opening {
         let (page, next) = shared.cursors.open(
             &shared.shares.cursor_bytes,
             opening,
             merged.into_page(plan)?,
+            None,
         )?;
         replies::write_cursor_page(&page, next, reply);
     } else if plan.form == Form::Corrections {

@@ -20,7 +20,7 @@ use wire::Reply;
 const STREAK_MAX: u32 = 32;
 /// A request and reply of this size may be slow, and the slow log can only name the last request of
 /// a streak.
-const LARGE_BYTES: usize = 4096;
+pub(super) const LARGE_BYTES: usize = 4096;
 
 /// Where the requests of a streak come from, and where their replies go.
 pub(crate) trait Streak<'a> {
@@ -209,7 +209,7 @@ impl Executor {
                 from,
                 ended_ns: self.conclude(
                     &job,
-                    &out[from..],
+                    (&out[from..], value.as_ref().map_or(0, |value| value.len())),
                     (started_ns, clock()),
                     evicted_before,
                     is_due,

@@ -40,6 +40,8 @@ pub(crate) enum Action {
         replicas: u64,
         is_enough: bool,
     },
+    /// Reply to `REPLCONF stream-offset`.
+    ReportOffset(ReplyHandle, u64),
     /// Finish the oldest promotion that waits for the coordinator.
     Promoted,
     /// Replicate from this server, for a failover.
@@ -294,6 +296,9 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
                     is_enough,
                 });
             }
+            Message::Located(handle, offset) => {
+                self.actions.push(Action::ReportOffset(handle, offset));
+            }
             Message::Fence => self.effects.push(Piece::Fenced),
             Message::Drain(number) => {
                 self.state.drain = Some(Drain {
@@ -349,6 +354,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             Message::Effects(pieces) => coordinator.on_pieces(from, pieces),
             Message::Wait(handle, replicas) => coordinator.on_wait(from, handle, replicas),
             Message::Unwait(handle) => coordinator.on_unwait(from, handle),
+            Message::Locate(handle) => coordinator.on_locate(from, handle),
             Message::Publish(commands) => coordinator.on_publish(commands),
             Message::Drained(number) => coordinator.on_drained(number),
             Message::Demote { is_writable } => coordinator.demote(is_writable),
@@ -370,6 +376,11 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
             self.send(core, Message::Mark(handle));
         }
         self.send(COORDINATOR_CORE, Message::Wait(handle, replicas));
+    }
+
+    /// Completes a request through [`Action::ReportOffset`].
+    pub(crate) fn locate_stream_end(&mut self, handle: ReplyHandle) {
+        self.send(COORDINATOR_CORE, Message::Locate(handle));
     }
 
     /// Cancels the coordinator's waiter for a client that no longer waits.

@@ -7,6 +7,7 @@
 
 mod failover;
 mod fence;
+mod node_streams;
 mod roles;
 
 pub(crate) use failover::FailoverOptions;
@@ -21,6 +22,7 @@ use base::slot_map::CoreId;
 use failover::Failover;
 use fence::{AfterFence, Fences};
 use netio::MonotonicNs;
+use node_streams::NodeStream;
 use roles::Demotion;
 use shards::Db;
 use shards::number::Digits;
@@ -100,12 +102,19 @@ pub struct ReplicaStatus {
     is_relayed: bool,
     /// Added to the offsets that it reports, because a promotion has renumbered the stream.
     offset_shift: i64,
+    /// Its stream, if it has connected to a per-core port.
+    node: Option<NodeStream>,
 }
 
 impl ReplicaStatus {
     /// Whether new stream bytes are sent to it.
     fn is_streaming(&self) -> bool {
         !self.keys_only && self.stage != Stage::Waiting
+    }
+
+    /// Whether it has all keys and gets all writes.
+    fn is_complete(&self) -> bool {
+        self.stage == Stage::Online && self.node.is_none()
     }
 }
 
@@ -267,7 +276,7 @@ impl Coordinator {
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;
         let is_in_sync = |follower: &&ReplicaStatus| {
-            follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns
+            follower.is_complete() && now.since(follower.acked_at) < lag_max_ns
         };
         self.followers.iter().filter(is_in_sync).count()
     }
@@ -324,6 +333,7 @@ impl Coordinator {
             no_keys,
             no_libraries,
             reads_notes,
+            is_for_node,
             known,
         } = request;
         let refusal = if self.followers.len() >= REPLICAS_MAX {
@@ -350,8 +360,12 @@ impl Coordinator {
             reads_notes,
             is_relayed: false,
             offset_shift: 0,
+            node: None,
         };
-        if let Some((known_id, from)) = known {
+        if is_for_node {
+            // The server's own stream may get `fresh_id` too, and the two must not be confused.
+            follower.node = Some(NodeStream::new(id.home, fresh_id.chars().rev().collect()));
+        } else if let Some((known_id, from)) = known {
             self.flush();
             let relayed = self.relayed.iter().map(|history| (history, true));
             let own = self.on.then_some((&self.own, false));
@@ -427,7 +441,10 @@ impl Coordinator {
         let own_offset = self.end_offset();
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             let relayed = self.relayed.as_ref().filter(|_| follower.is_relayed);
-            let end_offset = relayed.map_or(own_offset, History::offset);
+            let end_offset = match &follower.node {
+                Some(stream) => stream.offset,
+                None => relayed.map_or(own_offset, History::offset),
+            };
             let offset = offset.saturating_add_signed(follower.offset_shift);
             follower.stage = Stage::Online;
             follower.acked = offset.min(end_offset).max(follower.acked);
@@ -507,7 +524,7 @@ impl Coordinator {
             any = true;
             self.inboxes[index].bytes -= piece.bytes();
             match piece {
-                Piece::Commands(chunk) => self.append(&chunk),
+                Piece::Commands(chunk) => self.append(Some(CoreId(index as u16)), &chunk),
                 Piece::Everywhere {
                     joint: None,
                     swaps,
@@ -549,21 +566,15 @@ impl Coordinator {
         if swaps && let Some(sync) = &self.sync {
             self.fail_sync(sync.number, "SWAPDB during full sync");
         }
-        self.append(chunk);
+        self.append(None, chunk);
     }
 
-    fn append(&mut self, chunk: &Chunk) {
-        if !self.on {
-            return;
+    /// Adds the writes of one core, or with `None` a command that concerns them all.
+    fn append(&mut self, from: Option<CoreId>, chunk: &Chunk) {
+        if self.on {
+            put_chunk(chunk, &mut self.db, &mut self.unflushed);
+            self.append_to_nodes(from, chunk);
         }
-        if self.db != Some(chunk.first) {
-            put_array(
-                &[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()],
-                &mut self.unflushed,
-            );
-        }
-        self.unflushed.extend_from_slice(&chunk.bytes);
-        self.db = Some(chunk.last);
     }
 
     fn end_offset(&self) -> u64 {
@@ -595,7 +606,7 @@ impl Coordinator {
                 return true;
             };
             let has_it = |follower: &&ReplicaStatus| {
-                follower.stage == Stage::Online && follower.acked >= waiter.offset
+                follower.is_complete() && follower.acked >= waiter.offset
             };
             let replicas = followers.iter().filter(has_it).count() as u64;
             let is_enough = replicas >= wanted;
@@ -653,7 +664,7 @@ impl Coordinator {
 
     /// Starts the replica's stream at the current offset, then tells the cores to scan.
     fn start_scan(&mut self) {
-        let Some(Sync { to, .. }) = self.sync else {
+        let Some(Sync { to, number, .. }) = self.sync else {
             return;
         };
         if self.is_scanning() {
@@ -671,23 +682,25 @@ impl Coordinator {
         let walks = !follower.no_keys;
         let libraries = !follower.no_libraries;
         let reads_notes = follower.reads_notes;
-        self.send(
-            to.home,
-            Message::Begin {
-                conn: to.conn,
-                id: self.own.id().to_owned(),
-                offset: self.own.offset(),
-            },
-        );
+        let only_core = follower.node.as_ref().map(|stream| stream.core);
+        let (id, offset) = match &follower.node {
+            Some(stream) => (stream.id.clone(), stream.offset),
+            None => (self.own.id().to_owned(), self.own.offset()),
+        };
+        let conn = to.conn;
+        self.send(to.home, Message::Begin { conn, id, offset });
         if reads_notes {
             self.restate_notes();
         }
-        self.send_all(|number| Message::Go {
-            number,
-            to,
-            walks,
-            libraries,
-        });
+        for core in (0..self.core_count).map(CoreId) {
+            let message = Message::Go {
+                number,
+                to,
+                walks: walks && only_core.is_none_or(|only| only == core),
+                libraries,
+            };
+            self.send(core, message);
+        }
     }
 
     fn note_scanned(&mut self, number: u64) {
@@ -768,6 +781,7 @@ impl Coordinator {
         }
         let bytes: Arc<[u8]> = std::mem::take(&mut self.unflushed).into();
         self.own.push(bytes.clone(), self.limits.backlog_bytes);
+        self.flush_nodes();
         self.send_stream(&bytes, false);
     }
 
@@ -778,17 +792,19 @@ impl Coordinator {
             if !follower.is_streaming() || follower.is_relayed != is_relayed {
                 continue;
             }
-            follower.waiting_bytes += bytes.len();
+            if follower.node.is_none() {
+                follower.waiting_bytes += bytes.len();
+                let message = Message::Stream {
+                    conn: follower.id.conn,
+                    bytes: bytes.clone(),
+                };
+                self.outbox.push(follower.id.home, message);
+            }
             if self.limits.waiting_bytes_max > 0
                 && follower.waiting_bytes > self.limits.waiting_bytes_max
             {
                 slow.push(follower.id);
             }
-            let message = Message::Stream {
-                conn: follower.id.conn,
-                bytes: bytes.clone(),
-            };
-            self.outbox.push(follower.id.home, message);
         }
         slow.into_iter()
             .for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
@@ -816,6 +832,7 @@ impl Coordinator {
         if self.has_streaming_replicas() && is_ping_due && !is_stepping_down {
             self.pinged_at = now;
             put_array(&[b"PING"], &mut self.unflushed);
+            self.ping_nodes();
         }
         self.advance_failover();
         self.expire_demotion();
@@ -852,6 +869,16 @@ impl Coordinator {
         (0..self.outbox.queues.len() as u16)
             .for_each(|core| self.send(CoreId(core), message(number)));
     }
+}
+
+/// Appends commands to a stream whose selected database is `db`.
+fn put_chunk(chunk: &Chunk, db: &mut Option<Db>, stream: &mut Vec<u8>) {
+    if *db != Some(chunk.first) {
+        let number = Digits::of_u64(chunk.first.0.into());
+        put_array(&[b"SELECT", number.as_bytes()], stream);
+    }
+    stream.extend_from_slice(&chunk.bytes);
+    *db = Some(chunk.last);
 }
 
 /// The messages for each core. Every iteration tests their total.

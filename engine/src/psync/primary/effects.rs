@@ -37,7 +37,7 @@ pub enum Piece {
     Commands(Chunk),
     /// This core's part of a command on the whole keyspace.
     Everywhere {
-        /// The cross-shard operation; `None` on a single-core server.
+        /// The cross-shard operation; `None` if one core runs the whole command.
         joint: Option<TxnId>,
         /// The command is `SWAPDB`, which invalidates a scan in progress.
         swaps: bool,
@@ -422,12 +422,24 @@ impl Effects {
             return;
         }
         let db = self.chunk.last;
+        let mut chunk = Chunk {
+            first: db,
+            last: db,
+            bytes: Vec::new(),
+        };
         if self.scan.as_ref().is_none_or(|scan| scan.stream_started) {
-            self.select(db);
-            put_args(args, &mut self.chunk.bytes);
+            put_args(args, &mut chunk.bytes);
         } else {
-            self.emit(db, &[b"FUNCTION", b"RESTORE", &dumped(), b"FLUSH"]);
+            let restore: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &dumped(), b"FLUSH"];
+            put_array(&restore, &mut chunk.bytes);
         }
+        // The replicas of every per-core port need the libraries.
+        self.close_multi();
+        self.push(Piece::Everywhere {
+            joint: None,
+            swaps: false,
+            chunk,
+        });
     }
 
     /// Records expired hash fields. `is_settled` means that the shard has no other change still to

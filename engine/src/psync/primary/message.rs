@@ -103,6 +103,11 @@ pub enum Message {
         is_enough: bool,
     },
 
+    /// To the coordinator: `REPLCONF stream-offset`.
+    Locate(ReplyHandle),
+    /// The offset at which the stream has all writes that preceded the [`Message::Locate`].
+    Located(ReplyHandle, u64),
+
     /// To the coordinator: encoded `PUBLISH` commands.
     Publish(Vec<u8>),
     /// From the coordinator to every core: queue a marker after all earlier writes.

@@ -67,6 +67,8 @@ pub struct SyncRequest {
     pub(crate) no_libraries: bool,
     /// It uses the [notes](crate::psync::notes) in the stream.
     pub(crate) reads_notes: bool,
+    /// It has connected to a per-core port, and gets only that core's keys.
+    pub(crate) is_for_node: bool,
     /// The replication ID and offset to resume from.
     pub(crate) known: Option<(String, u64)>,
 }

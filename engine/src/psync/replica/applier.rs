@@ -10,7 +10,7 @@ use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use telemetry::logging::UserData;
-use upstream::{Answer, Peer, UpstreamError};
+use upstream::{Answer, Peer, UpstreamError, is_repeated_definition};
 use wire::{Code, put_request};
 
 /// The size at which a batch is sent.
@@ -207,6 +207,7 @@ impl Applier {
             Answer::Array(answers) => answers
                 .iter()
                 .try_for_each(|answer| self.check_reply(name, answer)),
+            Answer::Error(why) if is_repeated_definition(why) => Ok(()),
             Answer::Error(why) => {
                 let name = String::from_utf8_lossy(
                     name.split(|byte| *byte == 0).next().unwrap_or_default(),

@@ -463,7 +463,23 @@ impl Link {
                 Item::Library(code) => {
                     applier.put_command(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?
                 }
-                Item::ModuleData => applier.log_skipped("module data", "modules are not supported"),
+                Item::ModuleData => {
+                    let Some(definitions) = reader.search_definitions() else {
+                        applier.log_skipped("module data", "modules are not supported");
+                        continue;
+                    };
+                    // Redis has indexes only in database 0.
+                    db = 0;
+                    applier.put_command(&[b"SELECT", b"0"])?;
+                    for command in definitions {
+                        let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                        if words[0] == b"FT.CREATE" {
+                            // An earlier sync may have left another definition.
+                            applier.put_command(&[b"FT.DROPINDEX", words[1]])?;
+                        }
+                        applier.put_command(&words)?;
+                    }
+                }
                 Item::Key(Entry {
                     db: of,
                     key,
@@ -476,6 +492,7 @@ impl Link {
                         expires_at_ms,
                         replaces: true,
                         usage,
+                        ..Storing::default()
                     };
                     storing.put_value(&mut raw, key, &value);
                     if let Value::Other(kind) = value {

@@ -3,7 +3,7 @@
 use crate::psync::notes::Note;
 use std::borrow::Cow;
 use std::time::Duration;
-use upstream::{CommandClass, UpstreamError, replay_arguments};
+use upstream::{CommandClass, UpstreamError, replay_arguments, search_definition};
 use wire::{Args, put_request};
 
 /// A position from which a partial resync can start.
@@ -104,7 +104,17 @@ impl OffsetTracker {
     ) -> Result<Action<'a>, UpstreamError> {
         let verbatim = Action::Apply(Cow::Borrowed(raw));
         let mut db = self.txn_db.unwrap_or(self.position.db);
-        let action = match CommandClass::of(args)? {
+        let rewritten = |args: Vec<&[u8]>| {
+            let mut request = Vec::new();
+            put_request(&mut request, &args);
+            Action::Apply(Cow::Owned(request))
+        };
+        let definition = search_definition(args);
+        let class = match definition {
+            Some(_) => CommandClass::Change,
+            None => CommandClass::of(args)?,
+        };
+        let action = match class {
             CommandClass::Select(selected) => {
                 db = selected;
                 verbatim
@@ -118,11 +128,8 @@ impl OffsetTracker {
                 verbatim
             }
             CommandClass::Change | CommandClass::Tell => {
-                replay_arguments(args).map_or(verbatim, |args| {
-                    let mut request = Vec::new();
-                    put_request(&mut request, &args);
-                    Action::Apply(Cow::Owned(request))
-                })
+                let args = definition.or_else(|| replay_arguments(args));
+                args.map_or(verbatim, rewritten)
             }
             CommandClass::Remove(key) => Action::Remove(key),
             CommandClass::Acknowledge => Action::Acknowledge,

@@ -72,6 +72,10 @@ impl<K: Kernel> Core<K> {
                         is_enough,
                     );
                 }
+                Action::ReportOffset(handle, offset) => {
+                    let reply = format!(":{offset}\r\n").into_bytes();
+                    self.commands.set_timeout_reply(handle, reply, true);
+                }
                 Action::Promoted => self.finish_promotion(),
                 Action::HandOver(origin) => {
                     self.change_primary(Some(origin));

@@ -206,6 +206,13 @@ impl<K: Kernel> Core<K> {
                     ns,
                     op.now,
                 );
+                let reply_bytes = replies.get(index).len();
+                let executor = &mut self.executor;
+                if let Some(entry) =
+                    executor.note_if_large(request.command, request.args(), reply_bytes, op.now)
+                {
+                    executor.name_client_of(entry, &self.kernel, &self.clients, op.handle.conn);
+                }
             }
         }
         replies

@@ -7,7 +7,7 @@ use crate::args::{at_most, ticked};
 use crate::limits::{FIELDS_MAX, UNSLICED_UNITS_MAX};
 use crate::source::{JsonFormat, Stored};
 use crate::{Hash, Schema};
-use store::{Error, Result};
+use store::{Error, FeatureLevel, Result};
 
 /// It runs on every write, so it gets less than the expressions of a query.
 const UNITS_MAX: usize = UNSLICED_UNITS_MAX / 16;
@@ -29,25 +29,29 @@ impl PartialEq for Condition {
 impl Condition {
     pub(crate) fn parse(text: &str, schema: &Schema) -> Result<Condition> {
         let mut inputs = Vec::new();
-        let expression = Expression::parse(text.as_bytes(), &mut Params::default(), &mut |name| {
-            let input = match schema.position(name) {
-                Some(field) => Some(schema.fields[field].identifier.clone()),
-                None if name == b"__key" => None,
-                None if schema.is_json => {
-                    return Err(Error::syntax(format!(
-                        "Property {} not loaded nor in schema",
-                        ticked(name)
-                    )));
-                }
-                None => Some(String::from_utf8_lossy(name).into_owned()),
-            };
-            let column = inputs
-                .iter()
-                .position(|known| *known == input)
-                .unwrap_or(inputs.len());
-            inputs.extend((column == inputs.len()).then_some(input));
-            at_most(inputs.len(), FIELDS_MAX, "fields in a FILTER").map(|()| column)
-        })?;
+        let mut expression =
+            Expression::parse(text.as_bytes(), &mut Params::default(), &mut |name| {
+                let input = match schema.position(name) {
+                    Some(field) => Some(schema.fields[field].identifier.clone()),
+                    None if name == b"__key" => None,
+                    None if schema.is_json => {
+                        return Err(Error::syntax(format!(
+                            "Property {} not loaded nor in schema",
+                            ticked(name)
+                        )));
+                    }
+                    None => Some(String::from_utf8_lossy(name).into_owned()),
+                };
+                let column = inputs
+                    .iter()
+                    .position(|known| *known == input)
+                    .unwrap_or(inputs.len());
+                inputs.extend((column == inputs.len()).then_some(input));
+                at_most(inputs.len(), FIELDS_MAX, "fields in a FILTER").map(|()| column)
+            })?;
+        if schema.rules >= FeatureLevel::V6 {
+            expression.require_values();
+        }
         Ok(Condition {
             text: text.to_owned(),
             expression,

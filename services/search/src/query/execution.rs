@@ -52,7 +52,7 @@ impl<T> Execution<T> {
     ) -> Execution<T> {
         let result = Partial {
             partitions,
-            ..Partial::default()
+            ..Partial::for_plan(&plan)
         };
         Execution {
             context,
@@ -85,7 +85,7 @@ impl<T> Execution<T> {
         self.second = None;
         self.result = Partial {
             partitions: self.result.partitions,
-            ..Partial::default()
+            ..Partial::for_plan(&self.plan)
         };
     }
 

@@ -41,7 +41,35 @@ struct Parser<'a, 'p> {
     operands: usize,
 }
 
+/// `==` and `!=` that are false if either side is missing.
+const EQUALS_PRESENT: &str = "===";
+const DIFFERS_PRESENT: &str = "!==";
+
 impl Expression {
+    /// Makes comparisons with a missing value false, except those with `NULL` itself.
+    pub(super) fn require_values(&mut self) {
+        let is_null = |operand: &Expression| matches!(operand, Expression::Constant(Cell::Missing));
+        match self {
+            Expression::Constant(_) | Expression::Column(_) => {}
+            Expression::Not(operand) => operand.require_values(),
+            Expression::Call(_, arguments) => {
+                arguments.iter_mut().for_each(Expression::require_values)
+            }
+            Expression::Chain(first, rest) => {
+                first.require_values();
+                for (operator, operand) in rest {
+                    operand.require_values();
+                    *operator = match *operator {
+                        unchanged if is_null(first) || is_null(operand) => unchanged,
+                        "==" => EQUALS_PRESENT,
+                        "!=" => DIFFERS_PRESENT,
+                        other => other,
+                    };
+                }
+            }
+        }
+    }
+
     pub(super) fn parse<'a, 'p>(
         text: &'a [u8],
         params: &'p mut Params<'a>,
@@ -105,8 +133,13 @@ fn operate(operator: &str, left: &Value<'_>, right: &Value<'_>) -> Value<'static
         "/" => arithmetic(|a, b| a / b),
         "%" => arithmetic(|a, b| a % b),
         "^" => arithmetic(f64::powf),
-        "==" => comparison(Ordering::is_eq),
-        "!=" => Cell::flag(compare(left, right) != Some(Ordering::Equal)),
+        EQUALS_PRESENT | DIFFERS_PRESENT
+            if matches!(left, Cell::Missing) || matches!(right, Cell::Missing) =>
+        {
+            Cell::flag(false)
+        }
+        "==" | EQUALS_PRESENT => comparison(Ordering::is_eq),
+        "!=" | DIFFERS_PRESENT => Cell::flag(compare(left, right) != Some(Ordering::Equal)),
         "<" => comparison(Ordering::is_lt),
         "<=" => comparison(Ordering::is_le),
         ">" => comparison(Ordering::is_gt),

@@ -2,10 +2,12 @@
 //!
 //! Shards merge [`Accumulator`]s, which suffice for counts, sums and extremes. The other reducers
 //! need the values themselves. Their inputs become *detail columns*, by which the shards group as
-//! well, so that each distinct value travels once, with its count.
+//! well, so that each distinct value travels once, with its count. In a [`crate::Stream`], they keep
+//! a [`Summary`] instead.
 
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};
+use super::summary::{Origin, Summary};
 use crate::Partial;
 use crate::args::{counted, integer, name, number, quoted};
 use crate::index::documents::items;
@@ -26,6 +28,7 @@ pub(super) enum Reducer {
     Max,
     Average,
     CountDistinct,
+    CountDistinctRoughly,
     List,
     Deviation,
     Quantile(f64),
@@ -49,6 +52,8 @@ pub(super) struct Grouping {
     /// Each with its inputs: the row's columns if an accumulator suffices, and otherwise positions
     /// in `columns`.
     pub(super) reducers: Vec<(Reducer, Vec<usize>)>,
+    /// There are no detail columns, and all inputs are the row's columns.
+    pub(super) keeps_summaries: bool,
 }
 
 /// A summary of numbers that shards can merge.
@@ -99,7 +104,7 @@ impl<'a> ReduceClause<'a> {
             ("MAX", Reducer::Max),
             ("AVG", Reducer::Average),
             ("COUNT_DISTINCT", Reducer::CountDistinct),
-            ("COUNT_DISTINCTISH", Reducer::CountDistinct),
+            ("COUNT_DISTINCTISH", Reducer::CountDistinctRoughly),
             ("TOLIST", Reducer::List),
             ("STDDEV", Reducer::Deviation),
             ("QUANTILE", Reducer::Quantile(0.0)),
@@ -173,6 +178,31 @@ impl Grouping {
             keys: keys.len(),
             columns: keys,
             reducers: Vec::new(),
+            keeps_summaries: false,
+        }
+    }
+
+    /// Replaces the detail columns with summaries.
+    pub(super) fn summarize(&mut self) {
+        if std::mem::replace(&mut self.keeps_summaries, true) {
+            return;
+        }
+        for (reducer, inputs) in &mut self.reducers {
+            for input in inputs.iter_mut().filter(|_| reducer.needs_values()) {
+                *input = self.columns[*input];
+            }
+        }
+        self.columns.truncate(self.keys);
+    }
+
+    /// Adds a part of a group to the rest of it.
+    pub(super) fn merge(&self, group: &mut Row, part: &Row) {
+        for (known, more) in group.accumulators.iter_mut().zip(&part.accumulators) {
+            known.merge(more);
+        }
+        let summaries = group.summaries.iter_mut().zip(&part.summaries);
+        for ((known, more), (reducer, _)) in summaries.zip(&self.reducers) {
+            known.merge(*reducer, more);
         }
     }
 
@@ -185,13 +215,12 @@ impl Grouping {
         self.reducers.push((reducer, inputs));
     }
 
-    /// Adds a row to its group, or to several if a key is a list. `position` orders the rows for
-    /// `FIRST_VALUE`. Returns the bytes read.
+    /// Adds a row to its group, or to several if a key is a list. Returns the bytes read.
     pub(super) fn accumulate<B: AsRef<[u8]>>(
         &self,
         groups: &mut Partial,
         cell: impl Fn(usize) -> Result<Cell<B>>,
-        position: usize,
+        origin: Origin<'_>,
         budget: &mut Budget,
     ) -> Result<usize> {
         let mut bytes = 0;
@@ -201,6 +230,12 @@ impl Grouping {
                 .and_then(|cell| check_size(bytes).map(|()| cell))
         };
         let cells: Vec<Cell<B>> = self.columns.iter().map(&mut read).collect::<Result<_>>()?;
+        let mut summaries = Vec::new();
+        for (reducer, inputs) in self.reducers.iter().filter(|_| self.keeps_summaries) {
+            let inputs = inputs.iter().filter(|_| reducer.needs_values());
+            let inputs = inputs.map(&mut read).collect::<Result<Vec<_>>>()?;
+            summaries.push(Summary::of(*reducer, &inputs, origin));
+        }
         let summarize = |(reducer, inputs): &(Reducer, Vec<usize>)| match inputs
             .first()
             .filter(|_| !reducer.needs_values())
@@ -208,10 +243,13 @@ impl Grouping {
             Some(column) => Ok(cell(*column)?
                 .number()
                 .map_or(Accumulator::EMPTY, Accumulator::of)),
-            None => Ok(Accumulator::of(position as f64)),
+            None => Ok(Accumulator::of(origin.position as f64)),
         };
-        let accumulators: Vec<Accumulator> =
-            self.reducers.iter().map(summarize).collect::<Result<_>>()?;
+        let part = Row {
+            accumulators: self.reducers.iter().map(summarize).collect::<Result<_>>()?,
+            summaries,
+            ..Row::default()
+        };
         let lists = cells[..self.keys]
             .iter()
             .enumerate()
@@ -240,20 +278,15 @@ impl Grouping {
                     + if lists.is_empty() {
                         0
                     } else {
-                        4 + accumulators.len()
+                        4 + self.reducers.len()
                     },
             )?;
-            if !groups.merge_into_group(&key, &accumulators) {
-                let cells = chosen.iter().map(|cell| cell.map(Vec::from)).collect();
-                groups.insert(
-                    key.clone(),
-                    Row {
-                        cells,
-                        accumulators: accumulators.clone(),
-                        ..Row::default()
-                    },
-                    usize::MAX,
-                )?;
+            if groups.admits(&key, usize::MAX) && !groups.merge_into_group(self, &key, &part)? {
+                let group = Row {
+                    cells: chosen.iter().map(|cell| cell.map(Vec::from)).collect(),
+                    ..part.clone()
+                };
+                groups.insert(key.clone(), group, usize::MAX)?;
             }
         }
         Ok(bytes)
@@ -278,7 +311,9 @@ impl Grouping {
                 let parts = group
                     .iter()
                     .map(|part| (&*part.cells, part.accumulators[at]));
-                let cell = if reducer.needs_values() {
+                let cell = if reducer.needs_values() && self.keeps_summaries {
+                    group[0].summaries[at].result(*reducer)
+                } else if reducer.needs_values() {
                     budget.spend(
                         group
                             .iter()
@@ -347,7 +382,9 @@ fn reduce_values<'a>(
         distinct
     };
     Ok(match reducer {
-        Reducer::CountDistinct => Cell::Number(distinct().len() as f64),
+        Reducer::CountDistinct | Reducer::CountDistinctRoughly => {
+            Cell::Number(distinct().len() as f64)
+        }
         Reducer::Deviation => {
             let count: f64 = numbers().map(|(_, count)| count).sum();
             let mean = numbers().map(|(number, count)| number * count).sum::<f64>() / count;

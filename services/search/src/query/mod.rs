@@ -32,4 +32,6 @@ mod reader;
 pub(crate) mod row;
 mod score;
 pub(crate) mod spelling;
+pub(crate) mod stream;
+mod summary;
 mod word;

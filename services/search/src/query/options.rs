@@ -21,6 +21,9 @@ pub(super) const COUNT_TERMS: &str = "_COUNT_TERMS";
 /// Gives another group the merged statistics, as little-endian `u64`s.
 pub(super) const CORPUS: &str = "_CORPUS";
 
+/// Asks another group for one window of a [`crate::Stream`], from this key on.
+pub(super) const WINDOW: &str = "_WINDOW";
+
 /// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and
 /// beyond it.
 const SHARED: [&[&str]; 2] = [
@@ -60,7 +63,7 @@ const SEARCH: [&[&str]; 2] = [
 ];
 const AGGREGATE: [&[&str]; 2] = [
     &["LOAD", "GROUPBY", "SCORER"],
-    &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR"],
+    &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR", WINDOW],
 ];
 
 /// What may follow the two queries of `FT.HYBRID`.
@@ -107,6 +110,7 @@ pub(super) struct Options<'a> {
     pub(super) returns_sort_keys: bool,
     pub(super) corpus: Option<Corpus>,
     pub(super) counts_terms: bool,
+    pub(super) window: Option<&'a [u8]>,
     pub(super) returns_scores: bool,
     pub(super) omits_content: bool,
     /// Whether `RETURN` or `LOAD *` was given, which reverse the command's default.
@@ -159,6 +163,7 @@ impl<'a> Options<'a> {
                 Err(Error::syntax("_PARTIAL needs DD"))
             }
             None if options.counts_terms => Err(Error::syntax("_COUNT_TERMS needs _PARTIAL")),
+            None if options.window.is_some() => Err(Error::syntax("_WINDOW needs _PARTIAL")),
             _ => Ok(options),
         }
     }
@@ -328,6 +333,7 @@ impl<'a> Options<'a> {
                     .map_err(|_| Error::syntax("invalid partition set"))?;
                 self.partial = Some(Partitions(set));
             }
+            WINDOW => self.window = Some(args.bytes("the window")?),
             COUNT_TERMS => self.counts_terms = true,
             CORPUS => {
                 let counts = args

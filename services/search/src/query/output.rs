@@ -1,8 +1,9 @@
 //! Runs the steps that remain after the merge, and shapes the result for the reply.
 
 use super::partial::{check_size, push_sort_key};
-use super::plan::{Collector, Step};
+use super::plan::{Collector, Input, Step};
 use super::row::{Budget, Cell, Row};
+use super::summary::Origin;
 use crate::args::at_most;
 use crate::index::documents::items;
 use crate::limits::ROWS_MAX;
@@ -65,6 +66,32 @@ impl Partial {
     #[doc(hidden)]
     pub fn into_page(self, plan: &Plan) -> Result<Page> {
         let (total, rows) = self.run_steps(plan)?;
+        Page::of(plan, total, rows)
+    }
+
+    fn run_steps(self, plan: &Plan) -> Result<(u64, Vec<Row>)> {
+        let mut total = self.total;
+        let budget = &mut Budget::default();
+        let rows = match &plan.collector {
+            Collector::Groups(by) => by.reduce(self, budget)?,
+            Collector::Top(..) => match &plan.hybrid {
+                Some(hybrid) => hybrid.fuse(plan, self),
+                None => self.rows.into_values().collect(),
+            },
+            Collector::Corpus => Vec::new(),
+        };
+        if plan.query.knn.is_some()
+            || plan.hybrid.is_some()
+            || matches!(plan.collector, Collector::Groups(_))
+        {
+            total = rows.len() as u64;
+        }
+        run_steps(plan, &plan.steps, (total, rows), budget)
+    }
+}
+
+impl Page {
+    pub(super) fn of(plan: &Plan, total: u64, rows: Vec<Row>) -> Result<Page> {
         // The items of a list take more memory once they are split.
         let lists = rows.iter().flat_map(|row| &row.cells).filter_map(|cell| {
             if let Cell::List(list) = cell {
@@ -97,82 +124,75 @@ impl Partial {
             records: rows.into_iter().map(record).collect(),
         })
     }
+}
 
-    fn run_steps(self, plan: &Plan) -> Result<(u64, Vec<Row>)> {
-        let mut total = self.total;
-        let budget = &mut Budget::default();
-        let mut rows = match &plan.collector {
-            Collector::Groups(by) => by.reduce(self, budget)?,
-            Collector::Top(..) => match &plan.hybrid {
-                Some(hybrid) => hybrid.fuse(plan, self),
-                None => self.rows.into_values().collect(),
-            },
-            Collector::Corpus => Vec::new(),
+/// Runs steps on rows. `total` counts them, with those that a limit has removed.
+pub(super) fn run_steps(
+    plan: &Plan,
+    steps: &[Step],
+    (mut total, mut rows): (u64, Vec<Row>),
+    budget: &mut Budget,
+) -> Result<(u64, Vec<Row>)> {
+    // The steps run without a pause, so together they get the budget of a few passes over the
+    // largest result.
+    let mut visited = 0;
+    let mut added_bytes = 0;
+    for step in steps {
+        visited += if matches!(step, Step::Row(_)) {
+            0
+        } else {
+            rows.len()
         };
-        if plan.query.knn.is_some()
-            || plan.hybrid.is_some()
-            || matches!(plan.collector, Collector::Groups(_))
-        {
-            total = rows.len() as u64;
-        }
-        // The steps run without a pause, so together they get the budget of a few passes over the
-        // largest result.
-        let mut visited = 0;
-        let mut added_bytes = 0;
-        for step in &plan.steps {
-            visited += if matches!(step, Step::Row(_)) {
-                0
-            } else {
-                rows.len()
-            };
-            at_most(visited, 4 * ROWS_MAX, "rows in all steps of a pipeline")?;
-            match step {
-                Step::Limit { offset, count } => {
-                    rows = rows.into_iter().skip(*offset).take(*count).collect()
+        at_most(visited, 4 * ROWS_MAX, "rows in all steps of a pipeline")?;
+        match step {
+            Step::Limit { offset, count } => {
+                rows = rows.into_iter().skip(*offset).take(*count).collect()
+            }
+            Step::Sort(order) => {
+                let mut keyed = Vec::with_capacity(rows.len());
+                for row in rows {
+                    let mut key = Vec::new();
+                    push_sort_key(
+                        order,
+                        |column| Ok(row.cells[column].map(|bytes| bytes)),
+                        &mut key,
+                    )?;
+                    added_bytes += key.len();
+                    check_size(added_bytes)?;
+                    keyed.push((key, row));
                 }
-                Step::Sort(order) => {
-                    let mut keyed = Vec::with_capacity(rows.len());
-                    for row in rows {
-                        let mut key = Vec::new();
-                        push_sort_key(
-                            order,
-                            |column| Ok(row.cells[column].map(|bytes| bytes)),
-                            &mut key,
-                        )?;
-                        added_bytes += key.len();
-                        check_size(added_bytes)?;
-                        keyed.push((key, row));
-                    }
-                    keyed.sort_by(|a, b| a.0.cmp(&b.0));
-                    rows = keyed.into_iter().map(|(_, row)| row).collect();
-                }
-                Step::Group(by) => {
-                    let mut groups = Partial::default();
-                    for (position, row) in rows.iter().enumerate() {
-                        by.accumulate(
-                            &mut groups,
-                            |column| Ok(row.cells[column].map(|bytes| bytes)),
+                keyed.sort_by(|a, b| a.0.cmp(&b.0));
+                rows = keyed.into_iter().map(|(_, row)| row).collect();
+            }
+            Step::Group(by) => {
+                let mut groups = Partial::default();
+                for (position, row) in rows.iter().enumerate() {
+                    by.accumulate(
+                        &mut groups,
+                        |column| Ok(row.cells[column].map(|bytes| bytes)),
+                        Origin {
                             position,
-                            budget,
-                        )?;
-                    }
-                    rows = by.reduce(groups, budget)?;
-                    total = rows.len() as u64;
+                            key: &row.key,
+                        },
+                        budget,
+                    )?;
                 }
-                Step::Row(step) => {
-                    for mut row in std::mem::take(&mut rows) {
-                        if step.run(&mut row, &mut added_bytes, budget)? {
-                            rows.push(row);
-                        } else {
-                            total -= 1;
-                        }
+                rows = by.reduce(groups, budget)?;
+                total = rows.len() as u64;
+            }
+            Step::Row(step) => {
+                for mut row in std::mem::take(&mut rows) {
+                    if step.run(&mut row, &mut added_bytes, budget)? {
+                        rows.push(row);
+                    } else {
+                        total -= 1;
                     }
                 }
             }
         }
-        check_size(rows.len() * plan.names.iter().flatten().map(String::len).sum::<usize>())?;
-        Ok((total, rows))
     }
+    check_size(rows.len() * plan.names.iter().flatten().map(String::len).sum::<usize>())?;
+    Ok((total, rows))
 }
 
 fn extras(plan: &Plan, row: &Row) -> Vec<(&'static str, Value)> {
@@ -205,13 +225,19 @@ fn extras(plan: &Plan, row: &Row) -> Vec<(&'static str, Value)> {
 
 /// The returned columns of a row, then the rest of its content.
 fn fields<T>(plan: &Plan, row: Row, convert: impl Fn(Cell<Vec<u8>>) -> T) -> Vec<(Vec<u8>, T)> {
-    let shows_missing = plan.verb == Verb::Aggregate && plan.hybrid.is_none();
+    let is_aggregation = plan.verb == Verb::Aggregate && plan.hybrid.is_none();
+    let is_grouped = plan.is_grouped() || matches!(plan.collector, Collector::Groups(_));
+    // A document's missing field is left out, whereas a computed value may be null.
+    let shows_missing = |column: usize| {
+        is_aggregation && (is_grouped || matches!(plan.inputs[column], Input::Unset))
+    };
     let columns = plan
         .names
         .iter()
         .zip(row.cells)
-        .filter(|(_, cell)| shows_missing || !matches!(cell, Cell::Missing));
-    let columns = columns.filter_map(|(name, cell)| Some((name.clone()?.into_bytes(), cell)));
+        .enumerate()
+        .filter(|(column, (_, cell))| !matches!(cell, Cell::Missing) || shows_missing(*column));
+    let columns = columns.filter_map(|(_, (name, cell))| Some((name.clone()?.into_bytes(), cell)));
     let is_shadowed = |field: &[u8]| {
         plan.names
             .iter()

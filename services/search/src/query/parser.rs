@@ -391,7 +391,9 @@ impl Parser<'_, '_> {
         let first = self.lexer.peek();
         let is_quoted = matches!(first, Some(b'"' | b'\''));
         let is_parameter = first == Some(b'$');
+        let written = self.lexer.rest();
         let value = self.lexer.value("a word", DELIMITERS)?;
+        let with_escapes = &written[..written.len() - self.lexer.rest().len()];
         if !self
             .schema
             .fields
@@ -405,7 +407,12 @@ impl Parser<'_, '_> {
         let is_open_after = self.eat_trailing_star()?;
         let is_open = is_open_before || is_open_after;
         let mut analyzed = Vec::new();
-        self.schema.analyzer.analyze(&value, true, &mut analyzed);
+        let analyzer = &self.schema.analyzer;
+        let text = match analyzer.reads_escapes && !is_parameter {
+            true => with_escapes,
+            false => &value,
+        };
+        analyzer.analyze(text, true, &mut analyzed);
         let all: Vec<&[u8]> = text::terms(&analyzed).take(CLAUSES_MAX + 1).collect();
         self.count(all.len() * scope.len(), is_open || all.len() > 1)?;
         let ends = |at: usize| {

@@ -9,7 +9,7 @@ use super::group::{Grouping, ReduceClause};
 use super::hybrid::Hybrid;
 use super::lexer::Params;
 use super::markup::Markup;
-use super::options::{CORPUS, COUNT_TERMS, Clause, Options};
+use super::options::{CORPUS, COUNT_TERMS, Clause, Options, WINDOW};
 use super::parser::Query;
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};
@@ -77,6 +77,8 @@ pub struct Plan {
     /// What a shard does with a row before it collects it.
     pub(super) row_steps: Vec<RowStep>,
     pub(super) collector: Collector,
+    /// Set in a pass of a [`crate::Stream`]: the sort key or group key at which its window starts.
+    pub(super) window: Option<Vec<u8>>,
     /// What remains to do after merging.
     pub(super) steps: Vec<Step>,
     /// The name of each final column, or `None` if it is not returned.
@@ -226,9 +228,13 @@ impl Plan {
             ));
         }
         let counts_terms = options.counts_terms;
+        let window = options.window;
         plan.resolve(options)?;
         if !counts_terms {
             plan.push_down();
+        }
+        if let Some(start) = window {
+            plan.enter_window(start.to_vec())?;
         }
         Ok(plan)
     }
@@ -277,6 +283,7 @@ impl Plan {
             markup: std::mem::take(&mut options.markup),
             row_steps: Vec::new(),
             collector: Collector::Corpus,
+            window: None,
             steps: Vec::new(),
             names: Vec::new(),
         })
@@ -339,7 +346,7 @@ impl Plan {
     /// What to append to the client's request, so that another group parses it into this plan.
     #[doc(hidden)]
     pub fn internal_arguments(&self) -> Vec<Vec<u8>> {
-        match self
+        let mut arguments = match self
             .scoring
             .as_ref()
             .and_then(|scoring| scoring.corpus.as_ref())
@@ -350,7 +357,11 @@ impl Plan {
                 corpus.counts().flat_map(u64::to_le_bytes).collect(),
             ],
             None => Vec::new(),
+        };
+        if let Some(start) = &self.window {
+            arguments.extend([WINDOW.into(), start.clone()]);
         }
+        arguments
     }
 
     /// `None` if no score is read, as when only the matches are counted.
@@ -512,18 +523,40 @@ impl Plan {
         let mut order = Vec::new();
         while !args.is_empty() {
             let column = self.column(args.bytes("the sort field")?)?;
-            if let (Verb::Search, Some(&(Input::Tag(at) | Input::Field(at)))) =
-                (self.verb, self.inputs.get(column))
-                && let field = &self.schema.fields[at]
-                && (self.schema.rules > FeatureLevel::V3 && !self.schema.is_json)
-                && (field.has("SORTABLE") && !field.has("UNF") && !field.has("CASESENSITIVE"))
-            {
-                self.inputs[column] = Input::Folded(at);
+            if self.verb == Verb::Search {
+                self.return_sort_field(column)?;
+                if self.schema.rules > FeatureLevel::V3 {
+                    self.inputs[column] = self.folded_if_sortable(self.inputs[column].clone());
+                }
             }
             self.sort_column = Some(column);
             order.push((column, args.one_of(&["ASC", "DESC"]) == Some("DESC")));
         }
         Ok(order)
+    }
+
+    /// A whole document comes with its sort field, if it does not show that under the same name.
+    fn return_sort_field(&mut self, column: usize) -> Result<()> {
+        if let Input::Tag(at) | Input::Field(at) | Input::Number(at) = self.inputs[column]
+            && let field = &self.schema.fields[at]
+            && (self.loads_all && self.schema.rules >= FeatureLevel::V6)
+            && field.name != field.identifier
+        {
+            self.add_column(Input::Field(at), Some(field.name.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// Redis keeps the `SORTABLE` fields of a hash in lower case.
+    fn folded_if_sortable(&self, input: Input) -> Input {
+        match input {
+            Input::Tag(at) | Input::Field(at)
+                if !self.schema.is_json && self.schema.fields[at].is_sorted_in_lower_case() =>
+            {
+                Input::Folded(at)
+            }
+            other => other,
+        }
     }
 
     fn grouping(&mut self, keys: &[&[u8]], reducers: Vec<ReduceClause<'_>>) -> Result<Grouping> {
@@ -603,6 +636,10 @@ impl Plan {
                 ticked(&*name)
             ))
         })?;
+        let input = match is_named && self.schema.rules >= FeatureLevel::V6 {
+            true => self.folded_if_sortable(input),
+            false => input,
+        };
         self.add_column(input, is_named.then(|| name.into_owned()))
     }
 
@@ -646,7 +683,7 @@ impl Plan {
         }
     }
 
-    fn is_grouped(&self) -> bool {
+    pub(super) fn is_grouped(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Group(_)))
     }
 

@@ -4,6 +4,7 @@ use super::partial::{check_size, push_sort_key};
 use super::plan::{Collector, Input, Order};
 use super::row::{Budget, Cell, Row, Value};
 use super::score::Scores;
+use super::summary::Origin;
 use crate::index::documents::{items, numbers};
 use crate::index::extract::{PAYLOAD_CELL, each_term};
 use crate::index::{DocId, View};
@@ -69,7 +70,10 @@ impl<S: Source> Reader<'_, S> {
                     bytes += by.accumulate(
                         result,
                         |column| self.cell(id, column, || stored.as_ref()),
-                        0,
+                        Origin {
+                            position: 0,
+                            key: self.index.documents[id].key(),
+                        },
                         budget,
                     )?;
                 }
@@ -123,7 +127,13 @@ impl<S: Source> Reader<'_, S> {
                     result.insert(key, row, *count)?;
                 }
             }
-            Collector::Groups(by) => _ = by.accumulate(result, cell, 0, budget)?,
+            Collector::Groups(by) => {
+                let origin = Origin {
+                    position: 0,
+                    key: &row.key,
+                };
+                by.accumulate(result, cell, origin, budget)?;
+            }
             Collector::Corpus => {}
         }
         Ok(true)

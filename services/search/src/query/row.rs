@@ -4,6 +4,7 @@
 //! may be added, at the end.
 
 use super::group::Accumulator;
+use super::summary::Summary;
 use crate::args::{at_most, parse_number};
 use crate::index::documents::{items, push_cell};
 use crate::index::ordinal;
@@ -166,6 +167,9 @@ pub(crate) struct Row {
     pub(crate) content: Vec<(Vec<u8>, Vec<u8>)>,
     /// For a group, one per reducer.
     pub(crate) accumulators: Vec<Accumulator>,
+    /// For a group in a [`crate::Stream`], one per reducer. They travel beside the rows.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub(crate) summaries: Vec<Summary>,
 }
 
 impl Row {
@@ -185,6 +189,7 @@ impl Row {
             + self.cells.iter().map(Cell::bytes).sum::<usize>()
             + content
             + size_of_val(&*self.accumulators)
+            + self.summaries.iter().map(Summary::bytes).sum::<usize>()
     }
 }
 

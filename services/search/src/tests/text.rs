@@ -410,3 +410,27 @@ fn a_long_text_is_indexed_in_slices() {
     library.settle();
     assert_eq!(library.index.terms(0).with_prefix(b"", b"").count(), 0);
 }
+
+#[test]
+fn only_level_6_indexes_get_the_rules_of_redis() {
+    let definition =
+        words("i FILTER @state!='draft' SCHEMA t TEXT kind TAG SORTABLE n AS m NUMERIC");
+    let results = [FeatureLevel::V4, FeatureLevel::V6].map(|level| {
+        let created = Schema::parse_at(level, &definition).unwrap();
+        let mut jobs = Fixture::of(Schema::decode(created.encoded()).unwrap());
+        jobs.put("a", &[("state", b"open"), ("t", br"c\#"), ("kind", b"IT")]);
+        jobs.put("b", &[("state", b"open"), ("t", b"c"), ("kind", b"it")]);
+        jobs.put("c", &[("n", b"1")]);
+        jobs.put("d", &[("state", b"open"), ("n", b"2")]);
+        [
+            jobs.show(Verb::Search, r"c\#", "NOCONTENT"),
+            jobs.show(Verb::Search, "@m:[1 2]", "SORTBY m"),
+            jobs.show(Verb::Aggregate, "@kind:{it}", "GROUPBY 1 @kind"),
+        ]
+    });
+    let released = ["2 a b", "2 c n=1 d n=2 state=open", "2 kind=IT kind=it"];
+    assert_eq!(
+        results,
+        [released, ["1 a", "1 d m=2 n=2 state=open", "1 kind=it"]]
+    );
+}

@@ -18,6 +18,9 @@ pub(crate) const VALUE_BREAK: &[u8] = b"\n";
 /// The term of an empty TEXT value in a field with `INDEXEMPTY`.
 pub(crate) const EMPTY_TEXT: &[u8] = b"\0";
 
+/// Stands for an escaped space or control character, which would split a term in analyzed form.
+const ESCAPED_SPACE: u8 = 0x1f;
+
 /// How a TAG value is split into tags.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct TagOptions {
@@ -50,6 +53,8 @@ pub(crate) struct Analyzer {
     /// Whether a run of letters is split further at Unicode word boundaries, as between Han
     /// characters.
     pub(crate) uses_word_boundaries: bool,
+    /// Whether a backslash makes the next character part of the word.
+    pub(crate) reads_escapes: bool,
     pub(crate) stop_words: StopWords,
 }
 
@@ -60,9 +65,25 @@ impl Analyzer {
         value: &'a [u8],
         mut visit: impl FnMut(Range<usize>, Cow<'a, [u8]>),
     ) {
-        let mut emit = |word: &'a str| {
+        if !self.has_escapes(value) {
+            return self.each_span(value, |span| visit(span.clone(), fold_case(&value[span])));
+        }
+        self.each_span(&mask_escapes(value), |span| {
+            let word = fold_case(&unescape(&value[span.clone()])).into_owned();
+            if !word.is_empty() {
+                visit(span, word.into());
+            }
+        });
+    }
+
+    fn has_escapes(&self, value: &[u8]) -> bool {
+        self.reads_escapes && value.contains(&b'\\')
+    }
+
+    fn each_span(&self, value: &[u8], mut visit: impl FnMut(Range<usize>)) {
+        let mut emit = |word: &str| {
             let start = word.as_ptr().addr() - value.as_ptr().addr();
-            visit(start..start + word.len(), fold_case(word.as_bytes()));
+            visit(start..start + word.len());
         };
         for run in value
             .utf8_chunks()
@@ -89,7 +110,7 @@ impl Analyzer {
                 analyzed.push(b' ');
             }
         };
-        if !value.is_ascii() {
+        if !value.is_ascii() || self.has_escapes(value) {
             return self.each_word(value, |_, word| append(&word));
         }
         // A write waits for this, so ASCII is folded in one pass and never decoded.
@@ -104,6 +125,37 @@ impl Analyzer {
         }
         tokens(&folded).for_each(append);
     }
+}
+
+/// Replaces each backslash, and an ASCII character that it escapes, with one that joins words.
+fn mask_escapes(value: &[u8]) -> Vec<u8> {
+    let mut masked = value.to_vec();
+    let mut is_escaped = false;
+    for byte in &mut masked {
+        let is_escape = *byte == b'\\' && !is_escaped;
+        if is_escape || (is_escaped && byte.is_ascii()) {
+            *byte = b'_';
+        }
+        is_escaped = is_escape;
+    }
+    masked
+}
+
+fn unescape(word: &[u8]) -> Vec<u8> {
+    let mut bytes = word.iter().copied();
+    let mut plain = Vec::new();
+    while let Some(byte) = bytes.next() {
+        let literal = if byte == b'\\' {
+            bytes.next()
+        } else {
+            Some(byte)
+        };
+        plain.extend(literal.map(|byte| match byte <= b' ' {
+            true => ESCAPED_SPACE,
+            false => byte,
+        }));
+    }
+    plain
 }
 
 /// The terms and value breaks of an analyzed form.
@@ -165,6 +217,7 @@ mod tests {
         let mut analyzed = vec![b' '];
         Analyzer {
             uses_word_boundaries,
+            reads_escapes: uses_word_boundaries,
             stop_words: StopWords::default(),
         }
         .analyze(text.as_bytes(), false, &mut analyzed);
@@ -189,6 +242,13 @@ mod tests {
         let ascii: String = (0..128).flat_map(|code| ['A', char::from(code)]).collect();
         let with_other = analyze(&format!("é {ascii}"), true);
         assert_eq!(with_other, format!(" é{}", analyze(&ascii, true)));
+    }
+
+    #[test]
+    fn an_escaped_character_stays_in_its_word() {
+        let text = r"C\# c\+\+, é\-mail\ x a\\-b \";
+        assert_eq!(analyze(text, true), " c# c++ é-mail\x1fx a\\ b ");
+        assert_eq!(analyze(text, false), " c c é mail x a b ");
     }
 
     #[test]

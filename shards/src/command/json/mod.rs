@@ -11,9 +11,10 @@ pub(super) mod update;
 
 use super::{Call, errors};
 use crate::collection::WrongKind;
+use crate::key::Key;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
-use crate::value::json::{Error, Kind, Number, Path, Value};
+use crate::value::json::{Budget, Error, Kind, Number, Path, Plan, Value};
 use wire::Reply;
 
 /// A handler that fails writes no reply and changes nothing.
@@ -52,6 +53,40 @@ fn open<'s>(
         .locate_live(call.db, &call.key, call.now)
         .map(|(_, handle)| Ok((handle, shard.json_at(handle)?)))
         .transpose()
+}
+
+/// Applies a plan whose paths were evaluated with `budget`. Returns the number of edits.
+#[inline]
+fn edit(
+    shard: &mut Shard,
+    call: &Call<'_, '_>,
+    handle: Handle,
+    plan: &mut Plan<'_>,
+    budget: &Budget,
+) -> usize {
+    let edits = shard.edit_json(call.db, &call.key, handle, plan, call.now);
+    if edits > 0 && budget.has_used_redis_rule() {
+        propagate_document(shard, call);
+    }
+    edits
+}
+
+/// Gives the WAL and replicas the result in place of the command. See [`Rules`].
+///
+/// [`Rules`]: crate::value::json::Rules
+#[cold]
+fn propagate_document(shard: &mut Shard, call: &Call<'_, '_>) {
+    let text = text_of(shard, call, &call.key);
+    shard.propagate_as(&[&[b"JSON.SET", call.key.bytes, b"$", &text]]);
+}
+
+/// The text of a document that the running command has written.
+fn text_of(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Vec<u8> {
+    let written = shard.locate_live(call.db, key, call.now);
+    let root = written.and_then(|(_, handle)| shard.json_at(handle).ok());
+    let mut text = Vec::new();
+    root.expect("the command has written it").write(&mut text);
+    text
 }
 
 /// The path at argument `index`, or the legacy root if the arguments end before it. At most

@@ -67,7 +67,7 @@ fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error
     const PATHS_BYTES_MAX: usize = 64 << 10;
     let mut format = Format::default();
     let mut texts = Vec::new();
-    let mut args = call.args.iter_from(2);
+    let mut args = call.args.iter_from(2).peekable();
     while let Some(arg) = args.next() {
         match arg {
             _ if arg.eq_ignore_ascii_case(b"indent") => {
@@ -77,6 +77,14 @@ fn get_options<'a>(call: &Call<'a, '_>) -> Result<(Format<'a>, Paths<'a>), Error
                 format.newline = args.next().ok_or(SYNTAX)?
             }
             _ if arg.eq_ignore_ascii_case(b"space") => format.space = args.next().ok_or(SYNTAX)?,
+            _ if arg.eq_ignore_ascii_case(b"format") && args.peek().is_some() => {
+                if !args
+                    .next()
+                    .is_some_and(|name| name.eq_ignore_ascii_case(b"string"))
+                {
+                    return Err(Error::new("ERR JSON.GET supports only FORMAT STRING"));
+                }
+            }
             // Older clients send this option, which has no effect.
             _ if arg.eq_ignore_ascii_case(b"noescape") => {}
             _ => texts.push(arg),

@@ -1,15 +1,16 @@
 //! The JSON commands that can create a document: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::{Outcome, SYNTAX, open};
+use super::{Outcome, SYNTAX, edit, open, propagate_document, text_of};
 use crate::command::Call;
 use crate::key::Key;
 use crate::shard::Shard;
-use crate::value::json::{Budget, Document, Error, Kind, Path, Plan, Trial, Value, find_simple};
+use crate::value::json::{
+    Budget, Document, Error, Kind, Path, Plan, Rules, Trial, Value, find_simple,
+};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 const NOT_ROOT: Error = Error::new("ERR new objects must be created at the root");
-const NO_PARENT: Error =
-    Error::new("ERR a path of JSON.MSET leads to no value and to no object that could get one");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
@@ -30,6 +31,7 @@ pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
     let is_set = match open(shard, call)? {
         Some((handle, root)) if !is_root(path) => {
             let mut plan = Plan::new(root);
+            let mut budget = Budget::under(shard.json_rules);
             match find_simple(path, root) {
                 Some((old, _)) if condition != Condition::IfMissing => {
                     plan.replace(old, Cow::Borrowed(&value))?
@@ -40,10 +42,10 @@ pub(in crate::command) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
                     &Path::parse(path)?,
                     &value,
                     condition,
-                    &mut Budget::default(),
+                    &mut budget,
                 )?,
             }
-            shard.edit_json(call.db, &call.key, handle, &mut plan, call.now) > 0
+            edit(shard, call, handle, &mut plan, &budget) > 0
         }
         Some(_) if condition == Condition::IfMissing => false,
         None if condition == Condition::IfExists => Path::parse(path).map(|_| false)?,
@@ -119,6 +121,7 @@ fn plan_set<'v>(
 struct Write<'a> {
     key: Key<'a>,
     path: &'a [u8],
+    text: &'a [u8],
     value: Document,
 }
 
@@ -133,15 +136,12 @@ impl Write<'_> {
             Condition::Always,
             budget,
         )?;
-        if plan.is_empty() {
-            Err(NO_PARENT)
-        } else {
-            Ok(plan)
-        }
+        Ok(plan)
     }
 }
 
-/// `JSON.MSET key path value [key path value ...]`
+/// `JSON.MSET key path value [key path value ...]`. A write whose path leads nowhere, before the
+/// command or at its turn, is left out, and the reply is then null.
 pub(in crate::command) fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let args = call.args;
     if args.len() % 3 != 1 {
@@ -149,21 +149,34 @@ pub(in crate::command) fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
             "ERR wrong number of arguments for 'json.mset' command",
         ));
     }
-    let starts = (1..args.len()).step_by(3);
     let parse = |at: usize| {
-        Ok(Write {
+        Ok::<_, Error>(Write {
             key: call.key_at(shard, at),
             path: args.get(at + 1),
+            text: args.get(at + 2),
             value: Document::parse(args.get(at + 2))?,
         })
     };
-    let writes = starts
-        .clone()
-        .map(parse)
-        .collect::<Result<Vec<_>, Error>>()?;
+    let mut writes = Vec::new();
+    let mut budget = Budget::under(shard.json_rules);
+    for at in (1..args.len()).step_by(3) {
+        let write = parse(at)?;
+        let has_target = match shard.locate_live(call.db, &write.key, call.now) {
+            Some((_, handle)) if !is_root(write.path) && shard.json_rules == Rules::Redis => {
+                let root = shard.json_at(handle)?;
+                // An error is reported below, unless an earlier write removes its cause.
+                find_simple(write.path, root).is_some()
+                    || !write
+                        .plan(root, &mut budget)
+                        .is_ok_and(|plan| plan.is_empty())
+            }
+            _ => true,
+        };
+        writes.extend(has_target.then_some(write));
+    }
     let mut by_key: Vec<&Write<'_>> = writes.iter().collect();
     by_key.sort_by_key(|write| write.key.bytes);
-    let mut budget = Budget::default();
+    let mut budget = Budget::under(shard.json_rules);
     for writes in by_key.chunk_by(|left, right| left.key.bytes == right.key.bytes) {
         let root = shard
             .locate_live(call.db, &writes[0].key, call.now)
@@ -171,43 +184,55 @@ pub(in crate::command) fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) -> Ou
             .transpose()?;
         check_writes(shard, root, writes, &mut budget)?;
     }
+    let mut made = Vec::new();
     for write in &writes {
+        let mut budget = Budget::under(shard.json_rules);
         match shard.locate_live(call.db, &write.key, call.now) {
             Some((_, handle)) if !is_root(write.path) => {
                 let plan = shard
                     .json_at(handle)
                     .map_err(Error::from)
-                    .and_then(|root| write.plan(root, &mut Budget::default()));
-                shard.edit_json(
-                    call.db,
-                    &write.key,
-                    handle,
-                    &mut plan.expect("the writes were checked"),
-                    call.now,
-                );
+                    .and_then(|root| write.plan(root, &mut budget));
+                let mut plan = plan.expect("the writes were checked");
+                if shard.edit_json(call.db, &write.key, handle, &mut plan, call.now) == 0 {
+                    continue;
+                }
             }
             _ => shard.put_json(call.db, &write.key, &write.value, call.now),
         }
+        made.push((write, budget.has_used_redis_rule()));
     }
-    // Otherwise the WAL and replicas would get whole documents.
-    let commands: Vec<[&[u8]; 4]> = starts
-        .map(|at| {
-            [
-                b"JSON.SET",
-                args.get(at),
-                args.get(at + 1),
-                args.get(at + 2),
-            ]
-        })
-        .collect();
-    shard.propagate_as(
-        &commands
-            .iter()
-            .map(|command| &command[..])
-            .collect::<Vec<_>>(),
-    );
-    call.reply.ok();
+    if !made.is_empty() {
+        propagate_writes(shard, call, &made);
+    }
+    if made.len() == args.len() / 3 {
+        call.reply.ok()
+    } else {
+        call.reply.null()
+    }
     Ok(())
+}
+
+/// Propagates each write as a `JSON.SET`, or else the WAL and replicas would get whole documents.
+/// They do if a write is marked as having used a rule of Redis.
+fn propagate_writes(shard: &mut Shard, call: &Call<'_, '_>, made: &[(&Write<'_>, bool)]) {
+    let needs_documents = made.iter().any(|(_, has_used_rule)| *has_used_rule);
+    let mut seen = BTreeSet::new();
+    let mut changes = Vec::new();
+    for (write, _) in made {
+        let key = write.key.bytes;
+        if !needs_documents {
+            changes.push((key, write.path, Cow::Borrowed(write.text)));
+        } else if seen.insert(key) {
+            changes.push((key, &b"$"[..], text_of(shard, call, &write.key).into()));
+        }
+    }
+    let commands: Vec<[&[u8]; 4]> = changes
+        .iter()
+        .map(|(key, path, text)| [b"JSON.SET", *key, *path, text])
+        .collect();
+    let commands: Vec<&[&[u8]]> = commands.iter().map(|command| &command[..]).collect();
+    shard.propagate_as(&commands);
 }
 
 /// Checks that a series of writes to one key would succeed.
@@ -260,28 +285,27 @@ fn try_writes(
 pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let path = Path::parse(call.args.get(2))?;
     let patch = Document::parse(call.args.get(3))?;
+    let mut budget = Budget::under(shard.json_rules);
     let Some((handle, root)) = open(shard, call)? else {
         if !path.is_root() {
             return Err(NOT_ROOT);
         }
-        shard.put_json(
-            call.db,
-            &call.key,
-            &Document::of_patch(patch.root()),
-            call.now,
-        );
+        let document = new_value(&patch, &mut budget);
+        shard.put_json(call.db, &call.key, &document, call.now);
+        if budget.has_used_redis_rule() {
+            propagate_document(shard, call);
+        }
         call.reply.ok();
         return Ok(());
     };
     let mut plan = Plan::new(root);
-    let mut budget = Budget::default();
     let matches = path.select_distinct(root, &mut budget)?;
     if matches.is_empty() {
         let Some((object, name)) = path.select_parent(root, &mut budget)? else {
             call.reply.null();
             return Ok(());
         };
-        plan.add_member(object, name, &Document::of_patch(patch.root()))?;
+        plan.add_member(object, name, &new_value(&patch, &mut budget))?;
     }
     matches
         .into_iter()
@@ -292,7 +316,17 @@ pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
              another",
         ));
     }
-    shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
+    edit(shard, call, handle, &mut plan, &budget);
     call.reply.ok();
     Ok(())
+}
+
+/// What a patch creates where there is no value. Redis stores it as it is, with its null members.
+fn new_value<'p>(patch: &'p Document, budget: &mut Budget) -> Cow<'p, Document> {
+    let without_nulls = Document::of_patch(patch.root());
+    let has_nulls = without_nulls.packed_bytes() != patch.packed_bytes();
+    if has_nulls && !budget.uses_redis_rule() {
+        return Cow::Owned(without_nulls);
+    }
+    Cow::Borrowed(patch)
 }

@@ -1,8 +1,8 @@
 //! The JSON commands that change or remove existing values.
 
 use super::{
-    NO_KEY, Outcome, clamp_index, integer_at, no_path_of, open, path_at, reply_count, reply_number,
-    reply_results, wrong_type,
+    NO_KEY, Outcome, clamp_index, edit, integer_at, no_path_of, open, path_at, propagate_document,
+    reply_count, reply_number, reply_results, wrong_type,
 };
 use crate::command::Call;
 use crate::shard::Shard;
@@ -19,7 +19,8 @@ fn update<'v, T>(
     mut change: impl FnMut(&mut Plan<'v>, Value<'_>) -> Result<T, Error>,
 ) -> Result<Vec<Option<T>>, Error> {
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
-    let matches = path.select_distinct(root, &mut Budget::default())?;
+    let mut budget = Budget::under(shard.json_rules);
+    let matches = path.select_distinct(root, &mut budget)?;
     let mut plan = Plan::new(root);
     if path.is_legacy() && matches.iter().all(|value| value.kind() != kind) {
         return Err(no_path_of(kind));
@@ -30,11 +31,11 @@ fn update<'v, T>(
             .transpose()
     });
     let results = results.collect::<Result<_, _>>()?;
-    shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
+    edit(shard, call, handle, &mut plan, &budget);
     Ok(results)
 }
 
-/// `JSON.DEL key [path]`
+/// `JSON.DEL key [path]`. Removing a document's last member or element deletes the key.
 pub(in crate::command) fn del(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let path = path_at(call, 2, 3)?;
     let removed = match open(shard, call)? {
@@ -42,10 +43,17 @@ pub(in crate::command) fn del(shard: &mut Shard, call: &mut Call<'_, '_>) -> Out
         None => 0,
         Some((handle, root)) => {
             let mut plan = Plan::new(root);
-            path.select(root, &mut Budget::default())?
+            let mut budget = Budget::under(shard.json_rules);
+            path.select(root, &mut budget)?
                 .into_iter()
                 .for_each(|value| plan.remove(value));
-            shard.edit_json(call.db, &call.key, handle, &mut plan, call.now)
+            let removed = edit(shard, call, handle, &mut plan, &budget);
+            let is_empty = open(shard, call)?.is_some_and(|(_, root)| root.count() == 0);
+            if removed > 0 && is_empty && budget.uses_redis_rule() {
+                shard.delete(call.db, &call.key, call.now);
+                shard.propagate_as(&[&[b"DEL", call.key.bytes]]);
+            }
+            removed
         }
     };
     reply_count(&mut call.reply, removed);
@@ -57,10 +65,11 @@ pub(in crate::command) fn clear(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
     let path = path_at(call, 2, 3)?;
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
     let mut plan = Plan::new(root);
-    path.select_distinct(root, &mut Budget::default())?
+    let mut budget = Budget::under(shard.json_rules);
+    path.select_distinct(root, &mut budget)?
         .into_iter()
         .try_for_each(|value| plan.clear(value))?;
-    let cleared = shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
+    let cleared = edit(shard, call, handle, &mut plan, &budget);
     reply_count(&mut call.reply, cleared);
     Ok(())
 }
@@ -82,7 +91,7 @@ pub(in crate::command) fn toggle(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
     Ok(())
 }
 
-/// `JSON.NUMINCRBY` and `JSON.NUMMULTBY`, with the arguments `key path number`.
+/// `JSON.NUMINCRBY`, `JSON.NUMMULTBY` and `JSON.NUMPOWBY`, with the arguments `key path number`.
 pub(in crate::command) fn calculate(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
@@ -103,6 +112,10 @@ pub(in crate::command) fn calculate(
         plan.replace(value, Cow::Owned(result.clone()))
             .map(|()| result)
     })?;
+    // The last digit of a power may differ between machines.
+    if operation == Operation::Power && results.iter().any(Option::is_some) {
+        propagate_document(shard, call);
+    }
     if path.is_legacy() {
         results = vec![results.into_iter().flatten().next_back()];
     }

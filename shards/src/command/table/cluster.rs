@@ -2,6 +2,7 @@
 
 use super::presets::NONDETERMINISTIC;
 use super::row::{ALL_DATABASES, Group, Row};
+use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
@@ -27,6 +28,17 @@ const COMMANDS: &[Row] = &[
     Row::container("cluster", "3.0.0", CLUSTER)
         .attributes(&[Attribute::ClusterOnly, Attribute::Discovery])
         .docs("", "Inspects the cluster topology and slot assignment."),
+    Row::new("clusterscan", -2, Engine)
+        .about("7.4.0", "O(1) for each call")
+        .flags(&[Flags::READONLY, Flags::NOSCRIPT])
+        .categories(&[Category::Keyspace])
+        .tips(NONDETERMINISTIC)
+        .attributes(&[Attribute::ClusterOnly])
+        .databases(|_, db| vec![Reach::Current(db)])
+        .docs(
+            "cursor:string [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
+            "Iterates over the keys of all nodes.",
+        ),
     Row::new("readonly", 1, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
@@ -195,6 +207,16 @@ const CLUSTER: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(NONDETERMINISTIC)
         .docs("node-id", "Legacy alias of CLUSTER REPLICAS."),
+    Row::new("cluster|slot-stats", -4, Engine)
+        .about("7.4.0", "O(n) in the keys of the slots")
+        .flags(&[Flags::STALE, Flags::NOSCRIPT])
+        .tips(&["nondeterministic_output", "request_policy:all_shards"])
+        .databases(ALL_DATABASES)
+        .docs(
+            "(SLOTSRANGE start-slot:integer end-slot:integer | ORDERBY metric [LIMIT limit] [ASC \
+             | DESC])",
+            "Counts the keys in each of this node's slots.",
+        ),
     Row::new("cluster|slots", 2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])

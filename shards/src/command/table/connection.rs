@@ -241,6 +241,19 @@ const GATEWAY: &[Row] = &[
         .docs("", "Returns and clears the collected traces."),
 ];
 
+/// The syntax of one filter of `CLIENT LIST` and `CLIENT KILL`.
+macro_rules! client_filter {
+    () => {
+        "[TYPE (NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB)] | [ID client-id...] | \
+         [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME (YES | NO)] | [MAXAGE \
+         maxage] | [NAME name] | [IDLE seconds] | [FLAGS flags] | [LIB-NAME name] | [LIB-VER \
+         version] | [DB index] | [CAPA capabilities] | [IP address] | [NOT-TYPE type] | [NOT-ID \
+         client-id...] | [NOT-USER username] | [NOT-ADDR ip:port] | [NOT-LADDR ip:port] | \
+         [NOT-NAME name] | [NOT-FLAGS flags] | [NOT-LIB-NAME name] | [NOT-LIB-VER version] | \
+         [NOT-DB index] | [NOT-CAPA capabilities] | [NOT-IP address]"
+    };
+}
+
 const CLIENT: &[Row] = &[
     Row::new("client|caching", 3, Engine)
         .about("6.0.0", "O(1)")
@@ -250,6 +263,10 @@ const CLIENT: &[Row] = &[
             "(YES | NO)",
             "Opts the next command in to or out of key tracking.",
         ),
+    Row::new("client|capa", -3, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(NOSCRIPT_ANY_STATE)
+        .docs("capability...", "Announces what this client understands."),
     Row::new("client|getname", 2, Engine)
         .about("2.6.9", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
@@ -276,9 +293,7 @@ const CLIENT: &[Row] = &[
         .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .docs(
-            "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | \
-             [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME (YES | NO)] | [MAXAGE \
-             maxage])...)",
+            concat!("(ip:port | (", client_filter!(), ")...)"),
             "Closes the connections that match a filter.",
         ),
     Row::new("client|list", -2, Engine)
@@ -286,8 +301,8 @@ const CLIENT: &[Row] = &[
         .flags(ADMIN_ANY_STATE)
         .tips(NONDETERMINISTIC)
         .docs(
-            "[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]",
-            "Describes all connections, one per line.",
+            concat!("[", client_filter!(), "]..."),
+            "Describes the connections that match a filter, one per line.",
         ),
     Row::new("client|maint_notifications", -3, Engine)
         .about("8.2.0", "O(1)")

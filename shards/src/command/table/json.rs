@@ -157,6 +157,18 @@ const COMMANDS: &[Row] = &[
         "key path value:double",
         "Multiplies the JSON numbers at a path.",
     ),
+    writes(
+        "json.numpowby",
+        4,
+        handler!(update::calculate, Operation::Power),
+        GROWS,
+        READ_UPDATE,
+    )
+    .level(FeatureLevel::V6)
+    .docs(
+        "key path value:double",
+        "Raises the JSON numbers at a path to a power.",
+    ),
     reads("json.objkeys", -2, handler!(read::objkeys)).docs(
         "key [path]",
         "Returns the member names of the JSON objects at a path.",

@@ -205,4 +205,8 @@ const SCRIPT: &[Row] = &[
             "script",
             "Compiles and caches a script, and returns its SHA-1.",
         ),
+    Row::new("script|show", 3, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(MANAGE_FLAGS)
+        .docs("sha1", "Returns the source of a cached script."),
 ];

@@ -33,7 +33,10 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
-        .docs("[SCHEDULE]", "Starts a snapshot in the background."),
+        .docs(
+            "[SCHEDULE | CANCEL]",
+            "Starts or cancels a snapshot in the background.",
+        ),
     Row::new("bigkeys", -1, Engine)
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
@@ -51,6 +54,8 @@ const COMMANDS: &[Row] = &[
         .subcommands(COMMAND)
         .attributes(&[Attribute::Discovery, Attribute::Report])
         .docs("", "Describes every command."),
+    Row::container("commandlog", "7.4.0", COMMANDLOG)
+        .docs("", "Inspects the logs of slow and of large commands."),
     Row::container("config", "2.0.0", CONFIG).docs("", "Reads and changes settings."),
     Row::new("dbsize", 1, Shard(keys::dbsize))
         .about("1.0.0", "O(1)")
@@ -93,8 +98,9 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
+        .subcommands(HOTKEYS)
         .docs(
-            "[COUNT count]",
+            "",
             "Lists the most frequently accessed keys, based on sampled requests.",
         ),
     Row::new("info", -1, Engine)
@@ -229,7 +235,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .action(Action::Shutdown)
         .docs(
-            "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
+            "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT] [SAFE] [FAILOVER]",
             "Stops the server gracefully.",
         ),
     Row::new("slaveof", 3, Engine)
@@ -590,6 +596,63 @@ const MODULE: &[Row] = &[
         .attributes(&[Attribute::Audited])
         .docs("name", "Not supported: this server loads no modules."),
 ];
+
+const COMMANDLOG: &[Row] = &[
+    Row::new("commandlog|get", 4, Engine)
+        .about("7.4.0", "O(n) in the entries")
+        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .tips(&["request_policy:all_nodes", "nondeterministic_output"])
+        .databases(ALL_DATABASES)
+        .docs(
+            "count (SLOW | LARGE-REQUEST | LARGE-REPLY)",
+            "Lists the newest entries of a command log.",
+        ),
+    Row::help("commandlog|help", "7.4.0"),
+    Row::new("commandlog|len", 3, Engine)
+        .about("7.4.0", "O(n) in the entries")
+        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .tips(&[
+            "request_policy:all_nodes",
+            "response_policy:agg_sum",
+            "nondeterministic_output",
+        ])
+        .docs(
+            "(SLOW | LARGE-REQUEST | LARGE-REPLY)",
+            "Counts the entries of a command log.",
+        ),
+    Row::new("commandlog|reset", 3, Engine)
+        .about("7.4.0", "O(n) in the entries")
+        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .tips(ON_ALL_NODES)
+        .attributes(&[Attribute::Audited])
+        .docs(
+            "(SLOW | LARGE-REQUEST | LARGE-REPLY)",
+            "Clears a command log.",
+        ),
+];
+
+const HOTKEYS: &[Row] = &[
+    hotkeys("hotkeys|count", 3).docs("count", "Lists this many of the most accessed keys."),
+    hotkeys("hotkeys|get", 2).docs("", "Ranks keys by their CPU time and traffic in a session."),
+    Row::help("hotkeys|help", "7.4.0"),
+    hotkeys("hotkeys|reset", 2).docs("", "Discards the results of a session."),
+    hotkeys("hotkeys|start", -5)
+        .attributes(&[Attribute::Audited])
+        .docs(
+            "METRICS count [CPU] [NET] [COUNT k:integer] [DURATION seconds] [SAMPLE \
+             ratio:integer] [SLOTS count slot:integer...]",
+            "Starts a session that measures the CPU time and traffic of each key.",
+        ),
+    hotkeys("hotkeys|stop", 2).docs("", "Ends the session and keeps its results."),
+];
+
+const fn hotkeys(name: &'static str, arity: i16) -> Row {
+    Row::new(name, arity, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
+        .tips(NONDETERMINISTIC)
+        .databases(ALL_DATABASES)
+}
 
 const SLOWLOG: &[Row] = &[
     Row::new("slowlog|get", -2, Engine)

@@ -297,6 +297,7 @@ impl Shard {
             larges,
             heap,
             expirer,
+            expired_field_names,
             ..
         } = self;
         let count = larges
@@ -304,11 +305,37 @@ impl Shard {
             .timed_mut()
             .remove_expired(heap, now, budget, &mut |name| {
                 expirer.reports_mut().push_field(db, &key, name);
+                if let Some(names) = expired_field_names {
+                    names.push((db, key[..].into(), name.into()));
+                }
             });
         self.counts.expired_fields += count as u64;
         self.touch_key(db, &key, Fate::FieldsExpired);
         self.update_field_ends(db, partition, found, id, now);
         count
+    }
+
+    /// Keeps the field names of a hash that is about to be removed because all have expired.
+    pub(crate) fn note_withered_fields(&mut self, db: Db, handle: Handle) {
+        if self.expired_field_names.is_none()
+            || Fate::of_expired(self.raw_record(handle)) != Fate::Withered
+        {
+            return;
+        }
+        let record = self.record(handle);
+        // No field had expired at time zero.
+        let all = match record.tag().is_large() {
+            false => Timed::packed(Pack::trusted(&record.value()[FIELD_ENDS_BYTES..]), 0),
+            true => match self.large(LargeId::of(record)) {
+                (Large::TimedHash(members), heap) => Timed::large(members, heap, 0),
+                _ => unreachable!("only a hash with field TTLs withers"),
+            },
+        };
+        let mut fields = Vec::new();
+        all.visit(&mut |field| fields.push((db, record.key().into(), field.name.into())));
+        self.expired_field_names
+            .get_or_insert_default()
+            .extend(fields);
     }
 
     /// Removes the expired fields of a packed hash. Returns the record's new handle.

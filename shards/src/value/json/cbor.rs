@@ -92,12 +92,21 @@ fn typed_array(tag: u64, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
         match tag {
             ..72 => write!(out, "{bits}").ok()?,
             72..80 => write!(out, "{}", (bits << unused) as i64 >> unused).ok()?,
-            TAG_BFLOAT16 => float(4, bits << 16, out)?,
+            TAG_BFLOAT16 => single(bits << 16, out)?,
+            _ if width == 4 => single(bits, out)?,
             _ => float(width, bits, out)?,
         }
     }
     out.push(b']');
     Some(())
+}
+
+/// Writes an element of a 32-bit array as Redis prints it, with the fewest digits that identify it.
+fn single(bits: u64, out: &mut Vec<u8>) -> Option<()> {
+    let number = f32::from_bits(bits as u32);
+    write!(out, "{number:?}")
+        .ok()
+        .filter(|()| number.is_finite())
 }
 
 /// Writes the exact value of an IEEE 754 number of `width` bytes, with a fraction or an exponent.
@@ -128,10 +137,10 @@ mod tests {
                 \xfa\x47\xc3\x50\x00"[..],
             b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a\xa0\x61t\x84\xd8\x45\x44\x01\x01\xff\xff\xd8\x48\
               \x42\xfe\x03",
-            b"\xd8\x55\x44\x00\x00\x00\x3f\xda\x00\x01\x00\x00\x42\x40\x40",
+            b"\xd8\x55\x44\x9a\x99\x99\x3e\xda\x00\x01\x00\x00\x42\x40\x40",
         ]
         .concat();
-        let expected = r#"{"a\"":[false,true,null,100,-18446744073709551616,-1.5,100000.0,1.1,{}],"t":[[257,65535],[-2,3],[0.5],[3.0]]}"#;
+        let expected = r#"{"a\"":[false,true,null,100,-18446744073709551616,-1.5,100000.0,1.1,{}],"t":[[257,65535],[-2,3],[0.3],[3.0]]}"#;
         assert_eq!(to_text(&data).as_deref(), Some(expected.as_bytes()));
         assert!((0..data.len()).all(|len| to_text(&data[..len]).is_none()));
         assert_eq!(

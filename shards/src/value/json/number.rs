@@ -9,10 +9,11 @@ use std::cmp::Ordering;
 #[derive(Clone, Copy)]
 pub(crate) struct Number<'a>(pub(super) &'a [u8]);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
     Add,
     Multiply,
+    Power,
 }
 
 /// A number that was parsed once, to be applied to many.
@@ -88,6 +89,7 @@ impl Number<'_> {
                 .and_then(|(left, right)| match operation {
                     Operation::Add => left.checked_add(right),
                     Operation::Multiply => left.checked_mul(right),
+                    Operation::Power => left.checked_pow(right.try_into().ok()?),
                 });
             result
                 .ok_or(Error::new("ERR numeric overflow"))?
@@ -96,6 +98,7 @@ impl Number<'_> {
             let result = match operation {
                 Operation::Add => self.to_f64() + operand.nearest,
                 Operation::Multiply => self.to_f64() * operand.nearest,
+                Operation::Power => self.to_f64().powf(operand.nearest),
             };
             if !result.is_finite() {
                 return Err(Error::new("ERR result is not a number"));

@@ -348,6 +348,19 @@ impl Sink {
         }
     }
 
+    /// Writes a command that defines a search index. Only RDB has a place for it.
+    pub(crate) fn search_command(&mut self, db: u32, command: &[Vec<u8>]) -> io::Result<()> {
+        let Sink::Rdb(writer) = self else {
+            return Ok(());
+        };
+        let db = db.to_string();
+        let mut words = vec![db.as_bytes()];
+        words.extend(command.iter().map(Vec::as_slice));
+        let mut encoded = Vec::new();
+        wire::put_request(&mut encoded, &words);
+        writer.about(crate::search_indexes::RDB_FIELD, &STANDARD.encode(encoded))
+    }
+
     /// Starts a database with approximately `keys` keys.
     pub(crate) fn database(&mut self, db: u32, keys: u64) -> io::Result<()> {
         match self {

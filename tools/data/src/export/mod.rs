@@ -7,14 +7,16 @@ pub(crate) mod formats;
 mod lua;
 mod omitted;
 mod target;
-mod usage;
 
-use super::import::probe::scan_page;
 use super::import::report::columns;
 use super::progress::Progress;
-use super::{Outcome, Stop, ToolError, conclude, now_ms, partial};
+use super::{Outcome, Stop, ToolError, conclude, now_ms};
+use crate::deployment::{Deployment, Scan};
+use crate::key_filter::KeyFilter;
+use crate::key_reader::{self, Found, KeyReader};
+use crate::search_indexes;
 use crate::server::{ADDRESS_FLAGS, OwnFlags, PASSWORD_FLAGS};
-use crate::value::{Decoded, Value};
+use crate::value::{Entry, Value};
 use clap::Args;
 use client::target::TargetOptions;
 use config::args::human_bytes;
@@ -23,25 +25,16 @@ use shards::rdb;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use target::{Support, Target};
-use upstream::{Answer, Peer};
-use usage::UsageQuery;
-use wire::error::is_unknown_command;
-use wire::{Code, put_request};
 
 /// The environment variable for the source's password, as an alternative to a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// Limits on one pipelined batch. It must fit in the socket buffers, or both sides could block on
-/// writing.
-const GROUP_BYTES: usize = 16 * 1024;
-const GROUP_KEYS: usize = 128;
-/// An upper bound on a request's size without its key.
-const REQUEST_OVERHEAD_BYTES: usize = 64;
 
-/// Export all databases of a running server to an RDB, JSON Lines or CSV file.
+/// Export all databases of a running server or cluster to an RDB, JSON Lines or CSV file.
 ///
 /// The server keeps serving, so the file is not a point-in-time snapshot. Only its owner can read
 /// the file.
@@ -60,7 +53,8 @@ pub struct ExportOptions {
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// The running server to read, instead of --host and --port.
+    /// The server, any node of a cluster, or redis+sentinel://HOST:PORT/NAME, instead of --host and
+    /// --port.
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ADDRESS_FLAGS)]
     from: Option<String>,
 
@@ -73,9 +67,12 @@ pub struct ExportOptions {
     #[arg(long, value_name = "SERVER-VERSION", value_parser = Target::parse)]
     target: Option<Target>,
 
-    /// Accept a server that holds only part of a cluster's keys.
+    /// Read only the named server, not the rest of its cluster.
     #[arg(long)]
     partial: bool,
+
+    #[command(flatten)]
+    filter: KeyFilter,
 
     /// Add a `dump` column to CSV, which preserves hash field expiry and stream consumer groups.
     #[arg(long)]
@@ -96,6 +93,7 @@ pub struct ExportOptions {
 const EXAMPLES: &str = "Examples:
   corewheel export rdb dump.rdb
   corewheel export jsonl keys.jsonl -h cache-1.example -p 6380 --askpass
+  corewheel export csv users.csv --match 'user:*'
 
 Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but incomplete (see the report); 4 \
     interrupted by a signal.
@@ -127,23 +125,24 @@ pub fn run(options: ExportOptions) -> ExitCode {
                 "cannot export to {name}: name a regular file, which is read back for verification"
             )));
         }
+        let extension = options.file.extension().unwrap_or_default();
+        if crate::import::COMPRESSED_EXTENSIONS
+            .iter()
+            .any(|known| extension == *known)
+        {
+            return Err(ToolError::usage(format!(
+                "export does not compress; name a file without .{}, and compress it afterwards",
+                extension.display()
+            )));
+        }
         if options.file.exists() && !options.force {
             return Err(ToolError::usage(format!(
                 "{} exists; replace it with --force",
                 options.file.display()
             )));
         }
-        let mut peer = server.open("source")?;
-        let is_partial = partial::detect(&mut peer)?;
-        let is_corewheel = peer
-            .info("server")?
-            .lines()
-            .any(|line| line.starts_with("corewheel_version:"));
-        let omitted = if is_corewheel {
-            omitted::find(&mut peer, options.format)?
-        } else {
-            Vec::new()
-        };
+        let mut source = Deployment::open(server, "source", options.partial, stop.clone())?;
+        let omitted = omitted::find(&mut source, options.format)?;
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
@@ -167,44 +166,42 @@ pub fn run(options: ExportOptions) -> ExitCode {
             target,
             is_target_named: options.target.is_some(),
             conditions: BTreeSet::new(),
-            has_skipped_library: false,
+            has_skipped_definition: false,
             unsupported: Vec::new(),
-            usage_query: None,
-            peer,
             sink,
             progress,
             stop,
             counts: BTreeMap::new(),
-            seen: None,
             bytes: 0,
             name: options.file.clone(),
         };
-        // Otherwise the export would make every key seem hot. Redis before 7.2 refuses this.
-        export.peer.call(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
+        // Otherwise the export would make every key seem hot.
+        source.set_no_touch(true)?;
+        let mut reader = KeyReader::default();
         // The other formats have no place for these.
         if options.format == Format::Rdb {
-            export.usage_query = UsageQuery::for_source(&mut export.peer)?;
-            export.libraries()?;
+            reader = KeyReader::with_usage(&mut source)?;
+            export.libraries(&mut source)?;
+            export.indexes(&mut source)?;
         }
-        if !export.databases(is_corewheel)? {
-            println!("stopped; nothing was written");
-            return Ok(Outcome::Stopped);
+        for (db, keys) in source.key_counts()? {
+            export.begin_database(db, keys)?;
+            if !export.database(&mut source, reader, &options.filter, db)? {
+                println!("stopped; nothing was written");
+                return Ok(Outcome::Stopped);
+            }
         }
         let outcome = export.finish(draft, options.format)?;
         omitted
             .iter()
             .for_each(|kind| eprintln!("warning: not exported: {kind}"));
-        if is_corewheel {
+        if source.is_corewheel() {
             println!(
                 "an export holds no users or namespace definitions; `corewheel backup` saves all \
                  kinds of data"
             );
         }
-        Ok(if is_partial && !options.partial {
-            partial::incomplete(outcome)
-        } else {
-            outcome
-        })
+        Ok(outcome.unless_unassigned(source.unassigned_slots()))
     })
 }
 
@@ -269,7 +266,8 @@ struct Counts {
     skipped: u64,
 }
 
-/// 128-bit hashes of the exported keys, because Redis' `SCAN` may return a key twice.
+/// 128-bit hashes of the exported keys, because a scan may return a key twice.
+#[derive(Default)]
 struct Seen {
     keyed: [RandomState; 2],
     keys: HashSet<(u64, u64)>,
@@ -281,24 +279,6 @@ impl Seen {
         let [first, second] = &self.keyed;
         self.keys
             .insert((first.hash_one(key), second.hash_one(key)))
-    }
-}
-
-/// The command that reads a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
-    /// Reads a string value.
-    Get,
-    /// Reads any value, as a `RESTORE` payload.
-    Dump,
-}
-
-impl Reading {
-    fn name(self) -> &'static [u8] {
-        match self {
-            Reading::Get => b"GET",
-            Reading::Dump => b"DUMP",
-        }
     }
 }
 
@@ -331,17 +311,13 @@ struct Export {
     is_target_named: bool,
     /// Why the target may be unable to load the file.
     conditions: BTreeSet<&'static str>,
-    has_skipped_library: bool,
+    has_skipped_definition: bool,
     /// Skipped keys that have not been reported yet, with the reasons.
     unsupported: Vec<(Vec<u8>, &'static str)>,
-    usage_query: Option<UsageQuery>,
-    peer: Peer,
     sink: Sink,
     progress: Progress,
     stop: Stop,
     counts: BTreeMap<u32, Counts>,
-    /// `None` if the source's `SCAN` never repeats a key.
-    seen: Option<Seen>,
     /// Bytes read so far.
     bytes: u64,
     name: PathBuf,
@@ -361,20 +337,12 @@ impl Export {
         }
     }
 
-    /// Writes the server's function libraries, if the format supports them.
-    fn libraries(&mut self) -> Result<(), ToolError> {
-        let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
-            Answer::Bulk(payload) => payload,
-            // Functions were added in Redis 7.0.
-            Answer::Error(text) if is_unknown_command(&text) => return Ok(()),
-            Answer::Error(text) if Code::of(&text) == Code::NoPerm => {
-                eprintln!("functions are not exported: {text}");
-                return Ok(());
-            }
-            Answer::Error(text) => return Err(self.peer.refused(&text).into()),
-            _ => return Err(self.peer.nonsense().into()),
-        };
-        for code in rdb::decode_functions(&payload).map_err(|_| self.peer.nonsense())? {
+    fn write_error(&self) -> impl FnOnce(io::Error) -> ToolError + use<> {
+        ToolError::step(format!("cannot write {}", self.name.display()))
+    }
+
+    fn libraries(&mut self, source: &mut Deployment) -> Result<(), ToolError> {
+        for code in key_reader::read_libraries(source)? {
             if let Some(reason) = self.admit(self.target.library(&code)) {
                 let header: Vec<u8> = code
                     .iter()
@@ -383,196 +351,114 @@ impl Export {
                     .take_while(|byte| *byte != b'\n')
                     .collect();
                 eprintln!("skipped library \"{}\": {reason}", header.escape_ascii());
-                self.has_skipped_library = true;
+                self.has_skipped_definition = true;
                 continue;
             }
-            self.sink
-                .library(&code)
-                .map_err(ToolError::step(format_args!(
-                    "cannot write {}",
-                    self.name.display()
-                )))?;
+            self.sink.library(&code).map_err(self.write_error())?;
         }
         Ok(())
     }
 
-    /// Writes every database. Returns false if a signal interrupted it.
-    fn databases(&mut self, scans_once: bool) -> Result<bool, ToolError> {
-        for (db, keys) in self.peer.key_counts()? {
-            self.seen = (!scans_once).then(|| Seen {
-                keyed: Default::default(),
-                keys: HashSet::new(),
-            });
-            self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;
-            self.counts.insert(db, Counts::default());
-            self.conditions.extend(self.target.database_condition(db));
-            self.sink
-                .database(db, keys)
-                .map_err(ToolError::step(format_args!(
-                    "cannot write {}",
-                    self.name.display()
-                )))?;
-            let mut cursor = b"0".to_vec();
-            loop {
-                let (next, keys) = self.scan(&cursor)?;
-                self.keys(db, keys)?;
-                if self.stop.is_wanted() {
-                    return Ok(false);
-                }
-                cursor = next;
-                if cursor == b"0" {
-                    break;
-                }
+    /// Writes the search indexes in auxiliary fields, which `corewheel import` reads.
+    fn indexes(&mut self, source: &mut Deployment) -> Result<(), ToolError> {
+        for index in search_indexes::read(source)? {
+            let name = index.name.escape_ascii();
+            let Some(commands) = index.commands else {
+                eprintln!("skipped search index \"{name}\": cannot read its definition");
+                self.has_skipped_definition = true;
+                continue;
+            };
+            for command in commands {
+                let written = self.sink.search_command(index.db, &command);
+                written.map_err(self.write_error())?;
             }
-        }
-        Ok(true)
-    }
-
-    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
-        let (next, mut keys) = scan_page(&mut self.peer, cursor)?;
-        keys.retain(|key| self.seen.as_mut().is_none_or(|seen| seen.insert(key)));
-        Ok((next, keys))
-    }
-
-    /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again
-    /// with `DUMP`.
-    fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
-        let requests_per_key = 2 + usize::from(self.usage_query.is_some());
-        let mut rest = &keys[..];
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let mut group = Vec::new();
-            for key in rest.iter().take(GROUP_KEYS) {
-                bytes += requests_per_key * (key.len() + REQUEST_OVERHEAD_BYTES);
-                // A key that exceeds the batch size is sent alone, without pipelining.
-                if !group.is_empty() && bytes > GROUP_BYTES {
-                    break;
-                }
-                group.push(&key[..]);
-            }
-            rest = &rest[group.len()..];
-            let others = self.group(db, &group, Reading::Get)?;
-            self.group(db, &others, Reading::Dump)?;
-            for (key, reason) in self.unsupported.drain(..) {
-                let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? {
-                    kind
-                } else {
-                    "value".into()
-                };
+            if self.target != Target::COREWHEEL {
                 eprintln!(
-                    "skipped {kind}, key \"{}\" in database {db}: {reason}",
-                    key.escape_ascii()
+                    "warning: Redis and Valkey load search index \"{name}\" only through \
+                     `corewheel import`"
                 );
             }
         }
         Ok(())
     }
 
-    /// Exports one batch of keys. Returns those that `GET` rejected as not being strings.
-    fn group<'k>(
-        &mut self,
-        db: u32,
-        keys: &[&'k [u8]],
-        reading: Reading,
-    ) -> Result<Vec<&'k [u8]>, ToolError> {
-        let mut requests = Vec::new();
-        for key in keys {
-            if let Some(query) = self.usage_query {
-                put_request(&mut requests, &query.request(key));
-            }
-            put_request(&mut requests, &[b"PEXPIRETIME", key]);
-            put_request(&mut requests, &[reading.name(), key]);
-        }
-        let one_by_one = requests.len() > GROUP_BYTES;
-        if !one_by_one {
-            self.peer.send(&requests)?;
-        }
-        let mut others = Vec::new();
-        for key in keys {
-            if let Some(query) = self.usage_query {
-                let answer = if one_by_one {
-                    self.peer.call(&query.request(key))?
-                } else {
-                    self.peer.answer()?
-                };
-                self.sink.set_usage(query.usage(&answer));
-            }
-            let (expiry, value) = if one_by_one {
-                (
-                    self.peer.call(&[b"PEXPIRETIME", key])?,
-                    self.peer.call(&[reading.name(), key])?,
-                )
-            } else {
-                (self.peer.answer()?, self.peer.answer()?)
-            };
-            if matches!(&value, Answer::Error(text) if Code::of(text) == Code::WrongType) {
-                others.push(*key);
-            } else {
-                self.key(db, key, &expiry, value, reading)?;
-            }
-        }
-        Ok(others)
+    fn begin_database(&mut self, db: u32, keys: u64) -> Result<(), ToolError> {
+        self.counts.insert(db, Counts::default());
+        self.conditions.extend(self.target.database_condition(db));
+        self.sink.database(db, keys).map_err(self.write_error())
     }
 
-    fn key(
+    /// Writes the keys of a database. Returns false if a signal interrupted it.
+    fn database(
         &mut self,
+        source: &mut Deployment,
+        reader: KeyReader,
+        filter: &KeyFilter,
         db: u32,
-        key: &[u8],
-        expiry: &Answer,
-        value: Answer,
-        reading: Reading,
-    ) -> Result<(), ToolError> {
-        self.counts.entry(db).or_default().found += 1;
-        let expires_at_ms = match expiry {
-            Answer::Integer(-1) => None,
-            Answer::Integer(-2) => Some(0),
-            Answer::Integer(at_ms @ 0..) => Some(*at_ms as u64),
-            Answer::Error(text) => return Err(self.peer.refused(text).into()),
-            _ => return Err(self.peer.nonsense().into()),
-        };
-        match value {
-            Answer::Bulk(value) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) => {
-                self.bytes += (key.len() + value.len()) as u64;
-                match reading {
-                    Reading::Get => self.write(db, key, &Value::String(&value), expires_at_ms)?,
-                    Reading::Dump => match Decoded::of(&value) {
-                        Some(decoded) => self.write(db, key, &decoded.value(), expires_at_ms)?,
-                        None => self.skip(db, key, "unsupported type or encoding"),
-                    },
-                }
+    ) -> Result<bool, ToolError> {
+        let scans_once = source.is_corewheel() && !source.can_fail_over();
+        let mut seen = Seen::default();
+        let mut scan = Scan::of_database(db);
+        while let Some((_, mut keys)) = scan.next_page(source)? {
+            keys.retain(|key| filter.includes(key) && (scans_once || seen.insert(key)));
+            reader.read(source, db, &keys, |key, found| self.key(db, key, found))?;
+            for (key, reason) in self.unsupported.drain(..) {
+                let kind = key_reader::type_name(source, db, &key)?;
+                eprintln!(
+                    "skipped {kind}, key \"{}\" in database {db}: {reason}",
+                    key.escape_ascii()
+                );
             }
-            Answer::Bulk(_) | Answer::Null => self.counts.entry(db).or_default().gone += 1,
-            Answer::Error(text) => return Err(self.peer.refused(&text).into()),
-            _ => return Err(self.peer.nonsense().into()),
+            let items = self.counts.values().map(|counts| counts.found).sum();
+            self.progress.set(self.bytes, items);
+            if self.stop.is_wanted() {
+                return Ok(false);
+            }
         }
-        let items = self.counts.values().map(|counts| counts.found).sum();
-        self.progress.set(self.bytes, items);
+        if !scan.is_settled() {
+            eprintln!(
+                "warning: slots moved during each of three scans; a key that moved every time \
+                 may be missing"
+            );
+        }
+        Ok(true)
+    }
+
+    fn key(&mut self, db: u32, key: &[u8], found: Found<'_>) -> Result<(), ToolError> {
+        self.counts.entry(db).or_default().found += 1;
+        match found {
+            Found::Key(entry, usage, bytes)
+                if entry.expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) =>
+            {
+                self.bytes += (key.len() + bytes) as u64;
+                self.write(entry, usage)?;
+            }
+            Found::Key(..) | Found::Absent => self.counts.entry(db).or_default().gone += 1,
+            Found::Unsupported => self.skip(db, key, "unsupported type or encoding"),
+        }
         Ok(())
     }
 
-    fn write(
-        &mut self,
-        db: u32,
-        key: &[u8],
-        value: &Value<'_>,
-        expires_at_ms: Option<u64>,
-    ) -> Result<(), ToolError> {
-        if let Some(reason) = self.admit(self.target.value(value)) {
+    fn write(&mut self, entry: Entry<'_>, usage: rdb::KeyUsage) -> Result<(), ToolError> {
+        let Entry {
+            db,
+            key,
+            value,
+            expires_at_ms,
+        } = entry;
+        if let Some(reason) = self.admit(self.target.value(&value)) {
             self.skip(db, key, reason);
             return Ok(());
         }
-        if let Value::Collection(collection) = value
+        if let Value::Collection(collection) = &value
             && let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(collection))
         {
             eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
             self.caveat = None;
         }
-        self.sink
-            .value(db, key, value, expires_at_ms)
-            .map_err(ToolError::step(format_args!(
-                "cannot write {}",
-                self.name.display()
-            )))?;
+        self.sink.set_usage(usage);
+        let written = self.sink.value(db, key, &value, expires_at_ms);
+        written.map_err(|error| self.write_error()(error))?;
         self.counts.entry(db).or_default().written += 1;
         Ok(())
     }
@@ -646,7 +532,7 @@ impl Export {
             eprintln!("warning: Redis or Valkey may refuse the whole file: {condition}{hint}");
         }
         let has_skipped =
-            self.has_skipped_library || self.counts.values().any(|counts| counts.skipped > 0);
+            self.has_skipped_definition || self.counts.values().any(|counts| counts.skipped > 0);
         Ok(if has_skipped {
             Outcome::Skipped
         } else {

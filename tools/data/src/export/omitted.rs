@@ -2,7 +2,9 @@
 
 use super::formats::Format;
 use crate::ToolError;
-use std::collections::BTreeMap;
+use crate::deployment::Deployment;
+use crate::reply::value_of;
+use std::collections::{BTreeMap, BTreeSet};
 use upstream::{Answer, Peer};
 use wire::error::is_unknown_command;
 use wire::{Code, ServerError};
@@ -10,20 +12,31 @@ use wire::{Code, ServerError};
 /// A kind of data, the command that shows it in a database, and whether the reply shows any.
 type Probe = (&'static str, &'static [u8], fn(&Answer) -> bool);
 
-const PROBES: [Probe; 5] = [
+const PROBES: [Probe; 4] = [
     ("versioned keys", b"KV.STATUS", |reply| {
-        is_counted(reply, b"keys") || is_counted(reply, b"changes")
+        is_counted(reply, "keys") || is_counted(reply, "changes")
     }),
     ("leases and locks", b"KV.STATUS", |reply| {
-        is_counted(reply, b"leases")
+        is_counted(reply, "leases")
     }),
     ("state machines", b"SM.MACHINES", has_machines),
     ("job queues", b"JOB.QUEUES", is_nonempty),
-    ("search indexes", b"FT._LIST", is_nonempty),
 ];
+const INDEX_PROBE: Probe = ("search indexes", b"FT._LIST", is_nonempty);
 
-/// One line for each kind of data that the server has, or may have, and `format` leaves out.
-pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolError> {
+/// One line for each kind of data that the source has, or may have, and `format` leaves out.
+pub(super) fn find(source: &mut Deployment, format: Format) -> Result<BTreeSet<String>, ToolError> {
+    let mut lines = BTreeSet::new();
+    if source.is_corewheel() {
+        for node in source.primaries().to_vec() {
+            lines.extend(find_in_group(&mut source.connect(node)?, format)?);
+        }
+    }
+    Ok(lines)
+}
+
+fn find_in_group(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolError> {
+    let index_probe = (format != Format::Rdb).then_some(INDEX_PROBE);
     let mut databases = BTreeMap::<(&str, bool), Vec<String>>::new();
     for db in (0..=u16::MAX).map(|db| db.to_string()) {
         match peer.probe(&[b"SELECT", db.as_bytes()])? {
@@ -33,7 +46,7 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
             Answer::Error(_) => break,
             _ => {}
         }
-        for (kind, command, shows_any) in PROBES {
+        for (kind, command, shows_any) in PROBES.into_iter().chain(index_probe) {
             match peer.probe(&[command])? {
                 // Another group holds it, or the server lacks the feature.
                 Answer::Error(text)
@@ -56,7 +69,7 @@ pub(super) fn find(peer: &mut Peer, format: Format) -> Result<Vec<String>, ToolE
     }
     let sql_port = peer.probe(&[b"CONFIG", b"GET", b"sql-port"])?;
     if matches!(
-        field(&sql_port, b"sql-port"),
+        value_of(&sql_port, "sql-port"),
         Some(Answer::Bulk(port)) if port.first().is_some_and(u8::is_ascii_digit)
     ) {
         lines.push("SQL databases".to_owned());
@@ -68,8 +81,8 @@ fn is_nonempty(reply: &Answer) -> bool {
     matches!(reply, Answer::Array(items) if !items.is_empty())
 }
 
-fn is_counted(reply: &Answer, name: &[u8]) -> bool {
-    matches!(field(reply, name), Some(Answer::Integer(1..)))
+fn is_counted(reply: &Answer, name: &str) -> bool {
+    matches!(value_of(reply, name), Some(Answer::Integer(1..)))
 }
 
 fn has_machines(reply: &Answer) -> bool {
@@ -80,14 +93,4 @@ fn has_machines(reply: &Answer) -> bool {
                 |page| page["items"][0].is_object()
             )
     )
-}
-
-fn field<'a>(reply: &'a Answer, name: &[u8]) -> Option<&'a Answer> {
-    let Answer::Array(items) = reply else {
-        return None;
-    };
-    items
-        .chunks_exact(2)
-        .find(|pair| matches!(&pair[0], Answer::Bulk(key) if key == name))
-        .map(|pair| &pair[1])
 }

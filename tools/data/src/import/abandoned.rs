@@ -4,14 +4,14 @@
 //! Clients may be using the keys, so each time is replaced only if it is still the one that was
 //! read.
 
-use super::expiry::{expiring_fields, real_time};
-use super::pipeline::Pipeline;
-use super::probe::{Scan, query};
+use super::expiry::{ExpiryTime, read_times, real_time};
+use super::pipeline::{Pipeline, Purpose};
 use super::report::Tally;
 use crate::ToolError;
+use crate::deployment::{Deployment, Scan};
 use client::Stream;
 use std::os::unix::net::UnixStream;
-use upstream::{Answer, Peer};
+use upstream::Peer;
 
 /// A scan can miss a key that is renamed meanwhile, or the import's last writes. So scans repeat
 /// until one finds nothing.
@@ -31,7 +31,8 @@ end";
 /// # Errors
 /// If the server refuses a command or stops. Calling it again is safe.
 pub fn restore_expiry(socket: UnixStream) -> Result<u64, String> {
-    let pipeline = Pipeline::new(Peer::over(Stream::plain(socket), "server"));
+    let peer = Peer::over(Stream::plain(socket), "server");
+    let pipeline = Pipeline::new(Deployment::over(peer, "server"));
     let mut restorer = Restorer {
         pipeline,
         tally: Tally::default(),
@@ -55,59 +56,23 @@ struct Restorer {
 
 impl Restorer {
     fn scan(&mut self) -> Result<(), ToolError> {
-        let peer = self.pipeline.peer(&mut self.tally)?;
-        // Field TTLs are found by dumping every hash, which most servers can be spared.
-        let keyspace = peer.info("keyspace")?;
-        let has_fields = keyspace
+        let keyspace = self
+            .pipeline
+            .target(&mut self.tally)?
+            .info_of_each("keyspace")?;
+        let has_fields = keyspace[0]
             .lines()
             .any(|line| line.starts_with("db") && !line.ends_with(",subexpiry=0"));
-        let mut scan = Scan::new(peer)?;
-        while let Some((db, keys)) = scan.next_page(self.pipeline.peer(&mut self.tally)?)? {
-            self.restore_page(db, &keys, has_fields)?;
-        }
-        Ok(())
-    }
-
-    fn restore_page(
-        &mut self,
-        db: u32,
-        keys: &[Vec<u8>],
-        has_fields: bool,
-    ) -> Result<(), ToolError> {
-        let peer = self.pipeline.peer(&mut self.tally)?;
-        let times = query(peer, b"PEXPIRETIME", keys, |reply| reply)?;
-        if has_fields {
-            let is_hash = query(
-                peer,
-                b"TYPE",
-                keys,
-                |reply| matches!(reply, Answer::Status(name) if name == "hash"),
-            )?;
-            let hashes: Vec<_> = keys
-                .iter()
-                .zip(is_hash)
-                .filter(|(_, is_hash)| *is_hash)
-                .map(|(key, _)| key.clone())
-                .collect();
-            for (key, fields) in hashes
-                .iter()
-                .zip(query(peer, b"DUMP", &hashes, expiring_fields)?)
-            {
-                for (field, at_ms) in fields? {
-                    self.restore(db, key, Some(&field), at_ms)?;
-                }
+        let mut scan = Scan::default();
+        loop {
+            let server = self.pipeline.target(&mut self.tally)?;
+            let Some((db, keys)) = scan.next_page(server)? else {
+                return Ok(());
+            };
+            for ExpiryTime { key, field, at_ms } in read_times(server, db, &keys, has_fields)? {
+                self.restore(db, key, field.as_deref(), at_ms)?;
             }
         }
-        for (key, time) in keys.iter().zip(times) {
-            match time {
-                Answer::Integer(at_ms @ 0..) => self.restore(db, key, None, at_ms as u64)?,
-                Answer::Error(error) => {
-                    return Err(ToolError::new(format!("cannot read expiry times: {error}")));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     fn restore(
@@ -131,6 +96,7 @@ impl Restorer {
             vec![b"EVAL", script, b"1", key, from.as_bytes(), to.as_bytes()];
         request.extend(field);
         self.restored += 1;
-        self.pipeline.require(db, &request, &mut self.tally)
+        self.pipeline
+            .send(Purpose::Required, (db, key), &request, &mut self.tally)
     }
 }

@@ -10,8 +10,9 @@ use shards::rdb;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Format 2 added `started_empty` and `suspension`.
-const FORMAT: u32 = 2;
+/// Format 2 added `started_empty` and `suspension`, and format 3 `streams`, `filter` and
+/// `target`.
+const FORMAT: u32 = 3;
 
 /// The progress of an import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,9 +21,12 @@ pub(crate) struct Position {
     /// Identifies the source: the files with their sizes and times, or the primary. Only the same
     /// source can be resumed.
     pub(crate) source: String,
+    /// The target, as it was named. Empty before format 3.
+    #[serde(default)]
+    pub(crate) target: String,
     /// The index of the current file.
     pub(crate) part: usize,
-    /// Bytes completed in that file, or in the primary's replication stream.
+    /// Bytes completed in that file.
     pub(crate) at: u64,
     /// The database selected at that offset.
     pub(crate) db: u32,
@@ -36,9 +40,27 @@ pub(crate) struct Position {
     /// The target's keys are those of a killed run, so they are replaced.
     #[serde(default)]
     pub(crate) replaces_own_keys: bool,
+    /// The flags that chose the keys. A resumed import must have the same ones.
+    #[serde(default)]
+    pub(crate) filter: String,
     #[serde(default)]
     pub(crate) suspension: Suspension,
+    /// The replication streams of a live source.
+    #[serde(default)]
+    pub(crate) streams: Vec<StreamPosition>,
     pub(crate) tally: Tally,
+}
+
+/// How far one primary's replication stream has been applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamPosition {
+    /// A slot of that primary, which finds its successor after a failover.
+    pub(crate) slot: u16,
+    /// The replication ID.
+    pub(crate) id: String,
+    pub(crate) offset: u64,
+    /// The database selected at that offset.
+    pub(crate) db: u32,
 }
 
 /// The state needed to resume inside an RDB file.
@@ -53,6 +75,7 @@ impl Position {
         Position {
             format: FORMAT,
             source,
+            target: String::new(),
             part: 0,
             at: 0,
             db: 0,
@@ -60,7 +83,9 @@ impl Position {
             keys: None,
             started_empty: false,
             replaces_own_keys: false,
+            filter: String::new(),
             suspension: Suspension::default(),
+            streams: Vec::new(),
             tally: Tally::default(),
         }
     }
@@ -70,8 +95,52 @@ impl Position {
         Position {
             started_empty: self.started_empty,
             replaces_own_keys: self.replaces_own_keys,
+            filter: self.filter,
+            target: self.target,
             ..Position::start(self.source)
         }
+    }
+
+    /// Before format 3, `source` ended with the only stream's ID, and `at` was its offset.
+    fn upgraded(mut self) -> Position {
+        if self.format < 3
+            && self.source.starts_with("redis://")
+            && let Some((place, id)) = self.source.split_once(' ')
+        {
+            self.streams.push(StreamPosition {
+                slot: 0,
+                id: id.to_owned(),
+                offset: self.at,
+                db: self.db,
+            });
+            self.source = place.to_owned();
+        }
+        self.format = FORMAT;
+        self
+    }
+
+    /// Fails if an earlier run wrote to another server.
+    pub(crate) fn set_target(&mut self, target: String) -> Result<(), ToolError> {
+        if !self.target.is_empty() && self.target != target {
+            return Err(ToolError::new(format!(
+                "the position file belongs to an import into {}; name that target, or start over \
+                 with --restart",
+                self.target
+            )));
+        }
+        self.target = target;
+        Ok(())
+    }
+
+    /// Fails if an earlier run chose other keys.
+    pub(crate) fn check_filter(&self, filter: &str) -> Result<(), ToolError> {
+        if self.filter == filter {
+            return Ok(());
+        }
+        Err(ToolError::new(
+            "the interrupted import had other --match, --exclude or --hash-key flags; repeat them, \
+             or start over with --restart",
+        ))
     }
 
     /// Records a position between two items of an RDB file.
@@ -119,10 +188,9 @@ impl PositionFile {
             }
         };
         match toml::from_str::<Position>(&text) {
-            Ok(position) if (1..=FORMAT).contains(&position.format) => Ok(Some(Position {
-                format: FORMAT,
-                ..position
-            })),
+            Ok(position) if (1..=FORMAT).contains(&position.format) => {
+                Ok(Some(position.upgraded()))
+            }
             _ => Err(ToolError::new(format!(
                 "{} is not a position file of this version; remove it to start over",
                 path.display()
@@ -177,6 +245,23 @@ mod tests {
                 ..Position::start("s".into())
             })
         );
+    }
+
+    #[test]
+    fn a_live_position_of_format_2_becomes_a_stream() {
+        let text = "format = 2\nsource = \"redis://h:1 abc\"\npart = 0\nat = 7\ndb = 3\n\
+            unsure = false\n[tally]\n";
+        let position = toml::from_str::<Position>(text).unwrap().upgraded();
+        let stream = StreamPosition {
+            slot: 0,
+            id: "abc".into(),
+            offset: 7,
+            db: 3,
+        };
+        assert_eq!(position.source, "redis://h:1");
+        assert_eq!(position.streams, [stream]);
+        let again: Position = toml::from_str(&toml::to_string(&position).unwrap()).unwrap();
+        assert_eq!(again, position);
     }
 
     #[test]

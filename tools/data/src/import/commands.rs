@@ -2,7 +2,8 @@
 //! and reports what cannot be replayed.
 
 use crate::ToolError;
-use upstream::CommandClass;
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use upstream::{CommandClass, search_definition};
 use wire::{Args, Limits, Parsed, parse, put_request};
 
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
@@ -11,6 +12,8 @@ const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 pub(super) trait Replay {
     /// Applies a write whose name and arity are valid.
     fn write(&mut self, db: u32, args: Args<'_>) -> Result<(), ToolError>;
+    /// Applies a change to the search indexes.
+    fn define(&mut self, db: u32, command: &[&[u8]]) -> Result<(), ToolError>;
     /// Notes a command that cannot be applied.
     fn skip(&mut self, db: u32, args: Args<'_>, reason: &str);
 }
@@ -50,6 +53,9 @@ impl Commands {
         args: Args<'_>,
         target: &mut impl Replay,
     ) -> Result<bool, ToolError> {
+        if let Some(command) = search_definition(args) {
+            return target.define(self.db, &command).map(|()| false);
+        }
         match CommandClass::of(args)? {
             CommandClass::Select(db) => self.db = db,
             CommandClass::Begin => {
@@ -107,6 +113,30 @@ fn is_subcommand(args: Args<'_>, of_script: &[u8]) -> bool {
     args.len() > 1
         && args.get(0).eq_ignore_ascii_case(b"SCRIPT")
         && args.get(1).eq_ignore_ascii_case(of_script)
+}
+
+/// The keys that a command names. An unknown command has none.
+pub(super) fn keys_of_args(args: Args<'_>) -> Vec<&[u8]> {
+    let Resolved::Command(number) = resolve(args) else {
+        return Vec::new();
+    };
+    let indices = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args);
+    indices.map(|index| args.get(index)).collect()
+}
+
+/// The databases that a command names besides the selected one.
+pub(super) fn other_databases(args: Args<'_>) -> Vec<u32> {
+    let first = match args.get(0) {
+        name if name.eq_ignore_ascii_case(b"SWAPDB") => 1,
+        name if name.eq_ignore_ascii_case(b"MOVE") => 2,
+        name if name.eq_ignore_ascii_case(b"COPY") => 3,
+        _ => return Vec::new(),
+    };
+    let numbers = args.iter_from(first).filter_map(wire::number::parse_u64);
+    numbers
+        .filter(|db| *db < u16::MAX.into())
+        .map(|db| db as u32)
+        .collect()
 }
 
 pub(super) fn request(args: &[&[u8]]) -> Vec<u8> {

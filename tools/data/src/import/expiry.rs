@@ -7,9 +7,10 @@
 //! memory here. If the importer is killed, the target [runs that scan itself](super::guard).
 
 use super::Import;
-use super::commands::is_script;
+use super::commands::{is_script, keys_of_args};
 use super::guard::Guard;
-use super::probe::{Scan, query, select};
+use super::pipeline::Purpose;
+use crate::deployment::{Deployment, Scan};
 use crate::value::{Entry, Value};
 use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
@@ -199,11 +200,18 @@ impl Import {
             expires_at_ms,
         }: Entry<'_>,
         usage: shards::rdb::KeyUsage,
-        replaces: bool,
+        purpose: Purpose,
     ) -> Result<(), ToolError> {
-        self.position.tally.db(db).read += 1;
+        if !self.filter.includes(key) {
+            self.position.tally.filtered += 1;
+            return Ok(());
+        }
+        self.position.tally.db(db).read += u64::from(purpose == Purpose::Key);
         let expires_at_ms = expires_at_ms.map(|at_ms| self.suspend(db, at_ms));
         if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
+            if purpose == Purpose::KeyAgain {
+                return self.delete(db, key);
+            }
             self.position.tally.db(db).expired += 1;
             return Ok(());
         }
@@ -211,19 +219,53 @@ impl Import {
         let value = suspended.as_ref().map_or(value, |hash| hash.value().into());
         let storing = upstream::Storing {
             expires_at_ms,
-            replaces,
+            // A live source may send a key more than once, and never keeps the target's.
+            replaces: self.replace || self.live,
             usage,
+            dialect: None,
         };
+        let tally = &mut self.position.tally;
         self.pipeline
-            .store(db, key, &value, storing, &mut self.position.tally)
+            .store(purpose, (db, key), &value, storing, tally)
     }
 
-    /// Sends a write of the command stream.
-    pub(super) fn replay(&mut self, db: u32, original: Args<'_>) -> Result<(), ToolError> {
+    /// Deletes a key that the source no longer has.
+    pub(super) fn delete(&mut self, db: u32, key: &[u8]) -> Result<(), ToolError> {
+        let tally = &mut self.position.tally;
+        self.pipeline
+            .send(Purpose::KeyAgain, (db, key), &[b"UNLINK", key], tally)
+    }
+
+    /// `key` is the command's first key.
+    fn send_command(
+        &mut self,
+        db: u32,
+        key: Option<&[u8]>,
+        args: &[&[u8]],
+    ) -> Result<(), ToolError> {
+        let tally = &mut self.position.tally;
+        match key {
+            Some(key) => self.pipeline.send(Purpose::Command, (db, key), args, tally),
+            None => self.pipeline.command_without_keys(db, args, tally),
+        }
+    }
+
+    /// Sends a write of the command stream, whose first key is `key`.
+    pub(super) fn replay(
+        &mut self,
+        db: u32,
+        original: Args<'_>,
+        key: Option<&[u8]>,
+    ) -> Result<(), ToolError> {
         if is_script(original) {
             return self.replay_script(db, original);
         }
         let name = original.get(0).to_ascii_uppercase();
+        if matches!(&name[..], b"FLUSHALL" | b"FLUSHDB") && !self.position.started_empty {
+            let why = "it would delete the keys that the target had before";
+            self.skip_command(original, &format!("database {db}"), why);
+            return Ok(());
+        }
         let (mut payload, time_text, count_text);
         // A file may not come from a server, so its GT and LT conditions are evaluated.
         let mut args = replay_arguments(original)
@@ -256,16 +298,14 @@ impl Import {
             time_text = (time.value.max(0) + shift).to_string();
             args[time.index] = time_text.as_bytes();
         }
-        self.pipeline.command(db, &args, &mut self.position.tally)
+        self.send_command(db, key, &args)
     }
 
     /// Runs a script, then suspends the expiry times that it has given to its declared keys.
     fn replay_script(&mut self, db: u32, script: Args<'_>) -> Result<(), ToolError> {
         let args: Vec<&[u8]> = script.iter_from(0).collect();
-        self.pipeline.command(db, &args, &mut self.position.tally)?;
-        let keys = count_at(&args, 2)
-            .and_then(|count| args.get(3..3 + count))
-            .unwrap_or_default();
+        let keys = keys_of_args(script);
+        self.send_command(db, keys.first().copied(), &args)?;
         let soon_ms = now_ms() + 60_000;
         if keys.is_empty() || self.suspend(db, soon_ms) == soon_ms {
             return Ok(());
@@ -274,12 +314,13 @@ impl Import {
             [self.position.suspension.horizon_ms, OFFSET_MS].map(|ms| ms.to_string());
         let request = [
             &[b"EVAL", SUSPEND_KEYS, args[2]],
-            keys,
+            &keys[..],
             &[horizon.as_bytes(), offset.as_bytes()],
         ]
         .concat();
+        let tally = &mut self.position.tally;
         self.pipeline
-            .require(db, &request, &mut self.position.tally)
+            .send(Purpose::Required, (db, keys[0]), &request, tally)
     }
 
     /// Evaluates a GT or LT option on real times, which the target cannot do. Removes the option
@@ -298,14 +339,13 @@ impl Import {
         else {
             return Ok(None);
         };
-        let peer = self.pipeline.peer(&mut self.position.tally)?;
-        select(peer, db)?;
+        let target = self.pipeline.target(&mut self.position.tally)?;
         let request = if is_hash {
             [&[b"HPEXPIRETIME", args[1]], &args[4..]].concat()
         } else {
             vec![b"PEXPIRETIME", args[1]]
         };
-        let current = peer.demand(&request)?;
+        let current = target.read_key(db, &request)?;
         let wants_later = args.remove(index).eq_ignore_ascii_case(b"GT");
         let passes = |current: &Answer| match *current {
             Answer::Integer(current @ 0..) if wants_later => at_ms > real_time(current as u64),
@@ -333,7 +373,7 @@ impl Import {
         if self.horizon_scan.is_none() && state.horizon_ms < now_ms() + LIVE_WINDOW_MS / 2 {
             state.horizon_ms = now_ms() + LIVE_WINDOW_MS;
             if state.in_use {
-                self.horizon_scan = Some(Scan::new(self.pipeline.peer(&mut self.position.tally)?)?);
+                self.horizon_scan = Some(Scan::default());
             }
         }
         let horizon_ms = self.position.suspension.horizon_ms;
@@ -357,8 +397,14 @@ impl Import {
     /// Idempotent.
     pub(super) fn resume_expiry(&mut self) -> Result<(), ToolError> {
         if self.position.suspension.in_use {
-            let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
+            let mut scan = Scan::default();
             while self.map_page(&mut scan, real_time)? {}
+            if !scan.is_settled() {
+                self.position.tally.skip(
+                    "check of the expiry times",
+                    "the target kept moving slots, so some may still be suspended",
+                );
+            }
         }
         self.release_guard()
     }
@@ -368,7 +414,8 @@ impl Import {
         if !self.position.suspension.in_use && self.guard != Guard::Held {
             return;
         }
-        let outcome = self.pipeline.discard().and_then(|()| self.resume_expiry());
+        self.pipeline.discard();
+        let outcome = self.resume_expiry();
         if !self.position.suspension.in_use {
             return;
         }
@@ -394,70 +441,84 @@ impl Import {
     /// Maps the expiry times in the next page of the target. Returns false after the last page.
     fn map_page(&mut self, scan: &mut Scan, map: impl Fn(u64) -> u64) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
-        let peer = self.pipeline.peer(tally)?;
-        let Some((db, keys)) = scan.next_page(peer)? else {
+        let target = self.pipeline.target(tally)?;
+        let Some((db, keys)) = scan.next_page(target)? else {
             return Ok(false);
         };
         if self.rules.caps(db) {
             return Ok(true);
         }
-        let changed = |at_ms: u64| (map(at_ms) != at_ms).then(|| map(at_ms).max(1).to_string());
-        let times = query(peer, b"PEXPIRETIME", &keys, |reply| reply)?;
-        if self.position.suspension.has_fields {
-            let is_hash = query(
-                peer,
-                b"TYPE",
-                &keys,
-                |reply| !matches!(reply, Answer::Status(name) if name != "hash"),
-            )?;
-            let hashes: Vec<_> = keys
-                .iter()
-                .zip(is_hash)
-                .filter(|(_, is_hash)| *is_hash)
-                .map(|(key, _)| key.clone())
-                .collect();
-            for (key, fields) in hashes
-                .iter()
-                .zip(query(peer, b"DUMP", &hashes, expiring_fields)?)
-            {
-                for (field, at_ms) in fields? {
-                    if let Some(at) = changed(at_ms) {
-                        self.pipeline.require(
-                            db,
-                            &[
-                                b"HPEXPIREAT",
-                                key,
-                                at.as_bytes(),
-                                b"XX",
-                                b"FIELDS",
-                                b"1",
-                                &field,
-                            ],
-                            tally,
-                        )?;
-                    }
-                }
+        let has_fields = self.position.suspension.has_fields;
+        for ExpiryTime { key, field, at_ms } in read_times(target, db, &keys, has_fields)? {
+            if map(at_ms) == at_ms {
+                continue;
             }
-        }
-        for (key, time) in keys.iter().zip(times) {
-            if let Answer::Error(error) = time {
-                return Err(ToolError::new(format!(
-                    "cannot read expiry times from the target: {error}"
-                )));
-            }
-            if let Answer::Integer(at_ms @ 0..) = time
-                && let Some(at) = changed(at_ms as u64)
-            {
-                self.pipeline
-                    .require(db, &[b"PEXPIREAT", key, at.as_bytes(), b"XX"], tally)?;
-            }
+            let time = map(at_ms).max(1).to_string();
+            let time = time.as_bytes();
+            let request: &[&[u8]] = match &field {
+                Some(field) => &[b"HPEXPIREAT", key, time, b"XX", b"FIELDS", b"1", field],
+                None => &[b"PEXPIREAT", key, time, b"XX"],
+            };
+            self.pipeline
+                .send(Purpose::Required, (db, key), request, tally)?;
         }
         Ok(true)
     }
 }
 
+/// The expiry time of a key, or of one of its fields.
+pub(super) struct ExpiryTime<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) field: Option<Vec<u8>>,
+    pub(super) at_ms: u64,
+}
+
+/// Reads the expiry times of `keys`. Those of fields come first, and only if `has_fields`, because
+/// they are found by dumping every hash.
+pub(super) fn read_times<'a>(
+    target: &mut Deployment,
+    db: u32,
+    keys: &'a [Vec<u8>],
+    has_fields: bool,
+) -> Result<Vec<ExpiryTime<'a>>, ToolError> {
+    let mut times = Vec::new();
+    if has_fields {
+        let may_be_hash = |reply| !matches!(reply, Answer::Status(name) if name != "hash");
+        let is_hash = target.query(db, &[b"TYPE"], keys, may_be_hash)?;
+        let hashes = keys.iter().zip(is_hash).filter(|(_, is_hash)| *is_hash);
+        let hashes: Vec<&Vec<u8>> = hashes.map(|(key, _)| key).collect();
+        let names: Vec<Vec<u8>> = hashes.iter().copied().cloned().collect();
+        target.for_each_reply(db, &[b"DUMP"], &names, |index, reply| {
+            let fields = expiring_fields(reply)?.into_iter();
+            times.extend(fields.map(|(field, at_ms)| ExpiryTime {
+                key: hashes[index],
+                field: Some(field),
+                at_ms,
+            }));
+            Ok(())
+        })?;
+    }
+    target.for_each_reply(db, &[b"PEXPIRETIME"], keys, |index, reply| {
+        match reply {
+            Answer::Integer(at_ms @ 0..) => times.push(ExpiryTime {
+                key: &keys[index],
+                field: None,
+                at_ms: at_ms as u64,
+            }),
+            Answer::Error(error) => {
+                return Err(ToolError::new(format!(
+                    "cannot read expiry times from the target: {error}"
+                )));
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok(times)
+}
+
 /// The fields that have an expiry time, from the reply to `DUMP`.
-pub(super) fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
+fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
     let failed = |error: &str| {
         ToolError::new(format!(
             "cannot read field expiry times from the target: {error}"
@@ -518,6 +579,7 @@ mod tests {
                         times[db][number(1) as usize] = number(2);
                         ":1".to_owned()
                     }
+                    b"NAMESPACE" => "-ERR unknown command".to_owned(),
                     b"SELECT" => {
                         db = number(1) as usize;
                         "+OK".to_owned()
@@ -540,7 +602,7 @@ mod tests {
         let options = ImportOptions::from_arg_matches(&matches).unwrap();
         Import::connect(
             &options,
-            Stop(Arc::default()),
+            Stop::default(),
             PositionFile::new(None),
             Position::start(String::new()),
             None,

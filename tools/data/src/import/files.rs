@@ -1,9 +1,10 @@
 //! Resolves a source path to its files: a single file, or a multi-part AOF directory or manifest.
 
+use super::compression::{self, Contents};
 use crate::ToolError;
 use persistence::data_dir::DataDir;
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs;
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -12,11 +13,20 @@ const FILE_BUFFER_BYTES: usize = 1024 * 1024;
 /// A real manifest has only a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
 
+/// In an RDB file, the EOF opcode and the checksum.
+const TAIL_BYTES: usize = 9;
+
+pub(super) type Input = BufReader<Contents>;
+
 /// The source files, in replay order.
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) files: Vec<PathBuf>,
-    /// The total size of the files.
+    /// The size of each file's contents, after decompression.
+    pub(crate) sizes: Vec<u64>,
+    /// The last bytes of each.
+    tails: Vec<Vec<u8>>,
+    /// The sum of the sizes.
     pub(crate) bytes: u64,
     /// Names, sizes and modification times, which detect a changed source.
     pub(crate) identity: String,
@@ -36,7 +46,8 @@ impl Parts {
         } else {
             vec![path.to_owned()]
         };
-        let mut bytes = 0;
+        let mut sizes = Vec::new();
+        let mut tails = Vec::new();
         let mut identity = String::new();
         for file in &files {
             let about = fs::metadata(file).map_err(ToolError::step(format_args!(
@@ -48,7 +59,10 @@ impl Parts {
                 .ok()
                 .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
                 .map_or(0, |since| since.as_millis());
-            bytes += about.len();
+            let unreadable = ToolError::step(format!("cannot read {}", file.display()));
+            let (size, tail) = measure(file).map_err(unreadable)?;
+            sizes.push(size);
+            tails.push(tail);
             let name = file.file_name().unwrap_or_default().to_string_lossy();
             identity.push_str(&format!(
                 "{}{name} of {} bytes, changed {changed}",
@@ -58,22 +72,22 @@ impl Parts {
         }
         Ok(Parts {
             files,
-            bytes,
+            bytes: sizes.iter().sum(),
+            sizes,
+            tails,
             identity,
         })
     }
 
     /// Whether this is one file that ends as an RDB file does, so that no commands follow the keys.
     pub(crate) fn is_snapshot(&self) -> bool {
-        self.files.len() == 1
-            && tail(&self.files[0]).is_some_and(|tail| tail[0] == 0xFF && !tail.ends_with(b"\r\n"))
+        matches!(&self.tails[..], [tail] if ends_as_rdb(tail) && !tail.ends_with(b"\r\n"))
     }
 
     /// Whether a file ends with a command. Misses a file whose last command is truncated.
     pub(super) fn ends_with_command(&self) -> bool {
-        self.files
-            .iter()
-            .any(|path| tail(path).is_some_and(|tail| tail[0] != 0xFF && tail.ends_with(b"\r\n")))
+        let mut tails = self.tails.iter();
+        tails.any(|tail| !ends_as_rdb(tail) && tail.ends_with(b"\r\n"))
     }
 
     fn manifest_in(folder: &Path) -> Result<PathBuf, ToolError> {
@@ -173,21 +187,57 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     }
 }
 
-/// The last bytes of a file: in an RDB file, the EOF opcode and the checksum.
-fn tail(path: &Path) -> Option<[u8; 9]> {
-    let file = File::open(path).ok()?;
-    let mut tail = [0; 9];
-    file.read_exact_at(&mut tail, file.metadata().ok()?.len().checked_sub(9)?)
-        .ok()?;
-    Some(tail)
+fn ends_as_rdb(tail: &[u8]) -> bool {
+    tail.len() == TAIL_BYTES && tail[0] == 0xFF
 }
 
-pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {
-    let file = File::open(path).map_err(ToolError::step(format_args!(
+/// The size and the last bytes of a file's contents. A compressed file is read whole, so damage is
+/// found before anything is imported.
+fn measure(path: &Path) -> io::Result<(u64, Vec<u8>)> {
+    let contents = Contents::open(path)?;
+    if let Contents::Plain(file) = &contents {
+        let size = file.metadata()?.len();
+        let start = size.saturating_sub(TAIL_BYTES as u64);
+        let mut tail = vec![0; (size - start) as usize];
+        file.read_exact_at(&mut tail, start)?;
+        return Ok((size, tail));
+    }
+    let mut input = BufReader::with_capacity(FILE_BUFFER_BYTES, contents);
+    let mut size = 0;
+    let mut tail = Vec::new();
+    loop {
+        let chunk = input.fill_buf()?;
+        let length = chunk.len();
+        if length == 0 {
+            return Ok((size, tail));
+        }
+        size += length as u64;
+        tail.extend_from_slice(&chunk[length.saturating_sub(TAIL_BYTES)..]);
+        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+        input.consume(length);
+    }
+}
+
+pub(super) fn open(path: &Path) -> Result<Input, ToolError> {
+    let contents = Contents::open(path).map_err(ToolError::step(format_args!(
         "cannot read {}",
         path.display()
     )))?;
-    Ok(BufReader::with_capacity(FILE_BUFFER_BYTES, file))
+    Ok(BufReader::with_capacity(FILE_BUFFER_BYTES, contents))
+}
+
+/// A file's extension in lower case, before any that a compressor has added.
+pub(super) fn extension(path: &Path) -> String {
+    let last = |path: &Path| {
+        path.extension()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .to_lowercase()
+    };
+    match last(path) {
+        added if compression::EXTENSIONS.contains(&&*added) => last(&path.with_extension("")),
+        own => own,
+    }
 }
 
 /// Whether `head` is the start of an RDB file or an AOF.
@@ -201,15 +251,13 @@ pub(super) fn is_redis_data(head: &[u8]) -> bool {
 /// Refuses other kinds of file, which would pass for an AOF that is empty or ends in its first
 /// command.
 pub(super) fn require_redis_data(path: &Path, head: &[u8]) -> Result<(), ToolError> {
-    let has_aof_name = path
-        .extension()
-        .is_some_and(|extension| extension.eq_ignore_ascii_case("aof"));
+    let has_aof_name = extension(path) == "aof";
     let problem = match head {
         _ if is_redis_data(head) => return Ok(()),
         // A server without writes has an empty AOF, and an annotation may come first.
         [] | [b'#', ..] if has_aof_name => return Ok(()),
         [] => "is empty",
-        _ => "is not an RDB, AOF, CSV or JSON Lines file; if it is compressed, decompress it first",
+        _ => "is not an RDB, AOF, CSV or JSON Lines file",
     };
     Err(ToolError::new(format!("{} {problem}", path.display())))
 }

@@ -8,6 +8,8 @@ use std::time::Duration;
 use upstream::Answer;
 use wire::Code;
 
+const ON: &[&[u8]] = &[b"CLIENT", b"RESTORE-EXPIRY", b"ON"];
+const OFF: &[&[u8]] = &[b"CLIENT", b"RESTORE-EXPIRY", b"OFF"];
 /// How often the importer asks again while the target restores the times of an earlier import.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -42,35 +44,40 @@ impl Import {
     }
 
     fn ask_for_guard(&mut self) -> Result<Guard, ToolError> {
-        let peer = self.pipeline.peer(&mut self.position.tally)?;
+        let target = self.pipeline.target(&mut self.position.tally)?;
         let mut has_waited = false;
-        loop {
-            let Answer::Error(error) = peer.call(&[b"CLIENT", b"RESTORE-EXPIRY", b"ON"])? else {
-                return Ok(Guard::Held);
-            };
-            match Code::of(&error) {
-                Code::Generic | Code::NoPerm => return Ok(Guard::Unavailable),
-                Code::TryAgain if !self.stop.is_wanted() => {}
-                _ => return Err(peer.refused(&error).into()),
+        for node in target.primaries().to_vec() {
+            while let Answer::Error(error) = target.exchange(node, |peer| peer.call(ON))? {
+                match Code::of(&error) {
+                    Code::Generic | Code::NoPerm => return Ok(Guard::Unavailable),
+                    Code::TryAgain if !self.stop.is_wanted() => {}
+                    _ => return Err(target.refused(node, &error)),
+                }
+                if !std::mem::replace(&mut has_waited, true) {
+                    eprintln!(
+                        "waiting for the target to restore the expiry times of an earlier import"
+                    );
+                }
+                thread::sleep(RETRY_INTERVAL);
             }
-            if !std::mem::replace(&mut has_waited, true) {
-                eprintln!(
-                    "waiting for the target to restore the expiry times of an earlier import"
-                );
-            }
-            thread::sleep(RETRY_INTERVAL);
         }
+        target.set_greeting(ON, true);
+        Ok(Guard::Held)
     }
 
     /// Lets the connection close without effect, because the times are restored or a resumed import
     /// needs them as they are.
     pub(super) fn release_guard(&mut self) -> Result<(), ToolError> {
         if self.guard == Guard::Held {
-            self.pipeline.peer(&mut self.position.tally)?.demand(&[
-                b"CLIENT",
-                b"RESTORE-EXPIRY",
-                b"OFF",
-            ])?;
+            let target = self.pipeline.target(&mut self.position.tally)?;
+            target.set_greeting(ON, false);
+            for node in target.connected() {
+                let released = target.exchange(node, |peer| peer.demand(OFF));
+                // A former primary may be gone.
+                if target.primaries().contains(&node) {
+                    released?;
+                }
+            }
             self.position.suspension.is_guarded = false;
         }
         self.guard = Guard::NotRequested;

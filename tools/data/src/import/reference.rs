@@ -45,6 +45,12 @@ impl Reference {
         }
     }
 
+    /// The bytes that the stored keys use, without the tables that lead to them.
+    pub(super) fn record_bytes(&self) -> u64 {
+        let memory = self.shard.memory();
+        memory.records.saturating_sub(memory.dead) as u64
+    }
+
     pub(super) fn samples(&self, key: &[u8]) -> bool {
         self.one_in == 1 || hash(key).is_multiple_of(self.one_in)
     }
@@ -178,6 +184,10 @@ impl Replay for Reference {
                 self.unknown.insert(key.to_vec());
             }
         }
+        Ok(())
+    }
+
+    fn define(&mut self, _: u32, _: &[&[u8]]) -> Result<(), ToolError> {
         Ok(())
     }
 

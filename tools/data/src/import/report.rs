@@ -32,12 +32,12 @@ pub(crate) struct Skipped {
     pub(crate) count: u64,
 }
 
-/// Counts of function libraries.
+/// Counts of function libraries or search indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LibraryTally {
-    /// Libraries loaded into the target.
+pub(crate) struct DefinitionTally {
+    /// Those created in the target.
     pub(crate) stored: u64,
-    /// Libraries that already existed in the target and were not overwritten.
+    /// Those that already existed in the target and were not overwritten.
     pub(crate) kept: u64,
 }
 
@@ -47,7 +47,15 @@ pub(crate) struct Tally {
     #[serde(default)]
     pub(crate) databases: Vec<DbTally>,
     #[serde(default)]
-    pub(crate) libraries: LibraryTally,
+    pub(crate) libraries: DefinitionTally,
+    #[serde(default)]
+    pub(crate) indexes: DefinitionTally,
+    /// Keys that `--match` or `--exclude` left out.
+    #[serde(default)]
+    pub(crate) filtered: u64,
+    /// How often a key was copied or deleted in place of replaying commands.
+    #[serde(default)]
+    pub(crate) copied_again: u64,
     #[serde(default)]
     pub(crate) skipped: Vec<Skipped>,
 }
@@ -134,9 +142,25 @@ impl Tally {
             .map(|count| count.to_string())
         }));
         let mut text = columns(&rows, 7);
-        let LibraryTally { stored, kept } = self.libraries;
-        if stored + kept > 0 {
-            let _ = writeln!(text, "\nfunction libraries: {stored} stored, {kept} kept");
+        let mut notes = String::new();
+        for (what, DefinitionTally { stored, kept }) in [
+            ("function libraries", self.libraries),
+            ("search indexes", self.indexes),
+        ] {
+            if stored + kept > 0 {
+                let _ = writeln!(notes, "{what}: {stored} stored, {kept} kept");
+            }
+        }
+        for (what, count) in [
+            ("keys left out by the filter", self.filtered),
+            ("keys copied again", self.copied_again),
+        ] {
+            if count > 0 {
+                let _ = writeln!(notes, "{what}: {count}");
+            }
+        }
+        if !notes.is_empty() {
+            let _ = write!(text, "\n{notes}");
         }
         if !self.skipped.is_empty() {
             let mut rows = vec![["skipped", "count", "why"].map(str::to_owned)];
@@ -231,7 +255,7 @@ list        50  the target has no lists
 "
         );
         assert_eq!((tally.total(), tally.commands()), (1209, 7));
-        tally.libraries = LibraryTally { stored: 2, kept: 1 };
+        tally.libraries = DefinitionTally { stored: 2, kept: 1 };
         assert!(
             tally
                 .text()

@@ -7,6 +7,7 @@ use super::checkpoint::{Position, PositionFile};
 use super::files::{self, Parts};
 use super::report::Skipped;
 use super::{Import, TRUNCATED_COMMAND, UNFINISHED_COMMAND, expiry};
+use crate::deployment::Deployment;
 use crate::progress::Progress;
 use crate::{Stop, ToolError};
 use client::Stream;
@@ -15,7 +16,6 @@ use std::io::BufRead;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::Path;
-use std::sync::Arc;
 use upstream::Peer;
 
 /// The result of a successful [`load`].
@@ -75,9 +75,9 @@ fn import(source: &Path, socket: &GatewaySocket) -> Result<(u64, Vec<Skipped>), 
     }
     let progress = Progress::of_bytes("loading", parts.bytes);
     // A signal ends the process instead, so the import never stops early.
-    let stop = Stop(Arc::default());
+    let stop = Stop::default();
     let mut import = Import::over(
-        connect(socket)?,
+        Deployment::over(connect(socket)?, "server"),
         stop,
         PositionFile::new(None),
         position,
@@ -94,12 +94,9 @@ fn import(source: &Path, socket: &GatewaySocket) -> Result<(u64, Vec<Skipped>), 
     }
     let counts = import
         .pipeline
-        .peer(&mut import.position.tally)?
+        .target(&mut import.position.tally)?
         .key_counts()?;
-    Ok((
-        counts.iter().map(|(_, keys)| keys).sum(),
-        import.position.tally.skipped,
-    ))
+    Ok((counts.values().sum(), import.position.tally.skipped))
 }
 
 /// Connects as the default user. The socket's secret keeps other local processes out.

@@ -1,6 +1,7 @@
-//! Reads CSV and JSON Lines: files from `corewheel export`, and tables with `key` and `value`
-//! columns from elsewhere.
+//! Reads CSV and JSON Lines: files from `corewheel export`, tables with `key` and `value` columns
+//! from elsewhere, and [other tables](super::table).
 
+use super::table::{self, KeyTemplate};
 use crate::export::formats::Format;
 use crate::value::{Decoded, Entry};
 use base64::Engine;
@@ -32,22 +33,30 @@ const BOM: &[u8] = b"\xef\xbb\xbf";
 /// inside the last field.
 const END_ROW: &[u8] = b"\n\xff";
 
+const KEY_AND_VALUE: [&str; 2] = ["key", "value"];
+pub(super) const NOT_UTF8: &str = "the text is not UTF-8; save the file as UTF-8";
+pub(super) const TOO_MANY_CELLS: &str =
+    "more cells than the header has; quote values that contain the delimiter";
+
+/// How the records of a text file become keys.
+#[derive(Clone, Copy)]
+pub(super) enum Layout<'a> {
+    Keys(Format),
+    Table(&'a KeyTemplate),
+}
+
 /// The cells of a record in the order of [`COLUMNS`].
 type Cells = [Option<String>; 7];
 
 /// Detects a text format from the first bytes of a file or its extension. `None` for RDB and AOF.
 pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
-    let extension = path
-        .extension()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .to_lowercase();
+    let extension = super::files::extension(path);
     let head = head.strip_prefix(BOM).unwrap_or(head);
     if super::files::is_redis_data(head) {
         None
     } else if head.trim_ascii_start().starts_with(b"{") {
         Some(Format::Jsonl)
-    } else if extension != "aof" && find_header(head).is_some() {
+    } else if extension != "aof" && find_header(head, &KEY_AND_VALUE).is_some() {
         Some(Format::Csv)
     } else {
         match &*extension {
@@ -74,8 +83,8 @@ fn column_index(name: &[u8]) -> Option<usize> {
     COLUMNS.iter().position(|column| *column == name)
 }
 
-/// The offset and delimiter of the first line that names the `key` and `value` columns.
-fn find_header(head: &[u8]) -> Option<(usize, u8)> {
+/// The offset and delimiter of the first line that names these columns.
+fn find_header(head: &[u8], columns: &[&str]) -> Option<(usize, u8)> {
     let mut offset = 0;
     for line in head[..head.len().min(HEAD_BYTES)].split_inclusive(|byte| b"\r\n".contains(byte)) {
         for delimiter in *b",;\t|" {
@@ -89,7 +98,7 @@ fn find_header(head: &[u8]) -> Option<(usize, u8)> {
                         .eq_ignore_ascii_case(name)
                 })
             };
-            if has(b"key") && has(b"value") {
+            if columns.iter().all(|name| has(name.as_bytes())) {
                 return Some((offset, delimiter));
             }
         }
@@ -107,8 +116,13 @@ pub(super) enum TextError {
     Csv(#[from] csv::Error),
     #[error("the file is UTF-16 or UTF-32; save it as UTF-8")]
     WideEncoding,
-    #[error("no header row with the columns \"key\" and \"value\" in the first 64 KiB")]
+    #[error(
+        "no header row with the columns \"key\" and \"value\" in the first 64 KiB; to load each \
+         row of another table as a hash, pass --hash-key 'user:{{id}}'"
+    )]
     NoHeader,
+    #[error("no header row with the columns of --hash-key ({0}) in the first 64 KiB")]
+    NoKeyColumns(String),
     #[error("line {0}: {1}")]
     Record(u64, String),
 }
@@ -118,7 +132,7 @@ type Visit<'v> = dyn FnMut(Entry<'_>) -> Result<bool, String> + 'v;
 
 /// Visits each record. Returns false if the visitor stopped early.
 pub(super) fn read(
-    format: Format,
+    layout: Layout<'_>,
     mut input: impl BufRead,
     visit: &mut Visit<'_>,
 ) -> Result<bool, TextError> {
@@ -129,8 +143,10 @@ pub(super) fn read(
         head if head.starts_with(BOM) => input.consume(BOM.len()),
         _ => {}
     }
-    if format == Format::Csv {
-        return read_csv(input, visit);
+    match layout {
+        Layout::Keys(Format::Csv) => return read_csv(input, visit),
+        Layout::Table(template) => return read_table(template, input, visit),
+        Layout::Keys(_) => {}
     }
     let mut line = Vec::new();
     let mut number = 0;
@@ -154,8 +170,45 @@ pub(super) fn read(
 }
 
 fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, TextError> {
+    let header = find_header(input.fill_buf()?, &KEY_AND_VALUE).ok_or(TextError::NoHeader)?;
+    let mut columns = None;
+    read_rows(input, header, |header, row| {
+        let columns =
+            columns.get_or_insert_with(|| Vec::from_iter(header.iter().map(column_index)));
+        decode(csv_cells(header, columns, row)?, visit)
+    })
+}
+
+fn read_table(
+    template: &KeyTemplate,
+    mut input: impl BufRead,
+    visit: &mut Visit<'_>,
+) -> Result<bool, TextError> {
+    let columns = template.columns();
+    let header = find_header(input.fill_buf()?, &columns);
+    let header = header.ok_or_else(|| TextError::NoKeyColumns(columns.join(", ")))?;
+    let mut is_header_checked = false;
+    read_rows(input, header, |header, row| {
+        if !std::mem::replace(&mut is_header_checked, true) {
+            table::check_header(header)?;
+        }
+        let (key, hash) = template.hash_of(header, row)?;
+        visit(Entry {
+            db: 0,
+            key: key.as_bytes(),
+            value: hash.value().into(),
+            expires_at_ms: None,
+        })
+    })
+}
+
+/// Visits each row that is not blank, with the header, which is at `offset`.
+fn read_rows(
+    mut input: impl BufRead,
+    (offset, delimiter): (usize, u8),
+    mut visit: impl FnMut(&csv::ByteRecord, &csv::ByteRecord) -> Result<bool, String>,
+) -> Result<bool, TextError> {
     let head = input.fill_buf()?;
-    let (offset, delimiter) = find_header(head).ok_or(TextError::NoHeader)?;
     let newlines = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
     let title_lines = newlines(&head[..offset]);
     // With CRLF, the parser stops at the CR and has not counted the line yet.
@@ -165,8 +218,7 @@ fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, Text
     let mut header = csv::ByteRecord::new();
     let mut row = csv::ByteRecord::new();
     reader.read_byte_record(&mut header)?;
-    let columns: Vec<_> = header.iter().map(column_index).collect();
-    if header.iter().skip(1).all(|name| name.starts_with(b" ")) {
+    if header.len() > 1 && header.iter().skip(1).all(|name| name.starts_with(b" ")) {
         return Err(TextError::Record(
             title_lines + 1,
             "spaces follow the delimiters and would become part of the keys and values; remove them"
@@ -185,11 +237,10 @@ fn read_csv(mut input: impl BufRead, visit: &mut Visit<'_>) -> Result<bool, Text
         }
         reader.get_mut().set_limit(RECORD_BYTES_MAX);
         let is_data = !row.as_slice().trim_ascii().is_empty() && row.as_slice() != &END_ROW[1..];
-        if is_data
-            && !csv_cells(&header, &columns, &row)
-                .and_then(|cells| decode(cells, visit))
-                .map_err(failed)?
-        {
+        if row == header {
+            return Err(failed("the header row is repeated".into()));
+        }
+        if is_data && !visit(&header, &row).map_err(failed)? {
             return Ok(false);
         }
     }
@@ -201,21 +252,12 @@ fn csv_cells(
     columns: &[Option<usize>],
     row: &csv::ByteRecord,
 ) -> Result<Cells, String> {
-    if row == header {
-        return Err("the header row is repeated".into());
-    }
     let mut cells = Cells::default();
     for (index, cell) in row.iter().enumerate() {
-        let cell = std::str::from_utf8(cell)
-            .map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
+        let cell = std::str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
         match columns.get(index) {
             None | Some(None) if cell.is_empty() => {}
-            None => {
-                return Err(
-                    "more cells than the header has; quote values that contain the delimiter"
-                        .into(),
-                );
-            }
+            None => return Err(TOO_MANY_CELLS.into()),
             Some(column) => set_cell(&mut cells, *column, &header[index], cell.to_owned())?,
         }
     }
@@ -287,8 +329,7 @@ fn json_text(value: &RawValue) -> Result<String, String> {
 }
 
 fn json_cells(line: &[u8]) -> Result<Cells, String> {
-    let line =
-        std::str::from_utf8(line).map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
+    let line = std::str::from_utf8(line).map_err(|_| NOT_UTF8)?;
     let Members(members) = serde_json::from_str(line).map_err(|error| {
         format!(
             "expected one JSON object per line (column {})",
@@ -477,7 +518,7 @@ mod tests {
 
     fn strings(format: Format, text: &[u8]) -> Result<Vec<String>, TextError> {
         let mut found = Vec::new();
-        read(format, text, &mut |entry| {
+        read(Layout::Keys(format), text, &mut |entry| {
             match entry.value {
                 Value::String(value) => found.push(format!(
                     "{}={}",

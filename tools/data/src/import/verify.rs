@@ -2,12 +2,13 @@
 
 use super::Import;
 use super::expiry::real_time;
-use super::probe::{query, select};
+use crate::deployment::Deployment;
 use crate::value::{Decoded, Value};
 use crate::{ToolError, now_ms};
 use shards::Kind;
+use shards::json;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use upstream::{Answer, Peer};
+use upstream::Answer;
 
 /// How many differing keys an error names.
 const NAMED_MAX: usize = 10;
@@ -25,6 +26,30 @@ pub(super) struct Digest {
     fields: Vec<(u64, u64)>,
 }
 
+/// Redis stores numbers, whereas Corewheel stores their text: `1.50` there becomes `1.5`.
+fn json_hash(value: json::Value<'_>) -> u64 {
+    match value.kind() {
+        json::Kind::Array => hash(Vec::from_iter(value.children().map(json_hash))),
+        json::Kind::Object => {
+            let members = value.members();
+            hash(Vec::from_iter(
+                members.map(|(name, value)| (name, json_hash(value))),
+            ))
+        }
+        json::Kind::Number if !is_small_integer(value.text()) => {
+            let number = String::from_utf8_lossy(value.text())
+                .parse()
+                .unwrap_or(f64::NAN);
+            hash(f64::to_bits(number))
+        }
+        _ => hash(value.to_json()),
+    }
+}
+
+fn is_small_integer(text: &[u8]) -> bool {
+    String::from_utf8_lossy(text).parse::<i64>().is_ok()
+}
+
 impl Digest {
     fn add(&mut self, item: impl Hash) {
         self.persistent = self.persistent.wrapping_add(hash(item));
@@ -36,7 +61,7 @@ impl Digest {
             // Equal HyperLogLogs can differ in encoding and cached cardinality.
             Value::String(text) if text.starts_with(b"HYLL") => digest.add("hyperloglog"),
             Value::String(text) => digest.add(("string", text)),
-            Value::Json(document) => digest.add(("json", document.root().to_json())),
+            Value::Json(document) => digest.add(("json", json_hash(document.root()))),
             Value::Bloom(filter) => digest.add(("bloom", filter.packed())),
             Value::Other(_) => {}
             Value::Collection(value) => match value.kind() {
@@ -112,7 +137,7 @@ impl KeyState {
 
     /// Reads keys from a server. Falls back to `EXISTS` if it refuses `DUMP`.
     pub(super) fn fetch(
-        peer: &mut Peer,
+        servers: &mut Deployment,
         db: u32,
         keys: &[Vec<u8>],
     ) -> Result<Vec<KeyState>, ToolError> {
@@ -120,8 +145,7 @@ impl KeyState {
             value: None,
             expires_at_ms: None,
         };
-        select(peer, db)?;
-        let mut states = query(peer, b"DUMP", keys, |reply| match reply {
+        let mut states = servers.query(db, &[b"DUMP"], keys, |reply| match reply {
             Answer::Bulk(payload) => Decoded::of(&payload).map_or(KeyState::Unsupported, |value| {
                 KeyState::of(&value.value(), None)
             }),
@@ -129,20 +153,24 @@ impl KeyState {
             _ => UNKNOWN,
         })?;
         if states.contains(&UNKNOWN) {
-            for (state, reply) in states
-                .iter_mut()
-                .zip(query(peer, b"EXISTS", keys, |reply| reply)?)
+            for (state, reply) in
+                states
+                    .iter_mut()
+                    .zip(servers.query(db, &[b"EXISTS"], keys, |reply| reply)?)
             {
                 match reply {
                     Answer::Integer(0) => *state = KeyState::Absent,
-                    Answer::Error(error) => return Err(peer.refused(&error).into()),
+                    Answer::Error(error) => {
+                        return Err(servers.refused(servers.primaries()[0], &error));
+                    }
                     _ => {}
                 }
             }
         }
-        for (state, reply) in states
-            .iter_mut()
-            .zip(query(peer, b"PEXPIRETIME", keys, |reply| reply)?)
+        for (state, reply) in
+            states
+                .iter_mut()
+                .zip(servers.query(db, &[b"PEXPIRETIME"], keys, |reply| reply)?)
         {
             if let KeyState::Present { expires_at_ms, .. } = state {
                 *expires_at_ms = match reply {
@@ -152,6 +180,18 @@ impl KeyState {
                 };
             }
         }
+        Ok(states)
+    }
+
+    /// Like [`KeyState::fetch`], but does not make the keys seem hot.
+    pub(super) fn fetch_untouched(
+        target: &mut Deployment,
+        db: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<KeyState>, ToolError> {
+        target.set_no_touch(true)?;
+        let states = KeyState::fetch(target, db, keys)?;
+        target.set_no_touch(false)?;
         Ok(states)
     }
 
@@ -292,6 +332,9 @@ impl Verification {
 impl Import {
     /// Queues a key of a file for comparison.
     pub(super) fn expect(&mut self, db: u32, key: &[u8], state: KeyState) -> Result<(), ToolError> {
+        if !self.filter.includes(key) {
+            return Ok(());
+        }
         if self.verification.queued_db != db || self.verification.queued.len() == PAGE_KEYS {
             self.compare_queued()?;
         }
@@ -306,11 +349,8 @@ impl Import {
         }
         let db = self.verification.queued_db;
         let (keys, expected): (Vec<_>, Vec<_>) = self.verification.queued.drain(..).unzip();
-        let target = self.pipeline.peer(&mut self.position.tally)?;
-        // Otherwise the comparison would make these keys seem hot. A refusal does no other harm.
-        target.call(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
-        let found = KeyState::fetch(target, db, &keys)?;
-        target.call(&[b"CLIENT", b"NO-TOUCH", b"OFF"])?;
+        let target = self.pipeline.target(&mut self.position.tally)?;
+        let found = KeyState::fetch_untouched(target, db, &keys)?;
         for ((key, expected), found) in keys.iter().zip(expected).zip(found) {
             let exists = found != KeyState::Absent;
             let verdict = match expected.compare(found, !self.rules.affects(db)) {

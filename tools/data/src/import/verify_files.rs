@@ -2,11 +2,11 @@
 
 use super::commands::Commands;
 use super::files::{Parts, open, starts_with_rdb};
-use super::probe::Scan;
 use super::reference::Reference;
 use super::verify::{KeyState, Verdict};
 use super::{Go, Import};
 use crate::ToolError;
+use crate::deployment::Scan;
 use crate::value::{Entry, extension_of};
 use shards::rdb::{self, Item, ReadError, Reader};
 use upstream::{Next, Requests};
@@ -90,9 +90,9 @@ impl Import {
             }
         }
         if self.position.started_empty && !self.rules.denies_scan {
-            let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
+            let mut scan = Scan::default();
             while let Some((db, keys)) =
-                scan.next_page(self.pipeline.peer(&mut self.position.tally)?)?
+                scan.next_page(self.pipeline.target(&mut self.position.tally)?)?
             {
                 for key in keys {
                     if reference.samples(&key) && !reference.contains(db, &key) {
@@ -110,6 +110,9 @@ impl Import {
         db: u32,
         key: &[u8],
     ) -> Result<(), ToolError> {
+        if !self.filter.includes(key) {
+            return Ok(());
+        }
         match reference.state(db, key) {
             Some(state) => self.expect(db, key, state)?,
             None => self.verification.record(db, key, Verdict::Unchecked),

@@ -38,7 +38,7 @@ impl ReplicaStatus {
     /// False for a client that only reads the stream, which announces no port, and for the new
     /// process of a hot restart, which has no address.
     pub(crate) fn can_take_over(&self) -> bool {
-        self.port != 0 && !self.address.is_empty()
+        self.port != 0 && !self.address.is_empty() && self.node.is_none()
     }
 
     /// The address that the replica has announced.

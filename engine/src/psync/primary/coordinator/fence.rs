@@ -15,6 +15,8 @@ pub(super) enum AfterFence {
     Publish(Vec<u8>),
     /// Counts as one more mark of this `WAIT`.
     Mark(CoreId, ReplyHandle),
+    /// This client asks for the offset at which the stream has all earlier writes.
+    Offset(CoreId, ReplyHandle),
     /// The promotion that this core requested, with the new replication ID.
     Promote(CoreId, String),
     /// The drain with this number is complete.
@@ -47,6 +49,14 @@ impl Coordinator {
             self.fences.publication_bytes += commands.len();
             self.after_fence(AfterFence::Publish(commands));
         }
+    }
+
+    pub(in crate::psync::primary) fn on_locate(
+        &mut self,
+        client_core: CoreId,
+        handle: ReplyHandle,
+    ) {
+        self.after_fence(AfterFence::Offset(client_core, handle));
     }
 
     pub(super) fn after_fence(&mut self, task: AfterFence) {
@@ -83,6 +93,10 @@ impl Coordinator {
                     if is_waiting {
                         self.mark(client_core, handle);
                     }
+                }
+                AfterFence::Offset(client_core, handle) => {
+                    let offset = self.end_offset();
+                    self.send(client_core, Message::Located(handle, offset));
                 }
                 AfterFence::Promote(core, id) => self.finish_promotion(core, id),
                 AfterFence::Drained(number) if number != self.fences.drain_number => {}

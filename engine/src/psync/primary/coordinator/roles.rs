@@ -91,6 +91,7 @@ impl Coordinator {
         if self.relayed.is_none() {
             return self.send(core, Message::Promoted);
         }
+        self.drop_node_followers("this server was promoted");
         self.drop_followers("promoted during its full sync", |follower| {
             !follower.keys_only && follower.stage != Stage::Online
         });
@@ -133,6 +134,7 @@ impl Coordinator {
     }
 
     pub(super) fn finish_demotion(&mut self) {
+        self.drop_node_followers("this server has become a replica");
         self.drop_followers("this server has become a replica", |follower| {
             !follower.keys_only && follower.stage != Stage::Online
         });

@@ -35,6 +35,7 @@ fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
         no_keys: false,
         no_libraries: false,
         reads_notes: false,
+        is_for_node: false,
         known: known.map(|(name, offset)| (name.to_owned(), offset)),
     }
 }

@@ -52,43 +52,64 @@ impl Filter {
             }
             Filter::Not(filter) => Ok(!filter.accepts(current, root, budget)?),
             Filter::Exists(query) => Ok(!query.select(current, root, budget)?.is_empty()),
-            Filter::Equals(left, right) => match left
-                .value(current, root, budget)?
-                .zip(right.value(current, root, budget)?)
-            {
-                Some((left, right)) => left.equals(right, false, budget),
-                None => Ok(false),
-            },
-            Filter::Ordered(left, right, test) => match left
-                .value(current, root, budget)?
-                .zip(right.value(current, root, budget)?)
-            {
-                Some((left, right)) => Ok(order(left, right, budget)?.is_some_and(test)),
-                None => Ok(false),
-            },
-            Filter::Matches(text, pattern) => {
-                pattern.is_found_in(text.value(current, root, budget)?, budget)
+            Filter::Equals(left, right) => any_pair(
+                [left, right],
+                current,
+                root,
+                budget,
+                |left, right, budget| left.equals(right, false, budget),
+            ),
+            Filter::Ordered(left, right, test) => any_pair(
+                [left, right],
+                current,
+                root,
+                budget,
+                |left, right, budget| Ok(order(left, right, budget)?.is_some_and(test)),
+            ),
+            Filter::Matches(texts, pattern) => {
+                pattern.is_found_in_any(&texts.values(current, root, budget)?, budget)
             }
-            Filter::MatchesQuery(text, pattern) => {
-                let Some(pattern) = pattern
-                    .value(current, root, budget)?
-                    .and_then(Value::as_string)
-                else {
-                    return Ok(false);
-                };
-                budget.spend(COMPILE_STEPS + pattern.len())?;
-                let text = text.value(current, root, budget)?;
-                let compiled = Pattern::compile(pattern);
-                budget.spend(
-                    COMPILE_STEPS
-                        * compiled
-                            .as_ref()
-                            .map_or(SIZE_KIB_MAX, |pattern| pattern.size_kib - 1),
-                )?;
-                compiled.map_or(Ok(false), |pattern| pattern.is_found_in(text, budget))
+            Filter::MatchesQuery(texts, patterns) => {
+                let patterns = patterns.values(current, root, budget)?;
+                for pattern in patterns.into_iter().filter_map(Value::as_string) {
+                    budget.spend(COMPILE_STEPS + pattern.len())?;
+                    let texts = texts.values(current, root, budget)?;
+                    let compiled = Pattern::compile(pattern);
+                    let further_kib = compiled
+                        .as_ref()
+                        .map_or(SIZE_KIB_MAX, |pattern| pattern.size_kib - 1);
+                    budget.spend(COMPILE_STEPS * further_kib)?;
+                    if let Some(pattern) = compiled
+                        && pattern.is_found_in_any(&texts, budget)?
+                    {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
             }
         }
     }
+}
+
+/// Whether some value of the left operand and some value of the right one pass the test.
+fn any_pair(
+    [left, right]: [&Operand; 2],
+    current: Value<'_>,
+    root: Value<'_>,
+    budget: &mut Budget,
+    test: impl Fn(Value<'_>, Value<'_>, &mut Budget) -> Result<bool, Error>,
+) -> Result<bool, Error> {
+    let lefts = left.values(current, root, budget)?;
+    let rights = right.values(current, root, budget)?;
+    budget.spend((lefts.len() * rights.len()).saturating_sub(1))?;
+    for left in lefts {
+        for right in &rights {
+            if test(left, *right, budget)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn order(
@@ -122,19 +143,20 @@ impl Query {
 }
 
 impl Operand {
-    /// `None` unless there is exactly one value.
-    fn value<'a>(
+    fn values<'a>(
         &'a self,
         current: Value<'a>,
         root: Value<'a>,
         budget: &mut Budget,
-    ) -> Result<Option<Value<'a>>, Error> {
-        match self {
-            Operand::Literal(document) => Ok(Some(document.root())),
-            Operand::Query(query) => query
-                .select(current, root, budget)
-                .map(|values| values.first().copied().filter(|_| values.len() == 1)),
+    ) -> Result<Vec<Value<'a>>, Error> {
+        let mut values = match self {
+            Operand::Literal(document) => vec![document.root()],
+            Operand::Query(query) => query.select(current, root, budget)?,
+        };
+        if values.len() > 1 && !budget.uses_redis_rule() {
+            values.clear();
         }
+        Ok(values)
     }
 }
 
@@ -173,12 +195,14 @@ impl Pattern {
         pattern.filter(|pattern| pattern.regex.captures_len() <= 1 + GROUPS_MAX)
     }
 
-    fn is_found_in(&self, value: Option<Value<'_>>, budget: &mut Budget) -> Result<bool, Error> {
-        let Some(text) = value.and_then(Value::as_string) else {
-            return Ok(false);
-        };
-        budget.spend((text.len() + 1) * self.size_kib)?;
-        Ok(str::from_utf8(text).is_ok_and(|text| self.regex.is_match(text)))
+    fn is_found_in_any(&self, values: &[Value<'_>], budget: &mut Budget) -> Result<bool, Error> {
+        for text in values.iter().copied().filter_map(Value::as_string) {
+            budget.spend((text.len() + 1) * self.size_kib)?;
+            if str::from_utf8(text).is_ok_and(|text| self.regex.is_match(text)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -16,23 +16,59 @@ const STEPS_MAX: usize = if cfg!(test) { 400_000 } else { 4_000_000 };
 
 /// The work that one command may spend on one document. A step is a value visited, or 64 bytes
 /// compared or copied.
-pub struct Budget(usize);
+pub struct Budget {
+    steps: usize,
+    rules: Rules,
+    /// The result may differ from that of [`Rules::Logged`].
+    has_used_redis_rule: bool,
+}
+
+/// The meaning of a command, where there are two.
+///
+/// The WAL holds JSON commands as they were sent, so their meaning there can never change. A write
+/// whose result depends on the difference is logged as that result instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rules {
+    Redis,
+    Logged,
+}
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget(STEPS_MAX)
+        Budget::of(STEPS_MAX)
     }
 }
 
 impl Budget {
     /// A budget of this many steps.
     pub fn of(steps: usize) -> Budget {
-        Budget(steps)
+        Budget {
+            steps,
+            rules: Rules::Redis,
+            has_used_redis_rule: false,
+        }
+    }
+
+    pub(crate) fn under(rules: Rules) -> Budget {
+        Budget {
+            rules,
+            ..Budget::default()
+        }
+    }
+
+    /// Call where the two [`Rules`] differ. Returns whether those of Redis apply.
+    pub(crate) fn uses_redis_rule(&mut self) -> bool {
+        self.has_used_redis_rule = self.rules == Rules::Redis;
+        self.has_used_redis_rule
+    }
+
+    pub(crate) fn has_used_redis_rule(&self) -> bool {
+        self.has_used_redis_rule
     }
 
     /// The steps that remain.
     pub fn left(&self) -> usize {
-        self.0
+        self.steps
     }
 
     /// Pays for a further copy of a value. The whole budget buys as much as one document can hold.
@@ -46,8 +82,8 @@ impl Budget {
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), Error> {
-        let is_enough = steps <= self.0;
-        self.0 = self.0.saturating_sub(steps);
+        let is_enough = steps <= self.steps;
+        self.steps = self.steps.saturating_sub(steps);
         if is_enough {
             Ok(())
         } else {
@@ -234,6 +270,10 @@ impl Segment {
             })?;
             match selector {
                 Selector::Name(name) => out.extend(value.get(name)),
+                // An index before the start selects the first element.
+                Selector::Index(index) if *index < -(len as i64) && budget.uses_redis_rule() => {
+                    out.extend(value.at(0))
+                }
                 Selector::Index(index) => out.extend(value.at(*index)),
                 Selector::Slice { start, end, step } if value.kind() == Kind::Array => {
                     let len = len as i64;

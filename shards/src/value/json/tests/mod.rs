@@ -161,6 +161,42 @@ fn memory_follows_growth_and_deletion() {
     assert_compact(&mut shard, 0);
 }
 
+/// The WAL of 0.2.0 holds these commands, so they must replay as they ran there.
+#[test]
+fn redis_rules_apply_except_in_replay() {
+    let start = r#"{"a":[{"t":[1,2]},{"t":[3]}]}"#;
+    #[rustfmt::skip]
+    let cases = [
+        ("JSON.DEL k $.a", "$-1", "{}"),
+        (r#"JSON.MERGE k $.b {"x":null}"#,
+            r#"{"a":[{"t":[1,2]},{"t":[3]}],"b":{"x":null}}"#, r#"{"a":[{"t":[1,2]},{"t":[3]}],"b":{}}"#),
+        ("JSON.SET k $.a[?(@.t[*]>1)] 0", r#"{"a":[0,0]}"#, r#"{"a":[{"t":[1,2]},0]}"#),
+        ("JSON.DEL k $.a[-9]", r#"{"a":[{"t":[3]}]}"#, start),
+        ("JSON.MSET k $.a[-9] 1 k $.b.c 2", r#"{"a":[1,{"t":[3]}]}"#, start),
+    ];
+    for (command, as_in_redis, as_logged) in cases {
+        let mut live = shard_with(start);
+        live.record_propagation(true);
+        run(&mut live, command);
+        let rewrite = live.propagation().expect("the result takes its place");
+        let mut replayed = shard_with(start);
+        replayed.json_rules = Rules::Logged;
+        for args in rewrite.commands() {
+            let words = Vec::from_iter(args.iter_from(0).map(String::from_utf8_lossy));
+            run(&mut replayed, &words.join(" "));
+        }
+        let mut released = shard_with(start);
+        released.json_rules = Rules::Logged;
+        run(&mut released, command);
+        let documents = [live, replayed, released].map(|mut shard| run(&mut shard, "JSON.GET k"));
+        assert_eq!(
+            documents,
+            [as_in_redis, as_in_redis, as_logged],
+            "{command}"
+        );
+    }
+}
+
 #[test]
 fn a_refused_write_changes_nothing() {
     let large = string(SIZE_MAX / 3);

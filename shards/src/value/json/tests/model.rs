@@ -205,6 +205,9 @@ impl Model {
     }
 }
 
+/// Follows a deletion of the last member, which deletes the key.
+const RECREATE: &str = "JSON.SET k $ {} NX";
+
 fn random_document(rng: &mut Rng, seed: u64) -> Model {
     let children = (0..3)
         .map(|n| {
@@ -236,6 +239,9 @@ fn writes_match_the_model_and_roll_back() {
             for _ in 0..8 {
                 let line = model.change(&mut rng);
                 let reply = run(&mut shard, &line);
+                if line.starts_with("JSON.DEL") && model.children.is_empty() {
+                    assert_eq!(run(&mut shard, RECREATE), "+OK", "the key was deleted");
+                }
                 shard.check();
                 assert!(
                     run(&mut shard, "JSON.GET k") == model.json(),
@@ -267,6 +273,7 @@ fn results_do_not_depend_on_the_blocks() {
         let mut rng = Rng::new(100 + seed);
         let mut shard = shard_with(&random_document(&mut rng, seed).json());
         for _ in 0..50 {
+            run(&mut shard, RECREATE);
             let mut reloaded = shard_with(&run(&mut shard, "JSON.GET k"));
             let path = ["$", "$.k1", "$..k1", "$..k2..k0", "$.*[3]", "$..[?(@.k1)]"][rng.below(6)];
             let bytes = if path == "$" { 4000 } else { 30 };

@@ -1,0 +1,123 @@
+//! Compares the source with the target while the source keeps changing.
+
+use super::{Live, Method};
+use crate::ToolError;
+use crate::deployment::Scan;
+use crate::import::verify::{KeyState, Verdict, Verification};
+use upstream::Answer;
+
+/// How often a key that differs or keeps changing is compared.
+const ATTEMPTS: usize = 3;
+
+impl Live<'_> {
+    /// Compares all keys. If `repairs`, those that differ are copied again. Returns false if a
+    /// signal interrupted it.
+    pub(super) fn compare_all(&mut self, repairs: bool) -> Result<bool, ToolError> {
+        self.import.verification = Verification::default();
+        let mut scan = Scan::default();
+        let mut pass_number = 0;
+        let mut scanned = 0;
+        while let Some((db, mut keys)) = scan.next_page(&mut self.source)? {
+            if std::mem::replace(&mut pass_number, scan.pass_number()) != scan.pass_number() {
+                self.import.verification = Verification::default();
+                scanned = 0;
+            }
+            keys.retain(|key| self.import.filter.includes(key));
+            scanned += keys.len();
+            self.show(&format!("{scanned} keys compared"));
+            if !self.compare(db, keys, repairs)? {
+                return Ok(false);
+            }
+        }
+        self.compare_extra_keys(repairs)
+    }
+
+    /// Looks for keys that only the target has.
+    fn compare_extra_keys(&mut self, repairs: bool) -> Result<bool, ToolError> {
+        // Clients may have written to the target between two runs. A flush would have removed
+        // their keys too.
+        let may_remove =
+            self.import.position.started_empty && (!self.resumed || self.changes.has_flushed);
+        if !may_remove || self.import.rules.denies_scan {
+            return Ok(true);
+        }
+        let mut scan = Scan::default();
+        while let Some((db, mut keys)) = scan.next_page(self.target()?)? {
+            keys.retain(|key| self.import.filter.includes(key));
+            let is_absent = |reply| reply == Answer::Integer(0);
+            let is_extra = self.source.query(db, &[b"EXISTS"], &keys, is_absent)?;
+            let extra = keys
+                .into_iter()
+                .zip(is_extra)
+                .filter(|(_, is_extra)| *is_extra);
+            if !self.compare(db, extra.map(|(key, _)| key).collect(), repairs)? {
+                return Ok(false);
+            }
+        }
+        self.changes.has_flushed &= !repairs || self.changes.needs_repair;
+        Ok(true)
+    }
+
+    /// Reads keys from the source, catches up, and compares those that did not change meanwhile.
+    /// Retries the others.
+    fn compare(
+        &mut self,
+        db: u32,
+        mut keys: Vec<Vec<u8>>,
+        repairs: bool,
+    ) -> Result<bool, ToolError> {
+        self.poll_if_due()?;
+        for attempt in 1..=ATTEMPTS {
+            if keys.is_empty() {
+                break;
+            }
+            if self.changes.has_pending() && !self.copy_pending()? {
+                return Ok(false);
+            }
+            let Some(verdicts) = self.verdicts(db, &keys)? else {
+                return Ok(false);
+            };
+            for (key, verdict) in std::mem::take(&mut keys).into_iter().zip(verdicts) {
+                let is_doubtful = matches!(verdict, Verdict::Differs(_) | Verdict::Unchecked);
+                if is_doubtful && repairs {
+                    // A key that keeps changing cannot be compared, but it can be copied.
+                    self.changes.mark_stale(db, &key);
+                }
+                if is_doubtful && attempt < ATTEMPTS {
+                    keys.push(key);
+                } else {
+                    self.import.verification.record(db, &key, verdict);
+                }
+            }
+        }
+        Ok(!self.is_stopping())
+    }
+
+    /// `None` if a signal interrupted it.
+    fn verdicts(&mut self, db: u32, keys: &[Vec<u8>]) -> Result<Option<Vec<Verdict>>, ToolError> {
+        let settled = keys.iter().filter(|key| !self.changes.is_pending(db, key));
+        self.changes.unchanged = settled.cloned().collect();
+        let expected = KeyState::fetch(&mut self.source, db, keys)?;
+        if !self.catch_up()? {
+            return Ok(None);
+        }
+        let found = KeyState::fetch_untouched(self.target()?, db, keys)?;
+        let mut unchanged = std::mem::take(&mut self.changes.unchanged);
+        if self.method == Method::Scan {
+            // Nothing reports changes, so only a second read shows them.
+            let again = KeyState::fetch(&mut self.source, db, keys)?;
+            for ((key, before), after) in keys.iter().zip(&expected).zip(again) {
+                if *before != after {
+                    unchanged.remove(key);
+                }
+            }
+        }
+        let compares_expiry = !self.import.rules.affects(db);
+        let states = keys.iter().zip(expected).zip(found);
+        let verdicts = states.map(|((key, expected), found)| match unchanged.contains(key) {
+            true => expected.compare(found, compares_expiry),
+            false => Verdict::Unchecked,
+        });
+        Ok(Some(verdicts.collect()))
+    }
+}
