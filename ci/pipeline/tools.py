@@ -36,7 +36,7 @@ CONSOLE = tool("console", "npm_install gateway/console", needs=(NODE,))
 BROWSER = tool("browser", "apt_install chromium fonts-dejavu-core", needs=(CONSOLE,))
 S3 = tool("s3", "python3 -c 'from durable.stores import program; program()'")
 WASM = tool("wasm", "bash ci/plugins/build")
-REDIS_CLIENTS = tool("redis-clients", "bash ci/conformance/run --install", needs=(NODE, PEERS))
+REDIS_CLIENTS = tool("redis-clients", "apt_install procps", "bash ci/conformance/run --install", needs=(NODE, PEERS))
 SQL_PYTHON = python("sql", "-r ci/sql/requirements.txt")
 SQL_CLIENTS = tool(
     "sql-clients",

@@ -940,6 +940,13 @@ fn write_cpu(node_count: u64, text: &mut Vec<u8>) {
     }
 }
 
+/// The user and system time of the process, in milliseconds.
+pub(super) fn process_times() -> [u64; 2] {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let [user, system, ..] = cpu_times(&stat).unwrap_or_default();
+    [user, system].map(|seconds| (seconds * 1000.0) as u64)
+}
+
 /// Parses a procfs `stat` file: user and system time of the process, then of its terminated
 /// children, in seconds.
 pub(super) fn cpu_times(stat: &str) -> Option<[f64; 4]> {

@@ -5,9 +5,10 @@
 use super::keyspace_events::{KeyspaceEvent, KeyspaceEvents};
 use base::request::Job;
 use shards::command::changes::other_db;
-use shards::command::{Category, Command, keys_of};
+use shards::command::{Category, Command, Flags, keys_of};
 use shards::events::Classes;
 use shards::modified_keys::ExpiredField;
+use shards::number::parse_u64;
 use shards::{Db, Deadline, Shard};
 use std::collections::HashMap;
 use wire::Args;
@@ -147,18 +148,22 @@ fn named_fields<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
     if !command.categories_own.has(Category::Hash) {
         return Vec::new();
     }
-    let after_count = || {
-        let mut options = args.iter_from(2);
-        let keyword = options.position(|argument| argument.eq_ignore_ascii_case(b"fields"));
-        keyword.map_or(args.len(), |at| (at + 4).min(args.len()))
-    };
-    let (first, step) = match command.name {
-        "hdel" => (2, 1),
-        "hincrby" | "hincrbyfloat" | "hmset" | "hset" | "hsetnx" => (2, 2),
-        "hsetex" => (after_count(), 2),
-        _ => (after_count(), 1),
-    };
-    args.iter_from(first).step_by(step).collect()
+    let may_have_values = command.flags.has(Flags::DENYOOM);
+    let step = |has_values: bool| 1 + usize::from(has_values);
+    if command.element != 0 {
+        let listed = args.iter_from(command.element.into());
+        return listed.step_by(step(may_have_values)).collect();
+    }
+    // `FIELDS count`, then that many fields, or fields with their values.
+    let is_keyword = |argument: &&[u8]| argument.eq_ignore_ascii_case(b"fields");
+    let mut rest = args
+        .iter_from(2)
+        .skip_while(|argument| !is_keyword(argument));
+    let count = rest.nth(1).and_then(parse_u64).unwrap_or(0) as usize;
+    let listed: Vec<&[u8]> = rest.collect();
+    let has_values = may_have_values && listed.len() / 2 >= count;
+    let fields = listed.into_iter().step_by(step(has_values));
+    fields.take(count).collect()
 }
 
 /// The channels and messages of an event that has fields.

@@ -273,7 +273,7 @@ fn client_subcommands() {
         a> CLIENT SETINFO color red
         = -ERR Unrecognized option 'color'
         a> CLIENT LIST
-        = "id=… lib-name=redis-py(x_v1) lib-ver=8.1 durability=none\n"
+        = "id=… lib-name=redis-py(x_v1) lib-ver=8.1 durability=none capa=\n"
         a> CLIENT LIST TYPE replica
         = ""
         a> CLIENT LIST TYPE what
@@ -1033,8 +1033,10 @@ fn cores_appear_as_cluster_nodes() {
         = ["0" ["foo"]]
         c@2> CLUSTER COUNTKEYSINSLOT 12182
         = :1
-        b@0> CLUSTER GETKEYSINSLOT 12182 10
+        c@2> CLUSTER GETKEYSINSLOT 12182 10
         = ["foo"]
+        b@0> CLUSTER GETKEYSINSLOT 12182 10
+        = []
         b@0> CLUSTER COUNTKEYSINSLOT 16384
         = -ERR Invalid or out of range slot
         b@0> INFO cluster

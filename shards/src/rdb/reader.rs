@@ -11,7 +11,7 @@ use super::structure::{
 };
 use super::template::{self, OPCODE_TEMPLATE, Templates};
 use super::usage::{KeyUsage, OPCODE_FREQUENCY, OPCODE_IDLE};
-use super::{TYPE_MODULE, TYPE_STRING, module, search};
+use super::{TYPE_MODULE, TYPE_STRING, indexes, module};
 use std::io::{BufRead, Seek, SeekFrom};
 
 /// An item of the file, valid until the next one is read.
@@ -108,7 +108,7 @@ pub struct Reader<R> {
     /// The module of the last key that had one.
     module_id: u64,
     /// The commands in the current item, if that is the search module's data.
-    search_definitions: Option<Vec<search::Command>>,
+    search_definitions: Option<Vec<indexes::Command>>,
     templates: Templates,
     ended: bool,
     name: Vec<u8>,
@@ -334,8 +334,8 @@ impl<R: BufRead> Reader<R> {
                     let id = self.source.length()?;
                     // Whether the data precedes or follows the keys.
                     self.skip_lengths(2)?;
-                    let items = module::read_items(&mut self.source, search::is_known(id))?;
-                    self.search_definitions = items.and_then(|items| search::commands(id, &items));
+                    let items = module::read_items(&mut self.source, indexes::is_known(id))?;
+                    self.search_definitions = items.and_then(|items| indexes::commands(id, &items));
                     return Ok(Item::ModuleData);
                 }
                 OPCODE_END => return self.end(),

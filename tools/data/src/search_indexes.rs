@@ -227,8 +227,8 @@ mod tests {
     #[test]
     fn the_reply_of_redis_gives_the_definition() {
         let info = "index_name i index_options [ NOHL ] \
-            index_definition [ key_type JSON prefixes [ a: b: ] default_score 1 indexes_all false ] \
-            attributes [ \
+            index_definition [ key_type JSON prefixes [ a: b: ] default_score 1 \
+            indexes_all false ] attributes [ \
               [ identifier $.t attribute UNF type TEXT WEIGHT 2 SORTABLE NOSTEM ] \
               [ identifier $.g attribute g type TAG SEPARATOR '' CASESENSITIVE ] \
               [ identifier $.s attribute s type GEOSHAPE coord_system FLAT ] \

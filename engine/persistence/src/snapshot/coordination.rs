@@ -212,8 +212,8 @@ impl Snapshots {
         }
     }
 
-    /// Cancels a save in progress, for `BGSAVE CANCEL`. Returns whether there was one. A WAL rewrite
-    /// goes on.
+    /// Cancels a save in progress, for `BGSAVE CANCEL`. Returns whether there was one. A WAL
+    /// rewrite goes on.
     #[doc(hidden)]
     pub fn withdraw(&self) -> bool {
         let mut coordination = self.coordination();

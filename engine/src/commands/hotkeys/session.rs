@@ -2,7 +2,7 @@
 //! traffic. During one, every request is timed on its own.
 
 use crate::commands::CommandContext;
-use crate::commands::info::cpu_times;
+use crate::commands::info::process_times;
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
@@ -118,12 +118,6 @@ fn parse_start(args: Args<'_>) -> Result<Options, String> {
     options.slots.sort_unstable();
     options.slots.dedup();
     Ok(options)
-}
-
-fn process_times() -> [u64; 2] {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let [user, system, ..] = cpu_times(&stat).unwrap_or_default();
-    [user, system].map(|seconds| (seconds * 1000.0) as u64)
 }
 
 fn merged(mut session: Session, other: Session) -> Session {

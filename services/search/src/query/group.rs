@@ -2,8 +2,8 @@
 //!
 //! Shards merge [`Accumulator`]s, which suffice for counts, sums and extremes. The other reducers
 //! need the values themselves. Their inputs become *detail columns*, by which the shards group as
-//! well, so that each distinct value travels once, with its count. In a [`crate::Stream`], they keep
-//! a [`Summary`] instead.
+//! well, so that each distinct value travels once, with its count. In a [`crate::Stream`], they
+//! keep a [`Summary`] instead.
 
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};

@@ -31,8 +31,8 @@ pub struct ImportOptions {
     #[arg(value_name = "SOURCE")]
     pub(super) source: OsString,
 
-    /// The server to import into, any node of a cluster, or redis+sentinel://HOST:PORT/NAME, instead
-    /// of --host and --port.
+    /// The server to import into, any node of a cluster, or redis+sentinel://HOST:PORT/NAME,
+    /// instead of --host and --port.
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ADDRESS_FLAGS)]
     to: Option<String>,
 
