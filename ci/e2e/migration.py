@@ -365,6 +365,39 @@ def case_redis8_types(ours: Server) -> None:
         assert 'array, key "sparse"' in tool("export", "jsonl", Path(source.folder.name, "out"), "--from", url(source), code=3)
 
 
+def case_idempotent_producers(ours: Server) -> None:
+    """A retry is recognized after each way of moving a stream, and the configured window moves with it."""
+    def check(target: Server) -> None:
+        assert run(target, "XADD x IDMP shop order * f v") == entry
+        info = run(target, "XINFO STREAM x")
+        assert [info[info.index(name) + 1] for name in (b"length", b"idmp-duration", b"idmp-maxsize")] == [1, 3600, 100]
+        assert run(target, "XLEN plain") == 1
+
+    path = Path(ours.folder.name, "producers.rdb")
+    with Server([COREWHEEL, "server"]) as source, peer("redis-8.8") as redis, peer("valkey-9.1") as valkey:
+        run(ours, f"FLUSHALL; REPLICAOF 127.0.0.1 {source.port}")
+        settle(source, ours)
+        entry = run(source, "CONFIG SET stream-idmp-duration 3600; XADD plain * f v; XADD x IDMP shop order * f v")
+        settle(source, ours)
+        run(ours, "REPLICAOF NO ONE")
+        check(ours)
+        for target in (ours, redis, valkey):
+            run(target, "FLUSHALL")
+            with source.client() as client:
+                assert client.call("MIGRATE", "127.0.0.1", target.port, "", 0, 9000, "COPY", "KEYS", "x", "plain") == b"OK"
+        check(ours)
+        check(redis)
+        assert run(valkey, "XLEN x") == 1
+        assert "loses what XADD IDMP remembers" in tool("export", "rdb", path, "--from", url(source))
+        tool("export", "rdb", path, "--from", url(source), "--target", "corewheel", "--force")
+        run(ours, "FLUSHALL")
+        tool("import", path, "--to", url(ours))
+        check(ours)
+        tool("export", "rdb", Path(redis.folder.name, "dump.rdb"), "--from", url(source), "--target", "redis-8.8", "--force")
+        run(redis, "DEBUG RELOAD NOSAVE")
+        check(redis)
+
+
 def case_unreadable_primary(ours: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(30)
@@ -400,6 +433,7 @@ if __name__ == "__main__":
         case_chained_replica,
         case_verification,
         case_redis8_types,
+        case_idempotent_producers,
         case_unreadable_primary,
         case_text,
         case_retention,

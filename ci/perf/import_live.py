@@ -18,6 +18,23 @@ from judge.server import Server, status_bytes
 RUNS = 3
 TIMEOUT_S = 600
 MIB = 1 << 20
+KEYS_PER_SCRIPT = 10_000
+# Ten fields, whose values together have ARGV[3] bytes.
+WRITE_HASHES = """
+for number = ARGV[1], ARGV[2] do
+  for field = 1, 10 do
+    redis.call('HSET', 'key:' .. number, 'field' .. field, string.sub(string.rep(redis.sha1hex(number + field), 9), 1, ARGV[3] / 10))
+  end
+end
+"""
+
+
+def populate(source: Server, kind: str, count: int, value_bytes: int) -> None:
+    if kind == "string":
+        ask(source, "DEBUG", "POPULATE", count, "key", value_bytes)
+        return
+    for first in range(0, count, KEYS_PER_SCRIPT):
+        ask(source, "EVAL", WRITE_HASHES, 0, first, min(first + KEYS_PER_SCRIPT, count) - 1, value_bytes)
 
 
 def full_sync_seconds(valkey: str, source: Server) -> float:
@@ -48,13 +65,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--program", default="target/dist/corewheel")
     parser.add_argument("--valkey", default="valkey-server")
+    parser.add_argument("--type", choices=["string", "hash"], default="string")
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("counts", nargs="+", type=int)
     options = parser.parse_args()
     print("| Keys | Full sync (s) | Import (s) | Ratio | Importer peak MiB |\n" + "| --- " * 5 + "|")
     for count in options.counts:
         with Server(options.valkey, extra=["--repl-diskless-sync-delay", "0"]) as source:
-            ask(source, "DEBUG", "POPULATE", count, "key", options.value_bytes)
+            populate(source, options.type, count, options.value_bytes)
             runs = [(full_sync_seconds(options.valkey, source), *import_cost(options.program, source, count)) for _ in range(RUNS)]
         synced, imported, peak = map(statistics.median, zip(*runs, strict=True))
         print(f"| {count:,} | {synced:.2f} | {imported:.2f} | {imported / synced:.2f} | {peak / MIB:.0f} |", flush=True)

@@ -57,6 +57,8 @@ pub use shard::excerpt::Excerpt;
 
 pub use collection::PackLimits;
 pub use collection::stream::id::{EntryId, IdText};
+#[doc(hidden)]
+pub use collection::stream::producers::Window as IdmpWindow;
 pub use collection::stream::row::NodeLimits;
 pub use defrag::DefragCounts;
 pub use evict::{Eviction, Lfu, MemoryLedger};

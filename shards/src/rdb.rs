@@ -164,6 +164,16 @@ impl Encoder<'_> {
         }
     }
 
+    /// Appends a whole `DUMP` payload.
+    fn payload(&mut self, value_type: Type, packed: &[u8]) {
+        let from = self.out.len();
+        let (number, version) = format_of(self.dialect, value_type);
+        self.out.reserve(packed.len() + 16 + FOOTER_BYTES);
+        self.out.push(number);
+        self.value(value_type, packed);
+        append_footer(version, from, self.out);
+    }
+
     /// Appends what follows a value's type byte and key.
     fn value(&mut self, value_type: Type, packed: &[u8]) {
         let module = with_type!(value_type, T => T::RDB_MODULE);
@@ -224,16 +234,7 @@ pub fn encode_string_plain(value: &[u8], out: &mut Vec<u8>) {
 
 /// Appends the `DUMP` payload of a packed value: the encoded value, the version and the checksum.
 pub(crate) fn encode(value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
-    encode_for(Dialect::default(), value_type, packed, out);
-}
-
-fn encode_for(dialect: Dialect, value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
-    let from = out.len();
-    let (number, version) = format_of(dialect, value_type);
-    out.reserve(packed.len() + 16 + FOOTER_BYTES);
-    out.push(number);
-    Encoder::new(dialect, out).value(value_type, packed);
-    append_footer(version, from, out);
+    Encoder::new(Dialect::default(), out).payload(value_type, packed);
 }
 
 /// Appends the `DUMP` payload of a list or a hash of `len` entries, without packing it first.

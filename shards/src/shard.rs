@@ -60,6 +60,7 @@ pub use short::HashedKey;
 pub(crate) use change_index::PartitionKeys;
 pub(crate) use hidden_copy::ImportProgress;
 
+use crate::IdmpWindow;
 use crate::change_index::ChangeIndex;
 use crate::cold::Residency;
 use crate::collection::{Larges, PackLimits};
@@ -161,6 +162,8 @@ pub(crate) struct ReplayBuffers {
 pub struct Shard {
     config: ShardConfig,
     pack_limits: PackLimits,
+    /// See [`Shard::set_idmp_window`].
+    idmp_window: IdmpWindow,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
     /// See [`Shard::note_expired_field_names`].
@@ -240,6 +243,7 @@ impl Shard {
     pub fn new(config: ShardConfig) -> Shard {
         Shard {
             pack_limits: PackLimits::default(),
+            idmp_window: IdmpWindow::default(),
             no_touch: false,
             expired_field_names: None,
             json_rules: Rules::Redis,

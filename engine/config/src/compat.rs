@@ -57,6 +57,8 @@ impl Settings {
                 "replica-announced" => extended.is_announced = text != "no",
                 "restore-point-every-s" => extended.restore_point_every_s = parse(name, text)?,
                 "sql-memory-mb" => extended.sql_memory_mib = parse(name, text)?,
+                "stream-idmp-duration" => extended.idmp_window.seconds = parse(name, text)?,
+                "stream-idmp-maxsize" => extended.idmp_window.len = parse(name, text)?,
                 "tcp-backlog" => extended.tcp_backlog = parse(name, text)?,
                 "threads" => extended.threads = parse(name, text)?,
                 _ => {}
@@ -103,7 +105,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 22] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 24] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -121,6 +123,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 22] {
         is_lrm,
         large_requests,
         large_replies,
+        idmp_window,
         tcp_backlog,
         otlp_metrics_every_s,
         restore_point_every_s,
@@ -172,6 +175,8 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 22] {
         ("replica-announced", flag(!is_announced, "no")),
         ("restore-point-every-s", restore_point_every_s.to_string()),
         ("sql-memory-mb", sql_memory_mib.to_string()),
+        ("stream-idmp-duration", idmp_window.seconds.to_string()),
+        ("stream-idmp-maxsize", idmp_window.len.to_string()),
         ("tcp-backlog", tcp_backlog.to_string()),
         ("threads", threads.to_string()),
     ]
@@ -212,6 +217,7 @@ mod tests {
                 bytes_min: 0,
                 entries_max: 2,
             },
+            idmp_window: shards::IdmpWindow { seconds: 9, len: 3 },
             tcp_backlog: 511,
             otlp_metrics_every_s: 86_400,
             restore_point_every_s: 0,

@@ -88,6 +88,7 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         connection
             .send_raw(&preamble)
             .and_then(|()| connection.send(&["HELLO"]))
+            .and_then(|()| connection.send(&dialect::PRODUCERS_PROBE))
             .map_err(|error| io_error(WRITING, &error))?;
         let mut receive = || {
             connection
@@ -97,7 +98,8 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         if !target.login.is_empty() {
             receive()?;
         }
-        adapted = dialect::adapt(requests, &receive()?);
+        let hello = receive()?;
+        adapted = dialect::adapt(requests, &hello, &receive()?);
     }
     let requests = adapted.as_deref().unwrap_or(requests);
     put_request(

@@ -379,6 +379,8 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.shard.set_only_writes_touch(is_lrm(&settings));
         self.executor.shard.set_pack_limits(settings.pack_limits);
+        let idmp_window = settings.extended().idmp_window;
+        self.executor.shard.set_idmp_window(idmp_window);
         self.apply_durability(&settings);
         self.replication.apply(&settings);
         self.executor.notices.set_classes(settings.notices);

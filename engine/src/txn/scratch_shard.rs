@@ -54,6 +54,7 @@ impl<K: Kernel> Runner<'_, K> {
         } = self;
         let scratch = txn.scratch.get(executor, shared.key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
+        scratch.set_idmp_window(executor.shard.idmp_window());
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         // The result counts against the memory of the shard that will store it.
         let targets = written_keys(command, request.args(), request.db);

@@ -1,13 +1,14 @@
 //! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
 use crate::{Answer, Peer, UpstreamError};
+use shards::Kind;
 use shards::rdb::{self, Dialect, KeyUsage, Value};
 use std::io::{Read, Write};
 use wire::put_request;
 
-/// The payload of a longer string could exceed the limit on an argument, so it is stored without
-/// its eviction state.
-const RESTORED_STRING_BYTES_MAX: usize = 256 << 20;
+/// The uncompressed payload of a larger value could exceed the limit on an argument. Such a
+/// collection is compressed, and such a string is stored without its eviction state.
+const PLAIN_PAYLOAD_BYTES_MAX: usize = 256 << 20;
 
 /// How a key is stored.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,19 +46,21 @@ impl Storing {
         let mut payload = Vec::new();
         match value {
             Value::String(value)
-                if self.usage == KeyUsage::default() || value.len() > RESTORED_STRING_BYTES_MAX =>
+                if self.usage == KeyUsage::default() || value.len() > PLAIN_PAYLOAD_BYTES_MAX =>
             {
                 return self.put_set(out, key, value);
             }
             Value::String(value) => rdb::encode_string_plain(value, &mut payload),
-            Value::Collection(value) => match self.dialect {
-                // Only this form keeps a stream's producers, which other dialects lack.
-                None => value.encode(&mut payload),
-                Some(Dialect::Redis8_8) if !value.depends_on_dialect() => {
-                    value.encode(&mut payload)
-                }
-                Some(dialect) => value.encode_for(dialect, &mut payload),
-            },
+            // Corewheel reads whichever type has all of a stream's state.
+            Value::Collection(value) if self.dialect.is_none() && value.kind() == Kind::Stream => {
+                value.encode(&mut payload)
+            }
+            Value::Collection(value) if value.bytes() > PLAIN_PAYLOAD_BYTES_MAX => {
+                value.encode_for(self.dialect.unwrap_or_default(), &mut payload)
+            }
+            Value::Collection(value) => {
+                value.encode_plain_for(self.dialect.unwrap_or_default(), &mut payload)
+            }
             Value::Other(_) => return,
         }
         self.put_payload(out, key, &payload);

@@ -26,7 +26,7 @@ pub(crate) use release::xnack;
 use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
 use crate::collection::WrongKind;
-use crate::collection::stream::producers::Message;
+use crate::collection::stream::producers::{Message, WindowCommand};
 use crate::collection::stream::{Entry, EntryId, Keep, ReadOrder, Row, Trim};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
@@ -106,6 +106,7 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let found = found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now));
     let limits = shard.pack_limits().stream;
+    let first_window = message.and_then(|_| producers::first_window(shard, found));
     shard.edit_stream(call.db, &call.key, found, |stream| {
         let fields = (0..arg_count / 2).map(|pair| {
             (
@@ -114,6 +115,9 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
             )
         });
         stream.push(limits, id, fields);
+        if let Some(window) = first_window {
+            stream.set_window(window);
+        }
         if let Some(message) = message {
             stream.record_message(message, id);
         }
@@ -140,7 +144,10 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
             let record = message.map(|Message { producer, name }| {
                 [b"XIDMPRECORD", key, producer, name, text.as_bytes()]
             });
+            let window = first_window.map(WindowCommand::of);
+            let set_window = window.as_ref().map(|window| window.args(key));
             let mut first = vec![&add[..]];
+            first.extend(set_window.as_ref().map(|set_window| &set_window[..]));
             first.extend(record.as_ref().map(|record| &record[..]));
             deletion.unwrap_or_default().propagate(shard, key, &first);
         }

@@ -5,9 +5,10 @@
 //!   server crashes when it reads the form it does not write. Only streams are affected, because
 //!   Corewheel writes no other type as a listpack.
 //! - Hashes with field expiry are type 24 in Redis and type 22 in Valkey.
+//! - Older servers and Valkey cannot read a stream's idempotent producers.
 
 use super::listpack::BackLength;
-use super::{Collection, decode, stream};
+use super::{Collection, Encoder, decode, encode_text_plain, stream};
 use crate::collection::hash::TimedHashType;
 use crate::storage::record::Kind;
 use crate::value::{Type, ValueType};
@@ -43,19 +44,14 @@ impl Dialect {
 
     /// Whether a payload from our `DUMP` is encoded differently in some dialect.
     pub fn matters_for(payload: &[u8]) -> bool {
-        matches!(
-            payload.first(),
-            Some(
-                &(TimedHashType::RDB_TYPE
-                    | stream::TYPE_WRITTEN
-                    | stream::TYPE_WITH_ACTIVE_TIMES
-                    | stream::TYPE_WITH_PRODUCERS)
-            )
-        ) && decode(payload).is_ok_and(|value| {
-            value
-                .collection()
-                .is_some_and(|value| value.depends_on_dialect())
-        })
+        match payload.first() {
+            Some(&(TimedHashType::RDB_TYPE | stream::TYPE_WITH_PRODUCERS)) => true,
+            Some(&(stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)) => {
+                let is_ambiguous = |stream: Collection<'_>| stream.depends_on_dialect();
+                decode(payload).is_ok_and(|value| value.collection().is_some_and(is_ambiguous))
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn is_valkey(self) -> bool {
@@ -78,9 +74,23 @@ impl Collection<'_> {
             || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
     }
 
+    /// Whether it is a stream with state that only [`Dialect::Redis8_8`] keeps.
+    #[doc(hidden)]
+    pub fn has_producers(&self) -> bool {
+        self.kind() == Kind::Stream && stream::has_producers(self.packed())
+    }
+
     /// Appends a `RESTORE` payload in the given dialect.
     pub fn encode_for(&self, dialect: Dialect, out: &mut Vec<u8>) {
-        super::encode_for(dialect, self.value_type(), self.packed(), out);
+        Encoder::new(dialect, out).payload(self.value_type(), self.packed());
+    }
+
+    /// Like [`Collection::encode_for`], but faster, because it does not compress.
+    #[doc(hidden)]
+    pub fn encode_plain_for(&self, dialect: Dialect, out: &mut Vec<u8>) {
+        let mut encoder = Encoder::new(dialect, out);
+        encoder.text = encode_text_plain;
+        encoder.payload(self.value_type(), self.packed());
     }
 }
 

@@ -15,8 +15,8 @@ use super::collection::INVALID_ENCODING;
 use super::listpack::{self, BackLength};
 use super::source::{ReadError, Source};
 use super::{
-    Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text,
-    encode_text_plain,
+    Decoded, Dialect, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length,
+    encode_text, encode_text_plain,
 };
 use crate::collection::stream::group::NO_OWNER;
 use crate::collection::stream::producers::{Counts, Message, Producers, Window};
@@ -39,18 +39,31 @@ pub(crate) const TYPE_WRITTEN: u8 = 19;
 pub(super) const TYPE_WITH_ACTIVE_TIMES: u8 = 21;
 const VERSION_WITH_ACTIVE_TIMES: u16 = 11;
 
-/// The type and RDB version of Redis 8.6. Only payloads for `RESTORE` have them.
+/// The type and RDB version of Redis 8.6.
 pub(super) const TYPE_WITH_PRODUCERS: u8 = 26;
 const VERSION_WITH_PRODUCERS: u16 = 13;
 
 /// The shortest string whose back-length differs between servers.
 const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 
+/// The type and the RDB version of [`encode`].
+pub(crate) fn format_of(dialect: Dialect) -> (u8, u16) {
+    match dialect {
+        Dialect::Redis8_8 => (TYPE_WITH_PRODUCERS, VERSION_WITH_PRODUCERS),
+        _ => (TYPE_WRITTEN, VERSION_WRITTEN),
+    }
+}
+
 /// Appends the encoding of a packed stream.
 pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     let stream =
         Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
-    encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
+    let is_whole = format_of(encoder.dialect).0 == TYPE_WITH_PRODUCERS;
+    encode_stream(&stream, is_whole, encoder.back, encoder.text, encoder.out);
+    if is_whole {
+        let none = Producers::default();
+        encode_producers(stream.producers().unwrap_or(&none), encoder.out);
+    }
 }
 
 /// Appends a payload of a stream that Redis 7.0 accepts. Compressing its nodes would triple the
@@ -58,7 +71,7 @@ pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
 pub(crate) fn dump(stream: &Stream, out: &mut Vec<u8>) {
     let from = out.len();
     out.push(TYPE_WRITTEN);
-    let back = super::Dialect::default().back_length();
+    let back = Dialect::default().back_length();
     encode_stream(stream, false, back, encode_text_plain, out);
     append_footer(VERSION_WRITTEN, from, out);
 }
@@ -75,7 +88,7 @@ pub(crate) fn dump_whole(stream: &Stream, out: &mut Vec<u8>) {
     };
     let from = out.len();
     out.push(number);
-    let back = super::Dialect::default().back_length();
+    let back = Dialect::default().back_length();
     encode_stream(stream, true, back, encode_text_plain, out);
     if let Some(producers) = stream.producers() {
         encode_producers(producers, out);
@@ -94,6 +107,13 @@ pub(super) fn dump_with_producers(packed: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Whether a packed stream has producers that make a difference to a later command.
+pub(super) fn has_producers(packed: &[u8]) -> bool {
+    let stream =
+        Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
+    stream.producers().is_some_and(Producers::has_effect)
+}
+
 fn encode_producers(producers: &Producers, out: &mut Vec<u8>) {
     encode_length(producers.window().seconds as usize, out);
     encode_length(producers.window().len as usize, out);
@@ -110,15 +130,15 @@ fn encode_producers(producers: &Producers, out: &mut Vec<u8>) {
     encode_length(producers.counts.duplicates as usize, out);
 }
 
-/// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream. Other
-/// payloads are copied.
+/// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream without
+/// idempotent producers. Other payloads are copied.
 pub fn without_active_times(payload: &[u8]) -> Vec<u8> {
-    if let [TYPE_WITH_ACTIVE_TIMES | TYPE_WITH_PRODUCERS, ..] = payload
+    if let [TYPE_WITH_ACTIVE_TIMES, ..] = payload
         && let Ok(value) = super::decode(payload)
         && let Some(stream) = value.collection()
     {
         let mut converted = Vec::new();
-        stream.encode_for(super::Dialect::default(), &mut converted);
+        stream.encode_for(Dialect::default(), &mut converted);
         return converted;
     }
     payload.to_vec()

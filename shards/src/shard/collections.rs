@@ -44,6 +44,18 @@ impl Shard {
         self.pack_limits = limits;
     }
 
+    /// Sets the window that a stream gets with its first idempotent message, unless it has one.
+    #[doc(hidden)]
+    pub fn set_idmp_window(&mut self, window: crate::IdmpWindow) {
+        assert!(window.is_valid());
+        self.idmp_window = window;
+    }
+
+    #[doc(hidden)]
+    pub fn idmp_window(&self) -> crate::IdmpWindow {
+        self.idmp_window
+    }
+
     #[inline]
     pub(crate) fn pack_limits(&self) -> &PackLimits {
         &self.pack_limits

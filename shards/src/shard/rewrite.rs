@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::collection::rewrite::ARGS_MAX;
-use crate::collection::stream::producers::Producers;
+use crate::collection::stream::producers::{Producers, WindowCommand};
 use crate::key::{Db, Key};
 use crate::number::Digits;
 use crate::storage::record::Kind;
@@ -75,16 +75,7 @@ impl Shard {
 }
 
 fn remake_producers(producers: &Producers, key: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
-    let seconds = Digits::of_u64(producers.window().seconds);
-    let len = Digits::of_u64(producers.window().len);
-    emit(&[
-        b"XCFGSET",
-        key,
-        b"IDMP-DURATION",
-        seconds.as_bytes(),
-        b"IDMP-MAXSIZE",
-        len.as_bytes(),
-    ]);
+    emit(&WindowCommand::of(producers.window()).args(key));
     for (producer, messages) in producers.iter() {
         for (name, entry) in messages {
             emit(&[b"XIDMPRECORD", key, producer, name, entry.text().as_bytes()]);

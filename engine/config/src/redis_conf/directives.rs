@@ -160,8 +160,6 @@ pub(crate) const DISCARDED: &[&str] = &[
     "slot-migration-max-failover-repl-bytes",
     "slowlog-entry-max-argc",
     "slowlog-entry-max-string-len",
-    "stream-idmp-duration",
-    "stream-idmp-maxsize",
     "supervised",
     "syslog-enabled",
     "syslog-facility",

@@ -5,7 +5,7 @@ use crate::SettingError;
 use crate::settings::{INERT, Settings};
 
 /// The settings that decide what clients see. Others, such as ports and paths, belong to a host.
-const VISIBLE: [&str; 12] = [
+const VISIBLE: [&str; 14] = [
     "busy-reply-threshold",
     "client-query-buffer-limit",
     "databases",
@@ -16,6 +16,8 @@ const VISIBLE: [&str; 12] = [
     "min-replicas-to-write",
     "notify-keyspace-events",
     "proto-max-bulk-len",
+    "stream-idmp-duration",
+    "stream-idmp-maxsize",
     "stream-node-max-entries",
     "timeout",
 ];

@@ -7,7 +7,7 @@
 
 use super::Settings;
 use super::kind::put;
-use shards::Eviction;
+use shards::{Eviction, IdmpWindow};
 use std::fmt;
 use std::str::FromStr;
 
@@ -50,6 +50,8 @@ pub struct ExtendedSettings {
     pub large_requests: SizeLog,
     /// The `commandlog-*` settings for large replies.
     pub large_replies: SizeLog,
+    /// `stream-idmp-duration` and `stream-idmp-maxsize`.
+    pub idmp_window: IdmpWindow,
     /// `tcp-backlog`. Fixed at start.
     pub tcp_backlog: u32,
     /// Seconds between OTLP metric exports; 0 disables them. Fixed at start.
@@ -81,6 +83,7 @@ impl Default for ExtendedSettings {
             is_lrm: false,
             large_requests: SizeLog::default(),
             large_replies: SizeLog::default(),
+            idmp_window: IdmpWindow::default(),
             tcp_backlog: 4096,
             otlp_metrics_every_s: 0,
             restore_point_every_s: 60,

@@ -16,6 +16,7 @@ use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use base::slot_map::CORE_COUNT_MAX;
 use netio::Listen;
+use shards::IdmpWindow;
 use shards::events::Classes;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
@@ -856,6 +857,20 @@ pub static SETTINGS: &[Setting] = &[
         "Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes \
          with a redis.conf.",
     ),
+    Setting {
+        name: "stream-idmp-duration",
+        summary: "How long a stream recognizes retries of XADD IDMP, unless XCFGSET sets it.",
+        kind: Count(1, *IdmpWindow::SECONDS.end() as i64, "seconds"),
+        get: |s| s.extended().idmp_window.seconds.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.idmp_window.seconds, text)),
+    },
+    Setting {
+        name: "stream-idmp-maxsize",
+        summary: "How many messages of each producer a stream remembers, unless XCFGSET sets it.",
+        kind: Count(1, *IdmpWindow::LEN.end() as i64, "entries"),
+        get: |s| s.extended().idmp_window.len.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.idmp_window.len, text)),
+    },
     field!(
         "stream-node-max-bytes",
         pack_limits.stream.bytes,

@@ -7,6 +7,10 @@ use wire::{Args, Limits, Parsed, Value, parse, put_request};
 /// The index of the payload in a `RESTORE` request.
 const PAYLOAD: usize = 3;
 
+/// A server that has this command reads a stream's producers. Its version does not tell, because
+/// Corewheel reports an older one.
+pub(super) const PRODUCERS_PROBE: [&str; 3] = ["COMMAND", "INFO", "XIDMPRECORD"];
+
 /// Returns what is left from the first request that exceeds the protocol limits.
 fn for_each_request(mut requests: &[u8], mut visit: impl FnMut(Args<'_>)) -> &[u8] {
     let mut spans = Vec::new();
@@ -27,9 +31,9 @@ pub(super) fn needs_dialect(requests: &[u8]) -> bool {
     needs_dialect
 }
 
-/// Rewrites the requests for the server that sent this `HELLO` reply. `None` if the server is not
-/// recognized.
-pub(super) fn adapt(requests: &[u8], hello: &Value) -> Option<Vec<u8>> {
+/// Rewrites the requests for the server that sent these replies to `HELLO` and [`PRODUCERS_PROBE`].
+/// `None` if they need no change, or the server is not recognized.
+pub(super) fn adapt(requests: &[u8], hello: &Value, probe: &Value) -> Option<Vec<u8>> {
     let Value::Array(fields) = hello else {
         return None;
     };
@@ -42,6 +46,11 @@ pub(super) fn adapt(requests: &[u8], hello: &Value) -> Option<Vec<u8>> {
         })
     };
     let dialect = Dialect::of(field(b"server")?, field(b"version")?)?;
+    let reads_producers =
+        matches!(probe, Value::Array(found) if matches!(found[..], [Value::Array(_)]));
+    if reads_producers && dialect == Dialect::default() {
+        return None;
+    }
     let mut adapted = Vec::new();
     let rest = for_each_request(requests, |args| {
         let mut payload = Vec::new();

@@ -6,6 +6,7 @@
 
 use super::id::EntryId;
 use crate::collection::undo::UndoLog;
+use crate::number::Digits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -20,14 +21,18 @@ type Name = Arc<[u8]>;
 
 /// How long, and for how many messages of each producer, retries are recognized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Window {
-    pub(crate) seconds: u64,
-    pub(crate) len: u64,
+pub struct Window {
+    /// `IDMP-DURATION`
+    pub seconds: u64,
+    /// `IDMP-MAXSIZE`
+    pub len: u64,
 }
 
 impl Window {
-    pub(crate) const SECONDS: RangeInclusive<u64> = 1..=86_400;
-    pub(crate) const LEN: RangeInclusive<u64> = 1..=10_000;
+    /// The valid durations.
+    pub const SECONDS: RangeInclusive<u64> = 1..=86_400;
+    /// The valid sizes.
+    pub const LEN: RangeInclusive<u64> = 1..=10_000;
 
     pub(crate) fn is_valid(self) -> bool {
         Window::SECONDS.contains(&self.seconds) && Window::LEN.contains(&self.len)
@@ -45,6 +50,33 @@ impl Default for Window {
             seconds: 100,
             len: 100,
         }
+    }
+}
+
+/// The `XCFGSET` that sets a window. It names both values, so that its effect does not depend on
+/// the settings of the server that runs it.
+pub(crate) struct WindowCommand {
+    seconds: Digits,
+    len: Digits,
+}
+
+impl WindowCommand {
+    pub(crate) fn of(window: Window) -> WindowCommand {
+        WindowCommand {
+            seconds: Digits::of_u64(window.seconds),
+            len: Digits::of_u64(window.len),
+        }
+    }
+
+    pub(crate) fn args<'a>(&'a self, key: &'a [u8]) -> [&'a [u8]; 6] {
+        [
+            b"XCFGSET",
+            key,
+            b"IDMP-DURATION",
+            self.seconds.as_bytes(),
+            b"IDMP-MAXSIZE",
+            self.len.as_bytes(),
+        ]
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{ConsumerTimes, NodeLimits, Part, Stream, stream_of};
 use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX};
 use crate::collection::{LargeId, Larges, PackLimits, rewrite};
-use crate::rdb::{self, Encoder, Family, Form};
+use crate::rdb::{self, Dialect, Encoder, Family, Form};
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{Kind, Tag};
 use crate::value::{Emit, Large, LargeValue, RecordDigest, Stored, UnpackContext, ValueType};
@@ -75,6 +75,10 @@ impl ValueType for StreamType {
 
     fn dump(value: Stored<'_>, out: &mut Vec<u8>) {
         rdb::stream::dump(stream_in(value), out);
+    }
+
+    fn rdb_format(dialect: Dialect) -> (u8, u16) {
+        rdb::stream::format_of(dialect)
     }
 
     fn encode_rdb(packed: &[u8], out: &mut Encoder<'_>) {

@@ -5,7 +5,7 @@
 
 use super::id_at;
 use crate::collection::WrongKind;
-use crate::collection::stream::producers::{Message, Producers, Window};
+use crate::collection::stream::producers::{Message, Producers, Window, WindowCommand};
 use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::shard::editors::FoundStream;
@@ -96,21 +96,28 @@ fn name_by_content(args: Args<'_>, fields_at: usize) -> Vec<u8> {
     [low.to_le_bytes(), high.to_le_bytes()].concat()
 }
 
+/// The configured window, if a stream has none of its own and it is not the default.
+pub(super) fn first_window(shard: &Shard, found: FoundStream) -> Option<Window> {
+    let has_window = shard.stream(found).producers().is_some();
+    Some(shard.idmp_window()).filter(|window| !has_window && *window != Window::default())
+}
+
 /// `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]`
 pub(crate) fn xcfgset(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_existing(shard, call) else {
         return;
     };
     let producers = shard.stream(found).producers();
-    let before = producers.map(Producers::window).unwrap_or_default();
+    let before = producers.map_or(shard.idmp_window(), Producers::window);
     let Some(window) = parse_window(call, before) else {
         return;
     };
-    if window != before {
+    if window != before || first_window(shard, found).is_some() {
         shard.edit_stream(call.db, &call.key, found, |stream| {
             stream.set_window(window)
         });
         shard.note_stream_metadata_change(call.db, &call.key, found, call.now);
+        shard.propagate_as(&[&WindowCommand::of(window).args(call.key.bytes)]);
     }
     call.reply.ok();
 }

@@ -292,6 +292,10 @@ enum Caveat {
 impl Caveat {
     fn warning(self, value: &rdb::Collection<'_>) -> Option<&'static str> {
         match self {
+            Caveat::Dialect if value.has_producers() => Some(
+                "loses what XADD IDMP remembers; keep it with --target redis-8.8 or --target \
+                 corewheel",
+            ),
             Caveat::Dialect => value.depends_on_dialect().then_some(
                 "is encoded for Redis 7.4 to 8.6; other servers may reject it or crash, so name \
                  yours with --target",

@@ -42,7 +42,7 @@ impl Target {
     };
     pub(super) const COREWHEEL: Target = Target {
         server: Server::Corewheel,
-        dialect: Dialect::Redis7,
+        dialect: Dialect::Redis8_8,
     };
 
     pub(super) fn parse(text: &str) -> Result<Target, &'static str> {

@@ -11,7 +11,7 @@ use crate::ToolError;
 use crate::deployment::{Deployment, Destination, NodeId, Refusal, Retry};
 use crate::value::Value;
 use shards::rdb::Dialect;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use upstream::{Answer, Storing, is_repeated_definition};
 use wire::error::is_unknown_command;
 use wire::{Code, ServerError, put_request};
@@ -94,7 +94,7 @@ pub(crate) struct Pipeline {
     /// By [`NodeId`].
     queues: Vec<Queue>,
     /// The databases for which the target has accepted `SELECT`.
-    confirmed: HashSet<u32>,
+    confirmed: BTreeSet<u32>,
     /// `None` until a key has had a use count.
     accepts_use_counts: Option<bool>,
     deferred: Vec<Deferred>,
@@ -112,7 +112,7 @@ impl Pipeline {
             dialect: target.dialect(),
             target,
             queues: Vec::new(),
-            confirmed: HashSet::new(),
+            confirmed: BTreeSet::new(),
             accepts_use_counts: None,
             deferred: Vec::new(),
             deferral_error: None,
