@@ -247,8 +247,13 @@ def case_filters_and_final_comparison() -> None:
             ask(source, "RENAME", "other", "user:3")
             ask(source, "RENAME", "user:1", "gone")
             ask(source, "MSET", "user:4", 5, "user:5tmp", 6)
-            ask(ours, "SET", "user:2", "changed in the target")
         assert contents([ours.port]) == {b"user:2": (b"2", -1), b"user:3": (b"4", -1), b"user:4": (b"5", -1)}
+
+        # A client has moved to the target too early.
+        ask(ours, "FLUSHALL")
+        with following(url(source.port), url(ours.port), "--final-comparison", status=1):
+            ask(ours, "MSET", "user:2", "newer", "user:9", "new")
+        assert ask(ours, "MGET", "user:2", "user:9") == [b"newer", b"new"]
 
 
 def case_mistakes_lose_nothing() -> None:

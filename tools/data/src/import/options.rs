@@ -45,8 +45,7 @@ pub struct ImportOptions {
     #[arg(long)]
     pub(super) follow: bool,
 
-    /// When --follow is interrupted, compare all keys again and correct them. No client may have
-    /// written to the target by then.
+    /// When --follow is interrupted, compare all keys again, and fail if some differ.
     #[arg(long, requires = "follow", conflicts_with = "no_verify")]
     pub(super) final_comparison: bool,
 

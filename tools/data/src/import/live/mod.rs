@@ -293,9 +293,10 @@ impl Live<'_> {
             if needs_repair {
                 self.announce_repair();
             }
-            // Otherwise a difference is a fault, which must not be hidden.
+            // Any other difference is a fault, which must not be hidden, or the write of a client
+            // that has moved to the target, which must not be undone.
             let expects_differences =
-                self.resumed || self.is_finishing || self.method == Method::Scan;
+                (self.resumed && !self.is_finishing) || self.method == Method::Scan;
             if !self.compare_all(needs_repair || expects_differences)? {
                 self.changes.needs_repair |= needs_repair;
                 return Ok(false);
