@@ -17,6 +17,7 @@ mod defrag;
 pub mod events;
 pub mod evict;
 mod expire;
+mod fill_leases;
 pub mod glob;
 #[doc(hidden)]
 pub mod headroom;

@@ -5,7 +5,7 @@
 
 pub use crate::shard::savepoint::Savepoint;
 
-use crate::command::properties::Transfer;
+use crate::command::properties::{Attribute, Transfer};
 use crate::command::{Command, Flags, Spread, keys_of, validate};
 use crate::key::Db;
 use crate::shard::Shard;
@@ -14,11 +14,13 @@ use crate::value::Type;
 use wire::Args;
 
 impl Savepoint {
-    /// Whether a command can change a record. `PFCOUNT` is a read that caches its result there.
+    /// Whether a command can change a record or a fill lease. `PFCOUNT` is a read that caches its
+    /// result in the record.
     #[doc(hidden)]
     pub fn must_prepare(command: &Command) -> bool {
         command.flags.has(Flags::WRITE)
             || (command.flags.has(Flags::READONLY) && command.flags.has(Flags::MAY_REPLICATE))
+            || command.properties().has(Attribute::UsesFillLease)
     }
 
     /// Call before each command. Returns `false` if it cannot be rolled back because it changes
@@ -62,6 +64,13 @@ impl Savepoint {
         };
         let keys = keys_of(command, args).map(|index| args.get(index));
         for key in keys.filter(|key| is_owned(key)) {
+            if properties.has(Attribute::UsesFillLease) {
+                self.save_fill_lease(shard, (db, key.into()), now);
+                // Restoring the record of a read would count as a write.
+                if !command.flags.has(Flags::WRITE) {
+                    continue;
+                }
+            }
             for db in [db].into_iter().chain(target_db) {
                 self.save(shard, (db, key.into()), overwritten, now);
             }

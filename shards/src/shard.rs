@@ -19,6 +19,7 @@ pub(crate) mod editors;
 mod eviction;
 pub(crate) mod excerpt;
 mod expiry;
+mod fill_leases;
 pub(crate) mod headroom;
 mod hidden_copy;
 mod indexing;
@@ -67,6 +68,7 @@ use crate::collection::{Larges, PackLimits};
 use crate::defrag::Defrag;
 use crate::evict::{AccessTracker, Evictor};
 use crate::expire::Expirer;
+use crate::fill_leases::FillLeases;
 use crate::indexing::Indexing;
 use crate::key::{Db, Key, KeySeed};
 use crate::keyspace::Keyspace;
@@ -213,8 +215,8 @@ pub struct Shard {
     digests: Vec<DigestScan>,
 
     // Observers of changes.
-    /// Whether `records_key_events`, `indexing` or the capture of `change_index` is on, so that a
-    /// write checks one flag.
+    /// Whether `records_key_events`, `indexing` or the capture of `change_index` is on, or there
+    /// are `fill_leases`, so that a write checks one flag.
     is_observed: bool,
     records_key_events: bool,
     records_new_keys: bool,
@@ -222,6 +224,7 @@ pub struct Shard {
     key_events: ModifiedKeys,
     indexing: Indexing,
     change_index: ChangeIndex,
+    fill_leases: FillLeases,
     propagation: Propagation,
     counts: Counts,
     /// See [`Shard::changes`].
@@ -279,6 +282,7 @@ impl Shard {
             key_events: ModifiedKeys::default(),
             indexing: Indexing::default(),
             change_index: ChangeIndex::default(),
+            fill_leases: FillLeases::default(),
             propagation: Propagation::default(),
             counts: Counts::default(),
             changes: 0,

@@ -357,6 +357,7 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
 fn is_level_6(name: &str) -> bool {
     let command = name.split('|').next().unwrap_or(name);
     command.starts_with("bf.")
+        || command.starts_with("cache.")
         || matches!(
             command,
             "@bloom"

@@ -201,6 +201,9 @@ impl Executor {
         }
         let mut has_rules = false;
         if command.flags.has_any(NEEDS_ADMISSION) {
+            if self.shard.has_fill_leases() && command.flags.has(Flags::WRITE) {
+                self.shard.overtake_fills(command, job.args, job.db);
+            }
             if let Err(error) = self.admit(Demand::Command(job, command), job.now) {
                 return self.reject(job, error, out, started_ns, clock);
             }

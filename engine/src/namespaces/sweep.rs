@@ -41,6 +41,10 @@ impl KeysErased {
         from: Cursor,
         now: u64,
     ) -> (KeysErased, Vec<(Vec<u8>, Type)>) {
+        if from == Cursor::default() {
+            // A value that is being computed may hold the data that is erased.
+            shard.end_fill_leases_under(db, prefix);
+        }
         let mut found = Vec::new();
         let next = shard.scan_keys(db, from, KEYS_PER_STEP, now, &mut |record| {
             if record.key.starts_with(prefix) {

@@ -526,6 +526,7 @@ impl<K: Kernel> Core<K> {
         self.executor.report_removals(now);
         self.wal.log_expiry(&mut self.executor.shard_state(), now);
         self.run_key_hooks();
+        self.pass_on_fill_leases();
     }
 
     /// Periodic maintenance, every 100 ms.

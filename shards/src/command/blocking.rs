@@ -15,7 +15,7 @@ pub struct Patience {
     pub kind: Kind,
     /// Where the request gives its timeout.
     pub limit: Limit,
-    /// Whether deleting the key also unblocks the client, with an error.
+    /// Whether the request is also retried while the key is missing.
     pub minds_removal: bool,
 }
 
@@ -24,8 +24,8 @@ pub struct Patience {
 pub enum Limit {
     /// Seconds, possibly fractional, at this argument index. A negative index counts from the end.
     Seconds(i8),
-    /// Milliseconds after the `BLOCK` option of `XREAD` or `XREADGROUP`. Without the option, the
-    /// command does not block.
+    /// Milliseconds after the `BLOCK` option of `XREAD`, `XREADGROUP` or `CACHE.GET`. Without the
+    /// option, the command does not block.
     Block,
 }
 
@@ -43,7 +43,8 @@ impl Patience {
                 seconds(args.get(index)).ok()
             }
             Limit::Block => {
-                let mut at = 1;
+                // A stream read names its keys after the options, and `CACHE.GET` before them.
+                let mut at = if self.kind == Kind::String { 2 } else { 1 };
                 while at < args.len() {
                     // Skip option values, because a group or consumer may have the same name as an
                     // option.

@@ -107,7 +107,7 @@ fn reason_for_key(definition: &Definition, command: &Command, key: &[u8]) -> Opt
     is_refused.then_some(NOT_FOR_COUNTERS)
 }
 
-fn is_linked(definitions: &Definitions, db: Db) -> bool {
+pub(super) fn is_linked(definitions: &Definitions, db: Db) -> bool {
     definitions
         .get(&db)
         .is_some_and(|definition| !definition.links.is_empty())

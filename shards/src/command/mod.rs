@@ -9,6 +9,7 @@
 pub mod bits;
 pub mod blocking;
 mod bloom;
+mod cache;
 #[doc(hidden)]
 pub mod categories;
 #[doc(hidden)]

@@ -195,6 +195,8 @@ pub enum Attribute {
     CountsUnion,
     /// In the ACL category `@bloom`.
     Bloom,
+    /// Takes, checks or ends the fill lease of its key.
+    UsesFillLease,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or

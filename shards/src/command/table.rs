@@ -7,6 +7,7 @@
 mod arguments;
 mod bits;
 mod bloom;
+mod cache;
 mod changes;
 mod cluster;
 mod connection;
@@ -42,6 +43,7 @@ use wire::{Args, Reply};
 const GROUPS: &[Group] = &[
     bits::GROUP,
     bloom::GROUP,
+    cache::GROUP,
     cluster::GROUP,
     connection::GROUP,
     geo::GROUP,

@@ -19,6 +19,9 @@ impl Shard {
     /// Sets whether expired keys are hidden instead of removed, because a primary decides when to
     /// delete or extend them. An expiry time in the past then removes nothing either.
     pub fn keep_expired(&mut self, on: bool) {
+        if on {
+            self.fill_leases.end_where(|_, _| true);
+        }
         self.expirer.set_keeps_expired(on);
     }
 
@@ -32,7 +35,7 @@ impl Shard {
     /// [`Shard::keep_expired`].
     pub fn set_passive(&mut self, on: bool) {
         self.is_passive = on;
-        self.expirer.set_keeps_expired(on);
+        self.keep_expired(on);
     }
 
     /// See [`Shard::set_passive`].
@@ -256,14 +259,16 @@ impl Shard {
         }
     }
 
-    /// A cheaper [`Shard::next_deadline`], in Unix milliseconds, which may be earlier still.
+    /// A cheaper [`Shard::next_deadline`], in Unix milliseconds, which may be earlier still. It
+    /// also covers [`Shard::take_ended_fill_leases`].
     #[doc(hidden)]
     #[inline]
     pub fn next_work_ms(&self) -> u64 {
         if self.has_deferred_work() {
             0
         } else {
-            self.expirer.next_expiry_min()
+            let leases_due_ms = self.fill_leases.due_ms();
+            self.expirer.next_expiry_min().min(leases_due_ms)
         }
     }
 

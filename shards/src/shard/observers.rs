@@ -1,5 +1,5 @@
 //! Reports the changes of keys to those who observe them: the engine's buffer of
-//! [modified keys](crate::modified_keys), the search indexes and the change index.
+//! [modified keys](crate::modified_keys), the search indexes, the change index and fill leases.
 
 use super::Shard;
 use crate::key::Db;
@@ -20,7 +20,8 @@ impl Shard {
     /// Call it while the change index does not capture.
     #[inline]
     pub(super) fn update_is_observed(&mut self) {
-        self.is_observed = self.records_key_events || self.indexing.is_on();
+        self.is_observed =
+            self.records_key_events || self.indexing.is_on() || self.has_fill_leases();
     }
 
     /// Reuses the buffer from [`Shard::take_touched`].
@@ -120,12 +121,16 @@ impl Shard {
         {
             self.change_index.capture(db, key);
         }
+        if self.has_fill_leases() && matches!(fate, Fate::Written | Fate::Removed) {
+            self.fill_leases.end(db, key);
+        }
         if self.records_key_events {
             self.key_events.note(db, key, Some(fate));
         }
     }
 
     pub(super) fn touch_database(&mut self, db: Db) {
+        self.end_fill_leases_under(db, b"");
         if self.records_key_events {
             self.key_events.note(db, b"", None);
         }

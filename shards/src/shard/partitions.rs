@@ -160,6 +160,7 @@ impl Shard {
     /// Unlinks a partition's keys and stores, reading each key's header once. Later ticks free the
     /// memory.
     pub(crate) fn remove_partition(&mut self, partition: PartitionId) {
+        self.end_fill_leases_in(partition);
         self.digest_before_replacing(|scanned, _| scanned == partition);
         if self.snapshot_partition() == Some(partition) {
             self.snapshot_abort();

@@ -2,9 +2,11 @@
 
 use super::{Expiry, Shard};
 use crate::collection::LargeId;
+use crate::fill_leases::Lease;
 use crate::modified_keys::{Fate, Touch};
 use crate::storage::record::Record;
 use crate::undo::{BeforeImages, DbKey};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The state to return to. A shard has at most one, which must end with [`Savepoint::release`] or
@@ -13,6 +15,9 @@ use std::ops::Range;
 #[derive(Debug)]
 pub struct Savepoint {
     images: BeforeImages,
+    /// The earlier fill leases of the keys whose leases a command has used. Those that other
+    /// writes have ended stay ended, which is safe.
+    fill_leases: BTreeMap<DbKey, Option<Lease>>,
     hits: u64,
     misses: u64,
 }
@@ -22,6 +27,7 @@ impl Savepoint {
     pub fn new(shard: &Shard) -> Savepoint {
         Savepoint {
             images: BeforeImages::default(),
+            fill_leases: BTreeMap::new(),
             hits: shard.counts.hits,
             misses: shard.counts.misses,
         }
@@ -52,6 +58,12 @@ impl Savepoint {
         }
     }
 
+    /// Call before a command takes, checks or ends a key's fill lease.
+    pub(crate) fn save_fill_lease(&mut self, shard: &mut Shard, key: DbKey, now: u64) {
+        let lease = shard.fill_lease(key.0, &key.1, now).copied();
+        self.fill_leases.entry(key).or_insert(lease);
+    }
+
     /// Keeps the changes.
     pub fn release(self, shard: &mut Shard) {
         shard.change_index.defer_captured(false);
@@ -71,6 +83,10 @@ impl Savepoint {
             {
                 shard.touch_key(db, key, fate);
             }
+        }
+        // Last, because restoring a record ends its lease.
+        for ((db, key), lease) in &self.fill_leases {
+            shard.set_fill_lease(*db, key, *lease);
         }
         shard.counts.hits = self.hits;
         shard.counts.misses = self.misses;

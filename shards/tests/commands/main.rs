@@ -134,6 +134,11 @@ fn json() {
 }
 
 #[test]
+fn fill_leases() {
+    script::check(include_str!("scripts/cache.script"));
+}
+
+#[test]
 fn bloom_filters() {
     script::check(include_str!("scripts/bloom.script"));
 }

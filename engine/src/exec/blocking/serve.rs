@@ -149,6 +149,20 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Retries the clients that wait for fill leases which have ended. The first gets a new one.
+    pub(crate) fn pass_on_fill_leases(&mut self) {
+        let now = self.now_ms();
+        let ended = self.executor.shard.take_ended_fill_leases(now);
+        for (db, key) in &ended {
+            self.blocked.list.note_key(*db, key);
+        }
+        if !ended.is_empty() {
+            self.timers.end_quiet();
+            self.serve_blocked();
+            self.run_key_hooks();
+        }
+    }
+
     /// Retries the postponed waiters after key locks were released.
     pub(crate) fn resume_blocked(&mut self) {
         self.blocked.list.resume_held();

@@ -147,6 +147,9 @@ impl Executor {
                 }
                 self.evict_unreadable_keys(&job);
             }
+            if writes && self.shard.has_fill_leases() {
+                self.shard.overtake_fills(command, job.args, job.db);
+            }
             if writes && let Err(error) = self.admit(Demand::Command(&job, command), job.now) {
                 self.streak.untimed = count;
                 return StreakEnd {

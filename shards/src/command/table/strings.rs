@@ -324,7 +324,7 @@ fn increx_events(change: &mut KeyChange<'_>) {
     }
 }
 
-fn setex_events(change: &mut KeyChange<'_>) {
+pub(super) fn setex_events(change: &mut KeyChange<'_>) {
     change.emit_if_written(Classes::STRING, "set");
     change.emit_if_written(Classes::GENERIC, "expire");
 }

@@ -37,6 +37,7 @@ pub(super) const STACK: Stack = Stack {
                 "defrag",
                 "evict",
                 "expire",
+                "fill_leases",
                 "indexing",
                 "libraries",
                 "modified_keys",
