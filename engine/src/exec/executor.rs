@@ -259,7 +259,7 @@ impl Executor {
 
     /// Ends a timing batch with the request that has just run. `is_due` if it is sampled.
     /// `shared_bytes` is the size of a value that follows the reply. Returns the end time.
-    #[inline]
+    #[inline(always)]
     fn conclude(
         &mut self,
         job: &Job<'_>,
@@ -271,7 +271,11 @@ impl Executor {
         let batch_ns = ended_ns.saturating_sub(started_ns);
         let together = self.count_run(job.command, batch_ns, 1);
         let is_slow = self.is_slow(batch_ns);
+        let reply_bytes = reply.len() + shared_bytes;
         if is_due || is_slow {
+            if is_slow && self.heat.costs.is_tracking() {
+                self.record_costs(job, batch_ns, reply_bytes);
+            }
             // The slow request within a batch is unknown, so the last one is reported with the
             // total time.
             let ns = if is_slow {
@@ -291,13 +295,8 @@ impl Executor {
                 },
             );
         }
-        let reply_bytes = reply.len() + shared_bytes;
         if self.may_be_logged_as_large(job.args, reply_bytes) {
-            let request = (Measure::Request, job.args.size_bytes());
-            self.note_large_job(job, &[request, (Measure::Reply, reply_bytes)], ended_ns);
-        }
-        if is_slow && self.heat.costs.is_tracking() {
-            self.record_costs(job, batch_ns, reply_bytes);
+            self.note_large_request_or_reply(job, reply_bytes, ended_ns);
         }
         ended_ns
     }

@@ -17,6 +17,18 @@ impl Executor {
         args.size_bytes() + reply_bytes >= self.slowlog.large.bytes_min()
     }
 
+    #[cold]
+    #[inline(never)]
+    pub(super) fn note_large_request_or_reply(
+        &mut self,
+        job: &Job<'_>,
+        reply_bytes: usize,
+        ended_ns: u64,
+    ) {
+        let request = (Measure::Request, job.args.size_bytes());
+        self.note_large_job(job, &[request, (Measure::Reply, reply_bytes)], ended_ns);
+    }
+
     /// For the request that this shard has just run. Its sample brings back the client's name.
     #[cold]
     pub(crate) fn note_large_job(
