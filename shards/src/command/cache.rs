@@ -20,7 +20,7 @@ const LINKED: &str = "ERR an active-active namespace has no fill leases, because
 
 impl Shard {
     /// Call before each write. It ends the leases of the command's keys even if it then changes
-    /// nothing: a `DEL` of an absent key says that a value being computed is out of date.
+    /// nothing: a `DEL` of an absent key means that a value being computed is out of date.
     #[doc(hidden)]
     #[cold]
     pub fn overtake_fills(&mut self, command: &Command, args: Args<'_>, db: Db) {

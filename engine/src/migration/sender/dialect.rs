@@ -7,7 +7,7 @@ use wire::{Args, Limits, Parsed, Value, parse, put_request};
 /// The index of the payload in a `RESTORE` request.
 const PAYLOAD: usize = 3;
 
-/// A server that has this command reads a stream's producers. Its version does not tell, because
+/// A server that has this command reads a stream's producers. Its version is no guide, because
 /// Corewheel reports an older one.
 pub(super) const PRODUCERS_PROBE: [&str; 3] = ["COMMAND", "INFO", "XIDMPRECORD"];
 
