@@ -155,12 +155,12 @@ def a_lease_ends_with_the_leadership(_root: Path) -> None:
 def a_lease_ends_when_its_key_moves(_root: Path) -> None:
     keys = [key_in(partition) for partition in range(256)]
     with ShardedCluster(COREWHEEL, groups=2, nodes=1) as cluster:
-        with cluster.groups["g1"].leader().client() as client:
+        with cluster.groups["main"].leader().client() as client:
             leases = {key: take(client, key) for key in keys}
-        cluster.move_until(lambda: cluster.partitions_of("g2"), "REBALANCE")
-        moved = cluster.partitions_of("g2")
-        cluster.drain("g2")
-        with cluster.groups["g1"].leader().client() as client:
+        cluster.move_until(lambda: cluster.partitions_of("g1"), "REBALANCE")
+        moved = cluster.partitions_of("g1")
+        cluster.drain("g1")
+        with cluster.groups["main"].leader().client() as client:
             assert moved and not any(fill(client, keys[partition], leases[keys[partition]]) for partition in moved)
 
 
