@@ -408,6 +408,9 @@ def settled(words, frames):
     if words[0].upper().endswith("UNSUBSCRIBE") and len(words) == 1:
         # Counted down, whatever the order of the names.
         frames = [re.sub(rb"(?s)unsubscribe\r\n(.*)(:\d+\r\n)$", rb"unsubscribe \2", frame) for frame in frames]
+    elif words[:3] == ["CONFIG", "SET", "notify-keyspace-events"]:
+        # The error lists the classes, and Redis 8 has added some that the reference lacks.
+        frames = [frame.replace(b"KEtmdnocSTIV'", b"KEtmdn'") for frame in frames]
     elif words[0] in ("DEL", "MSET", "MSETNX", "UNLINK"):
         # Keys of several cores are told of in no order.
         frames.sort()

@@ -68,7 +68,8 @@ def case_other_kinds_of_file(ours: Server) -> None:
     for name, data in files.items():
         path = Path(ours.folder.name, name)
         path.write_bytes(data)
-        assert f"{name} is " in tool("import", path, "--to", url(ours), code=1)
+        cause = f"{name}: the compressed data is damaged" if name.endswith(".gz") else f"{name} is "
+        assert cause in tool("import", path, "--to", url(ours), code=1)
     path = Path(ours.folder.name, "empty.aof")
     path.touch()
     tool("import", path, "--to", url(ours))

@@ -34,7 +34,7 @@ def check_lifecycle(folder: Path) -> None:
     conf, pidfile, log = folder / "redis.conf", folder / "redis.pid", folder / "redis.log"
     conf.write_text(
         f"# keep me\nbind 127.0.0.1\nport {port}\ndir {folder}\ndaemonize yes\npidfile redis.pid\nlogfile redis.log\n"
-        "databases 512\nappendonly yes\nappendfsync everysec\nrequirepass first\ntcp-backlog 511\nuser app on >pw ~* +@all\n"
+        "databases 512\nappendonly yes\nappendfsync everysec\nrequirepass first\nhz 20\nuser app on >pw ~* +@all\n"
     )
     with daemon(conf, pidfile) as pid, Client(port) as client:
         wait_strictly("loading", lambda: "serving:" in log.read_text())
@@ -45,7 +45,7 @@ def check_lifecycle(folder: Path) -> None:
         os.kill(pid, signal.SIGHUP)
         wait_strictly("the reload", lambda: "SIGHUP: requirepass: changed" in log.read_text())
         assert [client.call("CONFIG", "GET", name)[1] for name in ("durability", "snapshot-interval-s")] == [b"batch", b"900"]
-        assert log.read_text().count("tcp-backlog") == 1, log.read_text()
+        assert log.read_text().count("no effect: hz") == 1, log.read_text()
 
         assert client.call("CONFIG", "SET", "timeout", "900", "requirepass", "third one") == b"OK"
         assert client.call("CONFIG", "REWRITE") == b"OK"

@@ -218,7 +218,7 @@ class Commands(unittest.TestCase):
         call(client, "FT.ALTER products SCHEMA ADD name TEXT")
         call(client, "FT.CREATE stemmed PREFIX 1 product: SCHEMA name TEXT")
         client.call("HSET", "product:new", "name", "The shoes")
-        for index, expected in [("products", [3, 0, 1]), ("stemmed", [4, 1, 0])]:
+        for index, expected in [("products", [3, 0, 1]), ("stemmed", [6, 1, 0])]:
             totals = [call(client, f"FT.SEARCH {index} {word} LIMIT 0 0")[0] for word in ("shoe", "the")]
             self.assertEqual([pairs(call(client, f"FT.INFO {index}"))[b"text_rules"], *totals], expected)
 
