@@ -26,6 +26,7 @@ pub mod scripting;
 pub mod shared_state;
 mod shares;
 pub mod system;
+mod tags;
 pub mod txn;
 mod watches;
 

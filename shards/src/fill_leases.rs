@@ -5,14 +5,17 @@
 //! the shard stops being the key's primary.
 
 use crate::key::Db;
+use crate::storage::item::TagHash;
 use crate::undo::DbKey;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The capacity of a shard, in units. A database may use as many as remain free, so half of them if
 /// it is alone.
 const UNITS_MAX: usize = 2 * 65_536;
 /// A lease takes one unit, and another for each this many bytes of its key.
 const KEY_BYTES_PER_UNIT: usize = 256;
+/// How many invalidated tags a database remembers while it has leases.
+const REMEMBERED_TAGS_MAX: usize = 16_384;
 /// The most leases that one call of [`FillLeases::take_due`] expires.
 const EXPIRED_PER_STEP_MAX: usize = 1024;
 
@@ -24,6 +27,8 @@ pub(crate) struct Lease {
     pub(crate) id: LeaseId,
     /// Unix time in milliseconds.
     pub(crate) expires_ms: u64,
+    /// [`FillLeases::invalidations`] at the grant.
+    pub(crate) invalidations: u64,
     /// A client is blocked until it ends.
     pub(crate) is_awaited: bool,
 }
@@ -32,6 +37,11 @@ pub(crate) struct Lease {
 struct Database {
     leases: BTreeMap<Box<[u8]>, Lease>,
     units: usize,
+    /// Recently invalidated tags with the numbers of their invalidations, oldest first. The tags
+    /// of a fill are unknown until it arrives.
+    invalidated: VecDeque<(u64, TagHash)>,
+    /// Invalidations up to this number may be missing from `invalidated`.
+    forgotten: u64,
 }
 
 /// The leases of one shard.
@@ -43,6 +53,7 @@ pub(crate) struct FillLeases {
     /// The keys of awaited leases that have ended. They count toward the capacity.
     ended: Vec<DbKey>,
     due_ms: u64,
+    invalidations: u64,
 }
 
 impl Default for FillLeases {
@@ -53,6 +64,7 @@ impl Default for FillLeases {
             units: 0,
             ended: Vec::new(),
             due_ms: u64::MAX,
+            invalidations: 0,
         }
     }
 }
@@ -79,6 +91,43 @@ impl FillLeases {
         (now < lease.expires_ms).then_some(lease)
     }
 
+    pub(crate) fn len(&self, db: Db) -> usize {
+        self.databases.get(&db).map_or(0, |of| of.leases.len())
+    }
+
+    /// The number of the last invalidation that concerned a lease.
+    pub(crate) fn invalidations(&self) -> u64 {
+        self.invalidations
+    }
+
+    pub(crate) fn note_invalidation(&mut self, db: Db, tags: &[TagHash]) {
+        let Some(database) = self.databases.get_mut(&db) else {
+            return;
+        };
+        self.invalidations += 1;
+        for tag in tags {
+            if database.invalidated.len() == REMEMBERED_TAGS_MAX
+                && let Some((number, _)) = database.invalidated.pop_front()
+            {
+                database.forgotten = number;
+            }
+            database.invalidated.push_back((self.invalidations, *tag));
+        }
+    }
+
+    /// Whether one of the sorted `tags` may have been invalidated since a current lease of `db` was
+    /// granted. O(n) in the tags invalidated since.
+    pub(crate) fn is_invalidated(&self, db: Db, lease: Lease, tags: &[TagHash]) -> bool {
+        if tags.is_empty() {
+            return false;
+        }
+        let database = &self.databases[&db];
+        let newest_first = database.invalidated.iter().rev();
+        let mut later = newest_first.take_while(|(number, _)| *number > lease.invalidations);
+        lease.invalidations < database.forgotten
+            || later.any(|(_, tag)| tags.binary_search(tag).is_ok())
+    }
+
     pub(crate) fn has_capacity(&self, db: Db, key: &[u8]) -> bool {
         let own = self.databases.get(&db).map_or(0, |database| database.units);
         let free = UNITS_MAX.saturating_sub(self.units + self.ended.len());
@@ -88,7 +137,10 @@ impl FillLeases {
     /// Ends any earlier lease of the key.
     pub(crate) fn insert(&mut self, db: Db, key: &[u8], lease: Lease) {
         self.end(db, key);
-        let database = self.databases.entry(db).or_default();
+        let database = self.databases.entry(db).or_insert_with(|| Database {
+            forgotten: self.invalidations,
+            ..Database::default()
+        });
         database.leases.insert(key.into(), lease);
         database.units += units_of(key);
         self.units += units_of(key);
@@ -154,6 +206,7 @@ mod tests {
         Lease {
             id: id as LeaseId,
             expires_ms,
+            invalidations: 0,
             is_awaited: false,
         }
     }
@@ -174,6 +227,19 @@ mod tests {
         assert!(leases.is_empty() && leases.due_ms() == 0);
         assert_eq!(leases.take_due(11), [(Db(0), Box::from(&b"d"[..]))]);
         assert!(leases.databases.is_empty() && leases.due_ms() == u64::MAX);
+    }
+
+    #[test]
+    fn a_lease_that_is_older_than_the_memory_admits_no_tags() {
+        let mut leases = FillLeases::default();
+        let held = lease(1, 5);
+        leases.insert(Db(0), b"k", held);
+        leases.note_invalidation(Db(0), &vec![[1; 6]; REMEMBERED_TAGS_MAX]);
+        assert!(leases.is_invalidated(Db(0), held, &[[0; 6], [1; 6]]));
+        assert!(!leases.is_invalidated(Db(0), held, &[[2; 6]]));
+        leases.note_invalidation(Db(0), &[[1; 6]]);
+        assert!(leases.is_invalidated(Db(0), held, &[[2; 6]]));
+        assert!(!leases.is_invalidated(Db(0), held, &[]));
     }
 
     #[test]

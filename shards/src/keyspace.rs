@@ -2,11 +2,13 @@
 //!
 //! An unused database costs a few machine words. Its tables are allocated with the first key.
 
-use crate::key::{Db, PARTITION_COUNT, PartitionId};
+use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::storage::heap::{Handle, Heap};
+use crate::storage::item::TagHash;
 use crate::storage::record::Deadline;
 use crate::storage::stub::charged_bytes;
 use crate::storage::table::{Entry, Place, Table};
+use crate::storage::tag_index::TagIndex;
 
 /// The size of one database's tables, excluding their directories.
 const TABLES_BYTES: usize = PARTITION_COUNT as usize * (size_of::<Table>() + size_of::<u32>());
@@ -30,6 +32,7 @@ pub(crate) struct Keyspace {
     /// Memory used by records, excluding the elements of large collections. A cold value counts as
     /// if it were in memory.
     record_bytes: usize,
+    tags: TagIndex,
 }
 
 /// One table's part of the totals in a [`Keyspace`].
@@ -72,9 +75,33 @@ impl Keyspace {
         self.hashes_timed
     }
 
-    /// Memory used by records, including their share of the tables.
+    /// Memory used by records, including their share of the tables and of the tag index.
     pub(crate) fn record_bytes(&self) -> usize {
-        self.record_bytes + self.len * ENTRY_BYTES
+        self.record_bytes + self.len * ENTRY_BYTES + self.tags.bytes()
+    }
+
+    pub(crate) fn tags(&self) -> &TagIndex {
+        &self.tags
+    }
+
+    pub(crate) fn add_tags(&mut self, heap: &mut Heap, key: &Key<'_>, tags: &[TagHash]) {
+        let before = self.tags.bytes();
+        self.tags.insert(key.partition(), key.hash, tags);
+        heap.note_directory(before, self.tags.bytes());
+    }
+
+    /// Removes the tags of the record at `handle`, whose key is in this partition and has this
+    /// hash.
+    pub(crate) fn remove_tags(
+        &mut self,
+        heap: &mut Heap,
+        (partition, hash): (PartitionId, u32),
+        handle: Handle,
+    ) {
+        let before = self.tags.bytes();
+        self.tags
+            .remove(partition, hash, heap.record(handle).tags());
+        heap.note_directory(before, self.tags.bytes());
     }
 
     /// Accounts for a record's change in size.
@@ -117,6 +144,7 @@ impl Keyspace {
         let other_totals = other.totals_of(heap, index);
         self.exchange_totals(&own_totals, &other_totals);
         other.exchange_totals(&other_totals, &own_totals);
+        self.tags.swap_partition(&mut other.tags, partition);
         std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
     }
@@ -140,6 +168,7 @@ impl Keyspace {
         );
         std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
+        self.tags.swap_partition(&mut other.tags, partition);
         self.len += std::mem::take(&mut other.len);
         self.timed += other.timed;
         self.hashes_timed += other.hashes_timed;
@@ -322,6 +351,9 @@ impl Keyspace {
             }
             heap.note_directory(table.directory_bytes(), 0);
             self.tables.pop();
+            let before = self.tags.bytes();
+            self.tags.take(PartitionId(self.tables.len() as u16));
+            heap.note_directory(before, self.tags.bytes());
             if self.tables.is_empty() {
                 heap.note_directory(TABLES_BYTES, 0);
             }
@@ -339,6 +371,7 @@ impl Keyspace {
     /// Memory outside the heap's blocks.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.tables().map(Table::directory_bytes).sum::<usize>()
+            + self.tags.bytes()
             + if self.tables.is_empty() {
                 0
             } else {

@@ -70,6 +70,8 @@ pub use quota::{Bound, Full};
 pub use shard::SoughtIn;
 pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use storage::arena::Prefaulter;
+#[doc(hidden)]
+pub use storage::item::{TAGS_MAX, TagHash, hash_tags};
 pub use storage::table::TableStats;
 #[doc(hidden)]
 pub use value::{bloom, json};

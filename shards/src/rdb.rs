@@ -124,6 +124,10 @@ const FOOTER_BYTES: usize = 2 + 8;
 /// The overhead of a payload: the type byte and the footer.
 pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 
+/// The name of an auxiliary field that holds the item prefix of the next key.
+#[doc(hidden)]
+pub const ITEM_FIELD: &[u8] = b"corewheel-item";
+
 pub(crate) const TYPE_STRING: u8 = 0;
 /// A module's value: its ID, then items that each start with an opcode.
 pub(crate) const TYPE_MODULE: u8 = 7;

@@ -24,6 +24,7 @@ pub(crate) mod headroom;
 mod hidden_copy;
 mod indexing;
 mod invariants;
+mod items;
 mod load;
 pub(crate) mod long_reply;
 mod observers;
@@ -49,6 +50,8 @@ pub use crate::evict::Usage;
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 #[doc(hidden)]
 pub use crate::value::Type;
+#[doc(hidden)]
+pub use items::TaggedKeys;
 #[doc(hidden)]
 pub use prefetch::SoughtIn;
 pub use read::Inspected;

@@ -5,6 +5,7 @@
 //! [`GatherCallback`].
 
 mod acl;
+mod cache;
 mod changes;
 mod client;
 mod cluster;
@@ -113,6 +114,8 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "bgsave" => persistence::bgsave,
         "client|caching" => tracking::caching,
         "client|getname" => client::getname,
+        "cache.info" => cache::info,
+        "cache.invalidate" => cache::invalidate,
         "client|getredir" => tracking::getredir,
         "client|id" => client::id,
         "client|info" => client::info,

@@ -445,10 +445,13 @@ conversions! {
     into_released {
         CoreQuery::Unpause => ShardQuery::Pause { until_ns: 0, writes_only: false },
         // These only report, and a program that reads the mesh can do without them.
-        CoreQuery::ClearLargeCommands(_)
+        CoreQuery::CacheCounts(_)
+        | CoreQuery::ClearLargeCommands(_)
         | CoreQuery::CountSlotsOf(_)
         | CoreQuery::KeyCosts(_)
         | CoreQuery::LargeCommands(_) => ShardQuery::Ping,
+        // Its response then makes the command fail.
+        CoreQuery::Invalidate(_) => ShardQuery::Ping,
         CoreQuery::ReadSink { db, cursor } => run(Action::ReadSink, db, &[&cursor]),
         CoreQuery::EraseStores(step) => {
             let flag = [u8::from(step.may_write_all_keys)];
@@ -523,7 +526,9 @@ conversions! {
             let counts = counts.into_iter().flat_map(u64::to_le_bytes).collect();
             ShardResponse::Keys(vec![next, counts])
         }
-        CoreResponse::KeyCosts(_) | CoreResponse::LargeCommands(_) => ShardResponse::Done,
+        CoreResponse::Invalidated(_)
+        | CoreResponse::KeyCosts(_)
+        | CoreResponse::LargeCommands(_) => ShardResponse::Done,
         CoreResponse::SinkPage(page) => {
             ShardResponse::Reply { bytes: page.encode(Vec::new()), keys: 0 }
         }

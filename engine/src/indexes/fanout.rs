@@ -92,7 +92,7 @@ async fn collect(
 }
 
 /// Includes the targets of moves, because the local map lags behind them.
-fn groups_with_data(groups: &Groups) -> BTreeSet<GroupId> {
+pub(crate) fn groups_with_data(groups: &Groups) -> BTreeSet<GroupId> {
     let Some(view) = groups.view() else {
         return BTreeSet::new();
     };

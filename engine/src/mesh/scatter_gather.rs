@@ -97,6 +97,10 @@ pub enum CoreQuery {
         /// Maximum number of results.
         count_max: usize,
     },
+    /// Runs a slice of `CACHE.INVALIDATE`.
+    Invalidate(crate::tags::Step),
+    /// Counts a database's fill leases and tag entries.
+    CacheCounts(shards::Db),
     /// Controls the `HOTKEYS` session.
     KeyCosts(Control),
     /// Returns a log of large commands.
@@ -216,6 +220,7 @@ impl CoreQuery {
                 | CoreQuery::EraseStores(_)
                 | CoreQuery::ReadSink { .. }
                 | CoreQuery::Index(_)
+                | CoreQuery::Invalidate(_)
                 | CoreQuery::Pin(_)
         )
     }
@@ -240,6 +245,8 @@ impl CoreQuery {
                 | CoreQuery::EraseStores(_)
                 | CoreQuery::ReadSink { .. }
                 | CoreQuery::Index(_)
+                | CoreQuery::Invalidate(_)
+                | CoreQuery::CacheCounts(_)
                 | CoreQuery::Ping
                 | CoreQuery::Stats
                 | CoreQuery::Watch(_)
@@ -343,6 +350,8 @@ pub enum CoreResponse {
     HotKeys(Vec<HotKey>),
     /// The largest keys.
     BigKeys(Vec<BigKey>),
+    /// `None` if the core does not accept writes.
+    Invalidated(Option<Box<crate::tags::Progress>>),
     /// The `HOTKEYS` session before the query.
     KeyCosts(Option<Box<Session>>),
     /// Large commands, the newest first.

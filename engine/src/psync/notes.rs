@@ -2,7 +2,8 @@
 //!
 //! All replicas get the same bytes, or their offsets would differ. A note is therefore the argument
 //! of a `PING`, which other servers ignore. The argument is itself a RESP array: [`CAPABILITY`],
-//! the kind of note, and for definitions the name and value of each record.
+//! the kind of note, and its fields: the name and value of each definition, or an item's key and
+//! prefix.
 
 use config::namespaces::Namespaces;
 use persistence::records::catalog::Catalog;
@@ -24,6 +25,11 @@ pub(crate) enum Note {
     ScanBegins,
     ScanEnds,
     Definitions(DefinitionChanges),
+    /// Follows the `SET` of an item's string, in the same transaction.
+    Item {
+        key: Vec<u8>,
+        prefix: Vec<u8>,
+    },
 }
 
 /// Changes to the [`shared_definitions`].
@@ -75,6 +81,7 @@ impl Note {
         match self {
             Note::ScanBegins => words.push(b"scan-begins"),
             Note::ScanEnds => words.push(b"scan-ends"),
+            Note::Item { key, prefix } => words.extend([b"item", key.as_slice(), prefix]),
             Note::Definitions(changes) => {
                 let kind: &[u8] = match changes.is_complete {
                     true => b"definitions",
@@ -109,6 +116,12 @@ impl Note {
         let (is_complete, pairs) = match words[..] {
             [CAPABILITY, b"scan-begins"] => return Some(Note::ScanBegins),
             [CAPABILITY, b"scan-ends"] => return Some(Note::ScanEnds),
+            [CAPABILITY, b"item", key, prefix] => {
+                return Some(Note::Item {
+                    key: key.to_vec(),
+                    prefix: prefix.to_vec(),
+                });
+            }
             [CAPABILITY, b"definitions", ref pairs @ ..] => (true, pairs),
             [CAPABILITY, b"changed-definitions", ref pairs @ ..] => (false, pairs),
             _ => return None,
@@ -148,6 +161,10 @@ mod tests {
             Note::ScanBegins,
             Note::ScanEnds,
             Note::Definitions(changes),
+            Note::Item {
+                key: b"k".to_vec(),
+                prefix: b"\r\n".to_vec(),
+            },
             Note::Definitions(DefinitionChanges::complete(&Records::new())),
         ] {
             let encoded = note.encode();

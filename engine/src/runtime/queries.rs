@@ -26,6 +26,14 @@ impl<K: Kernel> Core<K> {
                 return response;
             }
             CoreQuery::EraseStores(step) => return self.erase_stores(step),
+            CoreQuery::Invalidate(step) => {
+                return CoreResponse::Invalidated(self.invalidate_step(step).map(Box::new));
+            }
+            CoreQuery::CacheCounts(db) => {
+                let shard = &self.executor.shard;
+                let counts = [shard.fill_lease_count(*db), shard.tag_entries(*db)];
+                return CoreResponse::Counts(counts.map(|count| count as u64).into());
+            }
             CoreQuery::Stats => return CoreResponse::Stats(Box::new(self.stats())),
             CoreQuery::ResetStats => {
                 self.executor.metrics.reset();

@@ -165,7 +165,7 @@ impl Partition<'_> {
 fn read_total(keys: &impl Keys, key: &Key<'_>) -> Option<Total> {
     let record = keys.record(key).filter(|record| record.is(Kind::String))?;
     Some(Total {
-        sum: parse_i64(record.value())?,
+        sum: parse_i64(record.bare_value())?,
         expires_at: record.deadline().map_or(NEVER, |at| at.0),
     })
 }

@@ -2,34 +2,41 @@
 
 use super::{Location, Residency, SpillId, with_value};
 use crate::storage::heap::Heap;
+use crate::storage::item::{TAGS_MAX, TagHash};
 use crate::storage::record::{Kind, Record, Shape, Tag};
 use crate::storage::stub::{STUB_VALUE_BYTES, Stub};
 use crate::value::Type;
 
 /// What a snapshot holds of a cold value, besides its location. The format stores it as a string
-/// record with the original's key and metadata, whose value is the original's tag and first byte.
+/// record with the original's key and metadata, whose value is the original's tag and first byte,
+/// and then the tags of an item.
 #[derive(Clone, Copy)]
 pub(crate) struct Placeholder<'a> {
     /// Only its key and metadata count.
     record: Record<'a>,
     tag: Tag,
     first_byte: u8,
+    tags: &'a [TagHash],
 }
 
 impl<'a> Placeholder<'a> {
     /// `None` unless the untrusted bytes describe a value that can be cold.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<Placeholder<'a>> {
         let record = Record::check(bytes).ok()?;
-        let &[tag, first_byte] = record.value() else {
-            return None;
-        };
+        let (&[tag, first_byte], rest) = record.value().split_first_chunk()?;
         let tag = Tag::from_bits(tag);
+        let tags_max = if tag == Tag::ITEM { TAGS_MAX } else { 0 };
+        let (tags, partial_tag) = rest.as_chunks();
+        if tags.len() > tags_max || !partial_tag.is_empty() {
+            return None;
+        }
         let is_known_type = Type::identify(tag, &[first_byte]).is_some();
         let can_be_cold = is_known_type && !tag.is_large() && !tag.is_timed();
         can_be_cold.then_some(Placeholder {
             record,
             tag,
             first_byte,
+            tags,
         })
     }
 
@@ -37,7 +44,11 @@ impl<'a> Placeholder<'a> {
         with_value(
             self.record,
             Tag::of(Kind::String),
-            &[self.tag.bits(), self.first_byte],
+            &[
+                &[self.tag.bits(), self.first_byte],
+                self.tags.as_flattened(),
+            ]
+            .concat(),
         )
     }
 
@@ -63,6 +74,7 @@ impl Residency {
             record,
             tag: stub.tag,
             first_byte: stub.first_byte,
+            tags: record.tags(),
         };
         Some((location, placeholder))
     }
@@ -73,11 +85,12 @@ impl Residency {
             record,
             tag,
             first_byte,
+            tags,
         } = placeholder;
         let memory_with = |value_bytes| {
             Heap::bytes_for(Shape::new(record.key().len(), value_bytes, record.deadline()).bytes())
         };
-        let stub_bytes = memory_with(STUB_VALUE_BYTES);
+        let stub_bytes = memory_with(STUB_VALUE_BYTES + size_of_val(tags));
         let whole_bytes = memory_with(self.tier().log.entry_bytes(id));
         let stub = Stub {
             id,
@@ -85,6 +98,7 @@ impl Residency {
             tag,
             first_byte,
         };
-        with_value(record, Tag::STUB, &stub.encode())
+        let value = [&stub.encode(), tags.as_flattened()].concat();
+        with_value(record, Tag::STUB, &value)
     }
 }

@@ -157,7 +157,8 @@ impl DiskTier {
         let id = self
             .log
             .append(expanded.as_deref().unwrap_or(record.value()))?;
-        let stub_shape = Shape::new(record.key().len(), STUB_VALUE_BYTES, record.deadline());
+        let stub_value_bytes = STUB_VALUE_BYTES + size_of_val(record.tags());
+        let stub_shape = Shape::new(record.key().len(), stub_value_bytes, record.deadline());
         let table = cx.dbs[usize::from(db.0)]
             .table(partition)
             .expect("the candidate is in it");
@@ -176,14 +177,17 @@ impl DiskTier {
             tag: record.tag(),
             first_byte: record.value().first().copied().unwrap_or(0),
         };
-        record::write(
+        let start = record::write_front(
             target,
             Tag::STUB,
             record.access(),
             record.deadline(),
             record.key(),
-            &stub.encode(),
+            stub_value_bytes,
         );
+        let (fixed, tags) = target[start..][..stub_value_bytes].split_at_mut(STUB_VALUE_BYTES);
+        fixed.copy_from_slice(&stub.encode());
+        tags.copy_from_slice(record.tags().as_flattened());
         cx.replace(db, partition, place, old, new);
         // Quotas count a cold value as if it were in memory.
         cx.dbs[usize::from(db.0)].note_bytes(new_bytes, old_bytes);

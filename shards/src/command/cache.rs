@@ -1,13 +1,15 @@
-//! The `CACHE.*` commands, with which one client fills a missing key while the others wait.
+//! The `CACHE.*` commands on one key, with which one client fills a missing or stale key while the
+//! others wait or get the stale value.
 
 use super::changes::written_keys;
 use super::expire::{TimeForm, deadline_at};
 use super::properties::Attribute;
 use super::{Call, Command, blocking, change_rules, errors};
-use crate::fill_leases::LeaseId;
+use crate::fill_leases::{Lease, LeaseId};
 use crate::key::Db;
 use crate::number::{self, Digits};
-use crate::shard::{Expiry, Shard};
+use crate::shard::{Deadline, Expiry, Shard};
+use crate::storage::item::{Prefix, TAGS_MAX, TagHash, hash_tags};
 use wire::Args;
 
 const LEASE_MS_MAX: u64 = 3_600_000;
@@ -15,8 +17,8 @@ const BAD_DURATION: &str = "ERR LEASE must be between 1 and 3600000 milliseconds
 const BAD_ID: &str = "ERR invalid lease; pass the one that CACHE.GET has returned";
 const TOO_MANY: &str =
     "LIMIT too many fill leases in this database; release them, or shorten LEASE";
-const LINKED: &str = "ERR an active-active namespace has no fill leases, because it cannot see \
-                      the writes of other regions in time";
+const LINKED: &str = "ERR an active-active namespace has no fill leases, stale values or tags";
+const BAD_TAG_COUNT: &str = "ERR TAGS needs a count of at most 256, and then that many tags";
 
 impl Shard {
     /// Call before each write. It ends the leases of the command's keys even if it then changes
@@ -65,102 +67,229 @@ impl GetOptions {
     }
 }
 
-/// `CACHE.GET key [LEASE ms [BLOCK ms]]`: replies with `hit` or `miss`, the value and the lease.
+/// `CACHE.GET key [LEASE ms [BLOCK ms]]`: replies with `hit`, `stale` or `miss`, the value and the
+/// lease.
 pub(super) fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let options = match GetOptions::parse(call) {
         Ok(options) => options,
         Err(why) => return call.reply.error(why),
     };
-    if let Some(found) = shard.read_key(call.db, &call.key, call.now) {
-        if let Some(value) = call.string_of(&found) {
-            call.reply.array(3);
-            call.reply.status("hit");
-            call.reply.bulk(value);
-            call.reply.null();
-        }
-        return;
-    }
-    // A replica does not see the writes that change nothing, so it grants no lease.
-    let Some(lease_ms) = options.lease_ms.filter(|_| !shard.keeps_expired()) else {
-        return reply_miss(call, None);
+    let Some(found) = shard.read_key(call.db, &call.key, call.now) else {
+        return get_missing(shard, call, options);
     };
-    if change_rules::is_linked(shard.change_definitions(), call.db) {
-        return call.reply.error(LINKED);
-    }
-    match shard.fill_lease(call.db, call.key.bytes, call.now) {
-        Some(held) if options.blocks => {
-            held.is_awaited = true;
-            call.reply.null_array();
-        }
-        Some(_) => reply_miss(call, None),
-        None => match shard.grant_fill_lease(call.db, call.key.bytes, lease_ms, call.now) {
-            Some(id) => reply_miss(call, Some(id)),
-            None => call.reply.error(TOO_MANY),
-        },
-    }
+    let Some(value) = call.string_of(&found) else {
+        return;
+    };
+    let is_stale = found.prefix().is_stale(call.now);
+    call.reply.array(3);
+    call.reply.status(if is_stale { "stale" } else { "hit" });
+    call.reply.bulk(value);
+    // A stale value is of use even if no lease can be had.
+    let lease_ms = options.lease_ms.filter(|_| is_stale);
+    let lease = lease_ms.and_then(|ms| take_lease(shard, call, ms).ok()?);
+    write_lease(call, lease);
 }
 
-fn reply_miss(call: &mut Call<'_, '_>, lease: Option<LeaseId>) {
+fn get_missing(shard: &mut Shard, call: &mut Call<'_, '_>, options: GetOptions) {
+    let lease = match options.lease_ms.map(|ms| take_lease(shard, call, ms)) {
+        Some(Ok(lease)) => lease,
+        Some(Err(why)) => return call.reply.error(why),
+        None => None,
+    };
+    if options.blocks
+        && lease.is_none()
+        && let Some(held) = shard.fill_lease(call.db, call.key.bytes, call.now)
+    {
+        held.is_awaited = true;
+        return call.reply.null_array();
+    }
     call.reply.array(3);
     call.reply.status("miss");
     call.reply.null();
+    write_lease(call, lease);
+}
+
+/// `None` if another client has it.
+fn take_lease(
+    shard: &mut Shard,
+    call: &Call<'_, '_>,
+    ms: u64,
+) -> Result<Option<LeaseId>, &'static str> {
+    // A replica does not see the writes that change nothing, so it grants no lease.
+    if shard.keeps_expired()
+        || shard
+            .fill_lease(call.db, call.key.bytes, call.now)
+            .is_some()
+    {
+        return Ok(None);
+    }
+    if is_linked(shard, call) {
+        return Err(LINKED);
+    }
+    let id = shard.grant_fill_lease(call.db, call.key.bytes, ms, call.now);
+    id.map(Some).ok_or(TOO_MANY)
+}
+
+fn write_lease(call: &mut Call<'_, '_>, lease: Option<LeaseId>) {
     match lease {
         Some(id) => call.reply.bulk(format!("{id:x}").as_bytes()),
         None => call.reply.null(),
     }
 }
 
-/// `CACHE.SET key value (EX seconds | PX ms) [LEASE id]`: replies with null if the lease has ended.
-pub(super) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if call.args.len().is_multiple_of(2) {
-        return call.reply.error(errors::SYNTAX);
-    }
-    let mut lifetime = None;
-    let mut lease_at = None;
-    for index in (3..call.args.len()).step_by(2) {
-        match TimeForm::of_option(call.args.get(index)) {
-            Some(form @ (TimeForm::Ex | TimeForm::Px)) if lifetime.is_none() => {
-                lifetime = Some((form, index + 1));
+/// A region learns of the other regions' writes too late for these commands' guarantees.
+fn is_linked(shard: &Shard, call: &Call<'_, '_>) -> bool {
+    change_rules::is_linked(shard.change_definitions(), call.db)
+}
+
+/// Parses the value of `TAGS`, which starts at `index`. Also returns the index after it.
+#[doc(hidden)]
+pub fn tags_at(args: Args<'_>, index: usize) -> Result<(Vec<TagHash>, usize), &'static str> {
+    let count = (index < args.len()).then(|| number::parse_u64(args.get(index)));
+    let count = count.flatten().filter(|count| *count <= TAGS_MAX as u64);
+    let end = count.map(|count| index + 1 + count as usize);
+    let end = end.filter(|end| *end <= args.len()).ok_or(BAD_TAG_COUNT)?;
+    Ok((hash_tags((index + 1..end).map(|at| args.get(at))), end))
+}
+
+/// Parses the value of `STALE`.
+#[doc(hidden)]
+pub fn stale_ms(text: &[u8]) -> Result<u64, &'static str> {
+    let ms = number::parse_u64(text).filter(|ms| *ms <= Deadline::MAX.0);
+    ms.ok_or("ERR STALE must be a number of milliseconds")
+}
+
+#[derive(Default)]
+struct SetOptions {
+    /// The unit of the lifetime, and its argument's index.
+    lifetime: Option<(TimeForm, usize)>,
+    stale_ms: Option<u64>,
+    lease: Option<LeaseId>,
+    tags: Option<Vec<TagHash>>,
+}
+
+impl SetOptions {
+    fn parse(call: &Call<'_, '_>) -> Result<SetOptions, &'static str> {
+        let mut options = SetOptions::default();
+        let mut index = 3;
+        while index + 1 < call.args.len() {
+            let value = call.args.get(index + 1);
+            let mut next = index + 2;
+            let is_repeated = match TimeForm::of_option(call.args.get(index)) {
+                Some(form @ (TimeForm::Ex | TimeForm::Px)) => {
+                    options.lifetime.replace((form, index + 1)).is_some()
+                }
+                _ if call.arg_is(index, "STALE") => {
+                    options.stale_ms.replace(stale_ms(value)?).is_some()
+                }
+                _ if call.arg_is(index, "LEASE") => {
+                    options.lease.replace(lease_id(value)?).is_some()
+                }
+                _ if call.arg_is(index, "TAGS") => {
+                    let tags;
+                    (tags, next) = tags_at(call.args, index + 1)?;
+                    options.tags.replace(tags).is_some()
+                }
+                _ => return Err(errors::SYNTAX),
+            };
+            if is_repeated {
+                return Err(errors::SYNTAX);
             }
-            _ if call.arg_is(index, "LEASE") && lease_at.is_none() => lease_at = Some(index + 1),
-            _ => return call.reply.error(errors::SYNTAX),
+            index = next;
         }
+        if index < call.args.len() {
+            return Err(errors::SYNTAX);
+        }
+        Ok(options)
     }
-    let Some((form, time_at)) = lifetime else {
+}
+
+/// `CACHE.SET key value (EX seconds | PX ms) [STALE ms] [LEASE id] [TAGS count tag ...]`: replies
+/// with null if the fill was overtaken.
+pub(super) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let options = match SetOptions::parse(call) {
+        Ok(options) => options,
+        Err(why) => return call.reply.error(why),
+    };
+    let Some((form, time_at)) = options.lifetime else {
         return call.reply.error("ERR CACHE.SET needs EX or PX");
     };
-    let Some(deadline) = deadline_at(call, time_at, form, "cache.set") else {
+    let Some(fresh_until) = deadline_at(call, time_at, form, "cache.set") else {
         return;
     };
-    match lease_at.map_or(Ok(true), |index| holds_lease(shard, call, index)) {
-        Ok(true) => {}
-        Ok(false) => return call.reply.null(),
-        Err(why) => return call.reply.error(why),
+    let stale_ms = options.stale_ms.unwrap_or(0);
+    let prefix = Prefix {
+        fresh_until: (stale_ms > 0).then_some(fresh_until),
+        tags: options.tags.as_deref().unwrap_or_default(),
+    };
+    if !prefix.is_empty() && is_linked(shard, call) {
+        return call.reply.error(LINKED);
     }
+    if let Some(id) = options.lease {
+        let Some(lease) = held_lease(shard, call, id) else {
+            return call.reply.null();
+        };
+        if shard.is_fill_invalidated(call.db, lease, prefix.tags) {
+            shard.set_fill_lease(call.db, call.key.bytes, None);
+            return call.reply.null();
+        }
+    }
+    let key = call.key.bytes;
     let value = call.args.get(2);
+    let deadline = Deadline(fresh_until.0 + stale_ms).clamped();
     // Like any write, this ends the lease.
-    shard.put_string(call.db, &call.key, value, Expiry::At(deadline), call.now);
+    shard.put_item(
+        call.db,
+        &call.key,
+        (prefix, value),
+        Expiry::At(deadline),
+        call.now,
+    );
+
     let at_ms = Digits::of_u64(deadline.0);
-    shard.propagate_as(&[&[b"SET", call.key.bytes, value, b"PXAT", at_ms.as_bytes()]]);
+    let set: [&[u8]; 5] = [b"SET", key, value, b"PXAT", at_ms.as_bytes()];
+    if prefix.is_empty() {
+        shard.propagate_as(&[&set]);
+    } else {
+        shard.propagate_as(&[&set, &[b"CACHE.ANNOTATE", key, &prefix.followed_by(b"")]]);
+    }
     call.reply.ok();
+}
+
+/// `CACHE.ANNOTATE key prefix`: replaces the item prefix of a string. Replies with whether the key
+/// exists.
+pub(super) fn annotate(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let Some((prefix, [])) = Prefix::check(call.args.get(2)) else {
+        return call.reply.error("ERR invalid item prefix");
+    };
+    let Some(found) = shard.peek_key(call.db, &call.key, call.now) else {
+        return call.reply.integer(0);
+    };
+    if let Some(text) = call.string_of(&found).map(<[u8]>::to_vec) {
+        shard.put_item(call.db, &call.key, (prefix, &text), Expiry::Keep, call.now);
+        call.reply.integer(1);
+    }
 }
 
 /// `CACHE.RELEASE key id`: replies with whether the lease was still held.
 pub(super) fn release(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    match holds_lease(shard, call, 2) {
-        Ok(true) => {
-            shard.set_fill_lease(call.db, call.key.bytes, None);
-            call.reply.integer(1);
-        }
-        Ok(false) => call.reply.integer(0),
-        Err(why) => call.reply.error(why),
+    let is_held = match lease_id(call.args.get(2)) {
+        Ok(id) => held_lease(shard, call, id).is_some(),
+        Err(why) => return call.reply.error(why),
+    };
+    if is_held {
+        shard.set_fill_lease(call.db, call.key.bytes, None);
     }
+    call.reply.integer(is_held.into());
 }
 
-/// Whether the argument at `index` is the current lease of the call's key.
-fn holds_lease(shard: &mut Shard, call: &Call<'_, '_>, index: usize) -> Result<bool, &'static str> {
-    let text = str::from_utf8(call.args.get(index)).map_err(|_| BAD_ID)?;
-    let id = LeaseId::from_str_radix(text, 16).map_err(|_| BAD_ID)?;
+fn lease_id(text: &[u8]) -> Result<LeaseId, &'static str> {
+    let text = str::from_utf8(text).map_err(|_| BAD_ID)?;
+    LeaseId::from_str_radix(text, 16).map_err(|_| BAD_ID)
+}
+
+/// The current lease of the call's key, if it has this ID.
+fn held_lease(shard: &mut Shard, call: &Call<'_, '_>, id: LeaseId) -> Option<Lease> {
     let lease = shard.fill_lease(call.db, call.key.bytes, call.now);
-    Ok(lease.is_some_and(|lease| lease.id == id))
+    lease.copied().filter(|lease| lease.id == id)
 }

@@ -9,7 +9,8 @@
 pub mod bits;
 pub mod blocking;
 mod bloom;
-mod cache;
+#[doc(hidden)]
+pub mod cache;
 #[doc(hidden)]
 pub mod categories;
 #[doc(hidden)]

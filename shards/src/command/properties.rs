@@ -197,6 +197,8 @@ pub enum Attribute {
     Bloom,
     /// Takes, checks or ends the fill lease of its key.
     UsesFillLease,
+    /// Handlers propagate the prefix of an item as this command, which Redis lacks.
+    SetsItemPrefix,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or

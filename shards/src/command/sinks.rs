@@ -177,7 +177,7 @@ type ReadCommand = (&'static str, &'static [&'static str]);
 /// The command whose reply holds all of a value, if there is one.
 fn read_command_for(value_type: Type) -> Option<ReadCommand> {
     match value_type {
-        Type::String => Some(("GET", &[])),
+        Type::String | Type::Item => Some(("GET", &[])),
         Type::Hash => Some(("HGETALL", &[])),
         Type::List => Some(("LRANGE", &["0", "-1"])),
         Type::Set => Some(("SMEMBERS", &[])),

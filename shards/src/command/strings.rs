@@ -8,6 +8,8 @@ use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::heap::{SHARED_REPLY_BYTES_MIN, SharedBytes};
 use crate::storage::record::Tag;
 
+const PLAIN_STRING: Tag = Tag::of(Kind::String);
+
 /// `GET key`
 #[inline]
 pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -53,21 +55,21 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
         return Some(Unfinished::Deferred);
     };
     match found {
-        Some((_, record)) if record.tag() != Tag::of(Kind::String) => {
+        Some((_, record)) if !matches!(record.tag(), PLAIN_STRING | Tag::ITEM) => {
             call.reply.error(errors::WRONG_TYPE)
         }
         Some((handle, record)) if record.value().len() >= SHARED_REPLY_BYTES_MIN && may_share => {
             let end = record.bytes().len();
-            let len = record.value().len();
+            let len = record.bare_value().len();
             if !shard.raw_record(handle).is_stub() {
                 call.reply.bulk_header(len);
                 return Some(Unfinished::Shared(
                     shard.share_bytes(handle, end - len..end),
                 ));
             }
-            call.reply.bulk(shard.record(handle).value());
+            call.reply.bulk(shard.record(handle).bare_value());
         }
-        Some((_, record)) => call.reply.bulk(record.value()),
+        Some((_, record)) => call.reply.bulk(record.bare_value()),
         None => call.reply.null(),
     }
     None

@@ -159,6 +159,11 @@ impl Leaf {
             out.push(OPCODE_SELECT_DB);
             encode_length(usize::from(db.0), out);
         }
+        if value_type == Type::Item {
+            out.push(OPCODE_AUX);
+            encode_text_plain(super::ITEM_FIELD, out);
+            encode_text_plain(record.encoded_prefix(), out);
+        }
         if let Some(deadline) = record.deadline() {
             out.push(OPCODE_EXPIRE_MS);
             out.extend_from_slice(&deadline.0.to_le_bytes());

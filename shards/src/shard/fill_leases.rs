@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::fill_leases::{Lease, LeaseId};
 use crate::key::{Db, PartitionId};
+use crate::storage::item::TagHash;
 use wire::slot::Slot;
 
 impl Shard {
@@ -30,6 +31,7 @@ impl Shard {
         let lease = Lease {
             id: LeaseId::from(now) << u64::BITS | LeaseId::from(self.rng.next()),
             expires_ms: now + ms,
+            invalidations: self.fill_leases.invalidations(),
             is_awaited: false,
         };
         self.set_fill_lease(db, key, Some(lease));
@@ -43,6 +45,23 @@ impl Shard {
         };
         self.fill_leases.insert(db, key, lease);
         self.is_observed = true;
+    }
+
+    /// The number of leases in a database.
+    #[doc(hidden)]
+    pub fn fill_lease_count(&self, db: Db) -> usize {
+        self.fill_leases.len(db)
+    }
+
+    /// Makes the fills of the current leases fail if they have one of these tags.
+    #[doc(hidden)]
+    pub fn invalidate_fills(&mut self, db: Db, tags: &[TagHash]) {
+        self.fill_leases.note_invalidation(db, tags);
+    }
+
+    /// See [`FillLeases::is_invalidated`](crate::fill_leases::FillLeases::is_invalidated).
+    pub(crate) fn is_fill_invalidated(&self, db: Db, lease: Lease, tags: &[TagHash]) -> bool {
+        self.fill_leases.is_invalidated(db, lease, tags)
     }
 
     /// Ends the leases of the keys with a prefix.

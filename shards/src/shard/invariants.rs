@@ -5,6 +5,7 @@ use crate::collection::LargeId;
 use crate::key::Db;
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 use crate::storage::stub::charged_bytes;
+use crate::storage::tag_index::TagIndex;
 
 impl Shard {
     /// Asserts the invariants of the tables, the totals and the wheel, which has one entry per
@@ -25,7 +26,8 @@ impl Shard {
             let mut timed = 0;
             let mut hashes_timed = 0;
             let mut len = 0;
-            let mut record_bytes = 0;
+            let mut record_bytes = keyspace.tags().bytes();
+            let mut tags = TagIndex::default();
             keyspace.visit(&mut |partition, entry| {
                 let record = self.raw_record(entry.handle);
                 let key = self.key(record.key());
@@ -50,6 +52,9 @@ impl Shard {
                         "a large collection is assigned to the wrong database"
                     );
                 }
+                if !is_flushed {
+                    tags.insert(partition, entry.hash, record.tags());
+                }
                 len += 1;
                 record_bytes +=
                     charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES;
@@ -64,6 +69,7 @@ impl Shard {
                     (keyspace.len(), keyspace.timed(), keyspace.record_bytes())
                 );
                 assert_eq!(hashes_timed, keyspace.hashes_timed());
+                assert_eq!(&tags, keyspace.tags());
             }
         }
         let mut directories: usize = self

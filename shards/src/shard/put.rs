@@ -6,6 +6,7 @@ use crate::collection::LargeId;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::storage::heap::{BufferOffer, Handle};
+use crate::storage::item::Prefix;
 use crate::storage::record::{self, FieldEnds, HEADER_BYTES_MAX, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
 
@@ -145,6 +146,10 @@ impl Shard {
         };
         if tag.is_large() {
             self.larges.set_db(LargeId::of_value(value), Some(db));
+        }
+        if tag == Tag::ITEM {
+            let (prefix, _) = Prefix::split(value);
+            self.dbs[usize::from(db.0)].add_tags(&mut self.heap, key, prefix.tags);
         }
         let new = NewRecord {
             tag,

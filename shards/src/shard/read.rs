@@ -9,6 +9,7 @@ use crate::key::{Db, Key};
 use crate::keyspace::ENTRY_BYTES;
 use crate::modified_keys::Fate;
 use crate::storage::heap::{Handle, SharedBytes};
+use crate::storage::item::Prefix;
 use crate::storage::record::{self, Deadline, Kind, Record, Tag};
 use crate::storage::stub::{Stub, charged_bytes};
 use crate::storage::table::Place;
@@ -40,7 +41,11 @@ impl<'a> KeyView<'a> {
     #[inline]
     pub(super) fn new(record: Record<'a>) -> KeyView<'a> {
         let tag = record.tag();
-        let value = if tag.is_large() { &[] } else { record.value() };
+        let value = if tag.is_large() {
+            &[]
+        } else {
+            record.bare_value()
+        };
         KeyView {
             key: record.key(),
             value,
@@ -74,7 +79,26 @@ impl<'a> KeyView<'a> {
 
     /// The value's type.
     pub fn value_type(&self) -> Type {
-        Type::of(self.record)
+        match Type::of(self.record) {
+            Type::Item => Type::String,
+            other => other,
+        }
+    }
+
+    /// Whether it is a string with the prefix of an item.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_item(&self) -> bool {
+        self.tag == Tag::ITEM
+    }
+
+    /// The prefix of an item. It is empty for other values, and for one that was not read.
+    #[inline]
+    pub(crate) fn prefix(&self) -> Prefix<'a> {
+        match self.record.tag() {
+            Tag::ITEM => Prefix::split(self.record.value()).0,
+            _ => Prefix::default(),
+        }
     }
 
     /// A cheaper [`KeyView::value_type`], which is `None` for all extension types.

@@ -74,6 +74,9 @@ impl Shard {
         keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
         keyspace.note_deadline(None, record.deadline());
         keyspace.note_field_deadlines(false, record.has_field_deadlines());
+        if let tags @ [_, ..] = record.tags() {
+            keyspace.add_tags(&mut self.heap, key, tags);
+        }
         self.expirer.arm(&mut self.heap, handle, now);
     }
 

@@ -5,7 +5,7 @@ use crate::collection::LargeId;
 use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
 use crate::storage::heap::{Handle, RECORD_BYTES_MAX};
-use crate::storage::record::{self, Deadline, Kind, Record, Shape, earlier};
+use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
 use crate::wheel::BATCH;
 
@@ -15,8 +15,8 @@ const AT_ONCE_LEN_MAX: usize = 64;
 
 impl Shard {
     /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing.
-    /// Creates a string if the key is absent, and keeps the TTL. Growth is amortized, so `APPEND`
-    /// in a loop is linear.
+    /// Creates a string if the key is absent, and keeps the TTL and an item's prefix. Growth is
+    /// amortized, so `APPEND` in a loop is linear.
     ///
     /// The caller must have checked the type.
     pub fn resize(&mut self, db: Db, key: &Key<'_>, value_bytes: usize, now: u64) -> &mut [u8] {
@@ -27,7 +27,9 @@ impl Shard {
         }
         let (place, old) = self.locate(db, key).expect("the key was just stored");
         let old = self.make_resident(db, key.partition(), (place, old));
-        self.resize_at(db, key, (place, old), value_bytes, now).1
+        let prefix_bytes = self.raw_record(old).encoded_prefix().len();
+        let (_, value) = self.resize_at(db, key, (place, old), prefix_bytes + value_bytes, now);
+        &mut value[prefix_bytes..]
     }
 
     /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also
@@ -292,8 +294,8 @@ impl Shard {
         self.expirer.release(&mut self.heap, handle);
     }
 
-    /// Frees a record's cold value, or schedules its large collection to be freed. `db` is `None`
-    /// if the database was flushed.
+    /// Frees a record's cold value and its entries in the tag index, or schedules its large
+    /// collection to be freed. `db` is `None` if the database was flushed.
     #[inline(always)]
     pub(super) fn free_outside_record(&mut self, db: Option<Db>, handle: Handle) {
         let record = self.raw_record(handle);
@@ -302,7 +304,10 @@ impl Shard {
             self.counts.removed_large += u64::from(self.larges.get(id).len() > AT_ONCE_LEN_MAX);
             self.larges.free_later(id);
         } else if record.is_stub() {
+            self.remove_tags(db, handle);
             self.release_cold_value(db, handle);
+        } else if record.tag() == Tag::ITEM {
+            self.remove_tags(db, handle);
         }
     }
 

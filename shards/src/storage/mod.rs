@@ -3,7 +3,9 @@
 pub(crate) mod arena;
 pub(crate) mod bytes;
 pub(crate) mod heap;
+pub(crate) mod item;
 pub(crate) mod record;
 pub(crate) mod retained;
 pub(crate) mod stub;
 pub(crate) mod table;
+pub(crate) mod tag_index;

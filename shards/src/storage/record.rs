@@ -49,7 +49,7 @@ impl Kind {
 }
 
 /// The bits of a record's first byte that describe the value: its type, whether it is the ID of a
-/// large collection, and whether it is prefixed with [`FieldEnds`].
+/// large collection, and whether it has a prefix with metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tag(u8);
 
@@ -68,6 +68,9 @@ impl Tag {
 
     /// The tag of a packed hash with field TTLs.
     pub(crate) const TIMED_HASH: Tag = Tag(Kind::Hash as u8 | FLAG_EXTENDED);
+
+    /// The tag of a string with the prefix of an [item](crate::storage::item).
+    pub(crate) const ITEM: Tag = Tag(Kind::String as u8 | FLAG_EXTENDED);
 
     /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code,
     /// as a varint.
@@ -126,7 +129,7 @@ impl Tag {
     /// Whether it is a hash with field TTLs, whose value is prefixed with [`FieldEnds`].
     #[inline]
     pub(crate) fn is_timed(self) -> bool {
-        self.0 & FLAG_EXTENDED != 0
+        self.with_large(false) == Tag::TIMED_HASH
     }
 
     #[inline]
@@ -276,8 +279,8 @@ const FLAG_DEADLINE: u8 = 0x10;
 const FLAG_LONG: u8 = 0x20;
 /// The wheel holds one entry with this record's handle. Meaningful only in one process's memory.
 const FLAG_ARMED: u8 = 0x40;
-/// The value is prefixed with metadata. For a hash this is [`FieldEnds`]. For other types it is
-/// reserved for extensions (version, lease, label).
+/// The value is prefixed with metadata. For a hash this is [`FieldEnds`], and for a string that of
+/// an [item](super::item).
 const FLAG_EXTENDED: u8 = 0x80;
 
 /// Marks a wide deadline, in the last byte of the head of a record with long lengths.
@@ -587,7 +590,7 @@ impl<'a> Record<'a> {
     /// The field expiry bounds of a hash with field TTLs.
     #[inline]
     pub(crate) fn field_ends(self) -> Option<FieldEnds> {
-        if self.head().kind_flags & FLAG_EXTENDED == 0 {
+        if !self.tag().is_timed() {
             return None;
         }
         FieldEnds::take(self.value()).map(|(ends, _)| ends)

@@ -1,12 +1,13 @@
 //! The record that stays in memory for a cold value.
 //!
 //! It has the key, expiry time and access bits of the original. Its tag is [`Tag::STUB`], and its
-//! value is `spill ID u32 | saved bytes i32 | original tag | first byte of the original value`. A
-//! stub never leaves its shard.
+//! value is `spill ID u32 | saved bytes i32 | original tag | first byte of the original value | tags
+//! of an item`. A stub never leaves its shard.
 
 use crate::storage::record::{Record, Tag};
 use store::spill::SpillId;
 
+/// Without the tags.
 pub(crate) const STUB_VALUE_BYTES: usize = 10;
 
 /// The value of a stub.
@@ -35,8 +36,8 @@ impl Stub {
 
     #[cold]
     fn decode(value: &[u8]) -> Stub {
-        let &[a, b, c, d, e, f, g, h, tag, first_byte] = value else {
-            unreachable!("a stub's value has a fixed length")
+        let &[a, b, c, d, e, f, g, h, tag, first_byte, ..] = value else {
+            unreachable!("a stub's value has its fixed part")
         };
         Stub {
             id: SpillId(u32::from_le_bytes([a, b, c, d])),

@@ -11,6 +11,7 @@
 
 pub mod bloom;
 mod digest;
+pub(crate) mod item;
 pub mod json;
 #[cfg(test)]
 pub(crate) mod samples;
@@ -115,6 +116,7 @@ value_types! { $
     String => crate::value::string::StringType,
     Json => crate::value::json::JsonType,
     Bloom => crate::value::bloom::BloomType,
+    Item => crate::value::item::ItemType,
     #[cfg(test)] Samples => crate::value::samples::SamplesType,
 }
 

@@ -36,7 +36,7 @@ impl ValueType for StringType {
     }
 
     fn encoding(value: Stored<'_>) -> &'static str {
-        match value.record.value() {
+        match value.record.bare_value() {
             text if number::parse_i64(text).is_some() => "int",
             // Redis reports a HyperLogLog as `raw`, however short it is.
             text if text.len() <= EMBEDDED_BYTES_MAX && Sketch::check(text).is_err() => "embstr",
@@ -46,7 +46,7 @@ impl ValueType for StringType {
 
     fn rewrite(value: Stored<'_>, emit: &mut Emit<'_>) {
         let key = value.record.key();
-        let text = value.record.value();
+        let text = value.record.bare_value();
         match value.expires_at() {
             None => emit(&[b"SET", key, text]),
             Some(at) => emit(&[b"SET", key, text, b"PXAT", at.as_bytes()]),

@@ -9,6 +9,7 @@
 //! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard
 //! the whole transaction. The same holds for commands of [`Form::Dispensable`].
 
+use crate::psync::notes::Note;
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use shards::command::changes::key_of;
@@ -313,14 +314,18 @@ impl Effects {
             .commands()
             .map(|args| (change.db, key_of(args)))
             .collect();
-        if !keys
-            .iter()
-            .all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now))
+        let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties());
+        let sets_item_prefix = |args: Args<'_>| {
+            properties_of(&args).is_some_and(|of| of.has(Attribute::SetsItemPrefix))
+        };
+        if rewritten.commands().any(sets_item_prefix)
+            || !keys
+                .iter()
+                .all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now))
         {
             keys.dedup();
             return self.record_keys(shard, &keys, change.now);
         }
-        let properties_of = |args: &Args<'_>| Some(find(args.get(0))?.1.properties());
         let is_dispensable =
             |args: &Args<'_>| properties_of(args).is_some_and(|of| of.form == Form::Dispensable);
         let is_deferred = |args: &Args<'_>| {
@@ -364,7 +369,7 @@ impl Effects {
         let is_one_command = keys.len() == 1
             && shard
                 .peek_metadata(*first, &shard.key(key), now)
-                .is_none_or(|found| found.is(Kind::String));
+                .is_none_or(|found| found.is(Kind::String) && !found.is_item());
         let is_group = !is_one_command && self.group.is_none();
         if is_group {
             self.begin_group();
@@ -553,6 +558,13 @@ impl Effects {
 
     fn emit_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
         shard.remake(db, key, now, &mut |arguments| self.emit(db, arguments));
+        if let Some(prefix) = shard.item_prefix(db, key, now) {
+            let note = Note::Item {
+                key: key.bytes.to_vec(),
+                prefix: prefix.to_vec(),
+            };
+            note.put(&mut self.chunk.bytes);
+        }
     }
 
     fn emit_expiry(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {

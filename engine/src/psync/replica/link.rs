@@ -10,7 +10,7 @@ use super::relay::Relay;
 use super::{Config, FailoverState, LinkUpdate, ReplicaControl, Server, Stage, now_ms};
 use crate::psync::notes;
 use persistence::replica_state::StateFile;
-use shards::rdb::{Entry, Item, ReadError, Reader, Value};
+use shards::rdb::{self, Entry, Item, ReadError, Reader, Value};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -437,6 +437,7 @@ impl Link {
             return Err(error);
         }
         let mut db = 0;
+        let mut next_item_prefix = None;
         let mut processed = 0u32;
         loop {
             processed += 1;
@@ -455,6 +456,10 @@ impl Link {
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             };
             match item {
+                Item::About {
+                    name: rdb::ITEM_FIELD,
+                    value,
+                } => next_item_prefix = Some(value.to_vec()),
                 Item::About { name, value } => {
                     start.db = stream_database(name, value).unwrap_or(start.db);
                     start.is_mid_scan |= name == notes::MID_SCAN_FIELD.as_bytes();
@@ -486,6 +491,7 @@ impl Link {
                     value,
                     expires_at_ms,
                 }) => {
+                    let annotation = next_item_prefix.take().map(|prefix| (prefix, key.to_vec()));
                     let mut raw = Vec::new();
                     // A server that replicates is standalone, so it accepts use counts.
                     let storing = Storing {
@@ -514,6 +520,9 @@ impl Link {
                         db = of;
                     }
                     applier.put(b"RESTORE", &raw)?;
+                    if let Some((prefix, key)) = annotation {
+                        applier.put_command(&[b"CACHE.ANNOTATE", &key, &prefix])?;
+                    }
                 }
                 Item::End => break,
             }

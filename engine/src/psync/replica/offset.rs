@@ -135,6 +135,9 @@ impl OffsetTracker {
             CommandClass::Acknowledge => Action::Acknowledge,
             CommandClass::Nothing => match Note::of(args) {
                 Some(Note::Definitions(_)) => Action::Define(args.get(1)),
+                Some(Note::Item { key, prefix }) => {
+                    rewritten(vec![b"CACHE.ANNOTATE", &key, &prefix])
+                }
                 Some(note) => {
                     self.position.is_mid_scan = note == Note::ScanBegins;
                     Action::Nothing

@@ -15,5 +15,6 @@ mod replica_set;
 mod scripting;
 pub(crate) mod spill;
 mod system;
+mod tags;
 
 pub(super) use replica_set::member;

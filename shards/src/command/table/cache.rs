@@ -1,13 +1,14 @@
-//! Command table: fill leases.
+//! Command table: fill leases, stale values and tags.
 
 use super::arguments::has_option;
 use super::presets::{FAST_READ, NONDETERMINISTIC, OVERWRITE, READ, READ_UPDATE, UPDATE};
 use super::row::{Group, Row};
 use super::strings::setex_events;
+use crate::acl::Reach;
 use crate::command::blocking::Limit;
 use crate::command::cache;
 use crate::command::properties::{Attribute, Form};
-use crate::command::spec::Handler::Shard;
+use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses};
 use crate::events::Events;
 use crate::storage::record::Kind;
@@ -22,6 +23,17 @@ pub(super) const GROUP: Group = Group {
 
 /// In alphabetical order. Leases are not logged, so taking or releasing one counts as a read.
 const COMMANDS: &[Row] = &[
+    Row::new("cache.annotate", 3, Shard(cache::annotate))
+        .about("7.4.0", "O(n) in the size of the value")
+        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .key(1, UPDATE)
+        .writes(Form::Outcome, Events::None)
+        .level(FeatureLevel::V6)
+        .attributes(&[Attribute::SetsItemPrefix])
+        .docs(
+            "key prefix",
+            "Sets the encoded tags and freshness of a string; used for replication.",
+        ),
     Row::new("cache.get", -2, Shard(cache::get))
         .about("7.4.0", "O(1), and O(log n) in the leases for a miss")
         .flags(FAST_READ)
@@ -36,7 +48,24 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .docs(
             "key [LEASE milliseconds] [BLOCK milliseconds]",
-            "Reads a string. If it is missing, one caller gets the lease to fill it.",
+            "Reads a string. If it is missing or stale, one caller gets the lease to fill it.",
+        ),
+    Row::new("cache.info", 1, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::READONLY, Flags::NOSCRIPT])
+        .databases(|_, db| vec![Reach::Current(db)])
+        .tips(NONDETERMINISTIC)
+        .docs(
+            "",
+            "Counts the fill leases and the tags of the database on this server.",
+        ),
+    Row::new("cache.invalidate", -3, Engine)
+        .about("7.4.0", "O(n) in the tags and their items, a few at a time")
+        .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::NO_MULTI])
+        .databases(|_, db| vec![Reach::Current(db)])
+        .docs(
+            "[STALE milliseconds] TAGS count tag...",
+            "Deletes the items that have any of these tags, or makes them stale.",
         ),
     Row::new("cache.release", 3, Shard(cache::release))
         .about("7.4.0", "O(log n) in the leases")
@@ -57,8 +86,9 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::UsesFillLease])
         .uses_value(|_| false)
         .docs(
-            "key value (EX seconds | PX milliseconds) [LEASE lease]",
-            "Stores a string, unless a write has overtaken its fill lease.",
+            "key value (EX seconds | PX milliseconds) [STALE milliseconds] [LEASE lease] [TAGS \
+             count tag...]",
+            "Stores a string with tags, unless its fill lease was overtaken.",
         ),
 ];
 

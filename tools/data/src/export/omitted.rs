@@ -12,7 +12,10 @@ use wire::{Code, ServerError};
 /// A kind of data, the command that shows it in a database, and whether the reply shows any.
 type Probe = (&'static str, &'static [u8], fn(&Answer) -> bool);
 
-const PROBES: [Probe; 4] = [
+const PROBES: [Probe; 5] = [
+    ("the tags of cached items", b"CACHE.INFO", |reply| {
+        is_counted(reply, "tag-entries")
+    }),
     ("versioned keys", b"KV.STATUS", |reply| {
         is_counted(reply, "keys") || is_counted(reply, "changes")
     }),
