@@ -69,12 +69,14 @@ def simulate(name: str, count: int, filters: str, variables: str = "") -> Job:
 
 def simulations() -> list[Job]:
     cold = "COREWHEEL_SIM_COLD=1"
+    others = " ".join(f"--skip {name}" for name in ("sharding", "liveness", "regions", "asynchronous", "fills"))
     return [
         builds.cargo_test("simulator/seeds", "server", "--test simulator seeds::", seeds(32)),
         builds.cargo_test("simulator/crash", "server", "--test simulator crash::", seeds(100)),
         builds.cargo_test("fuzz/parsers", "server", "--test commands fuzz::", "COREWHEEL_FUZZ_SECONDS=${COREWHEEL_FUZZ_SECONDS:-15}"),
         simulate("linearizability/pipelines", 10_000, "pipelined_histories"),
-        simulate("raft_simulator/safety", 10_000, "replica_set:: --skip sharding --skip liveness --skip regions --skip asynchronous"),
+        simulate("raft_simulator/safety", 10_000, f"replica_set:: {others}"),
+        simulate("fill_leases/simulator", 310, "replica_set::fills"),
         simulate("async_groups/simulator", 2000, "replica_set::asynchronous"),
         simulate("raft_simulator/liveness", 400, "replica_set::liveness"),
         simulate("raft_simulator/sharding", 900, "replica_set::sharding"),

@@ -127,6 +127,9 @@ pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 /// The name of an auxiliary field that holds the item prefix of the next key.
 #[doc(hidden)]
 pub const ITEM_FIELD: &[u8] = b"corewheel-item";
+/// How the argument of the `PING` starts that holds an item prefix in a replication stream.
+#[doc(hidden)]
+pub const ITEM_NOTE_START: &[u8] = b"*4\r\n$15\r\ncorewheel-notes\r\n$4\r\nitem\r\n";
 
 pub(crate) const TYPE_STRING: u8 = 0;
 /// A module's value: its ID, then items that each start with an opcode.

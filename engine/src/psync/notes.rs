@@ -168,6 +168,10 @@ mod tests {
             Note::Definitions(DefinitionChanges::complete(&Records::new())),
         ] {
             let encoded = note.encode();
+            assert_eq!(
+                encoded.starts_with(shards::rdb::ITEM_NOTE_START),
+                matches!(note, Note::Item { .. })
+            );
             assert_eq!(Note::decode(&encoded), Some(note));
             for position in 0..encoded.len() {
                 assert_eq!(Note::decode(&encoded[..position]), None);

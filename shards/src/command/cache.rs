@@ -265,8 +265,8 @@ pub(super) fn annotate(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = shard.peek_key(call.db, &call.key, call.now) else {
         return call.reply.integer(0);
     };
-    if let Some(text) = call.string_of(&found).map(<[u8]>::to_vec) {
-        shard.put_item(call.db, &call.key, (prefix, &text), Expiry::Keep, call.now);
+    if call.string_of(&found).is_some() {
+        shard.set_item_prefix(call.db, &call.key, prefix, call.now);
         call.reply.integer(1);
     }
 }

@@ -5,6 +5,7 @@ use super::{Call, errors};
 use crate::long_double::LongDouble;
 use crate::number;
 use crate::shard::{Expiry, Shard};
+use crate::storage::item::Prefix;
 use wire::{Proto, Reply};
 
 /// `INCREX key [BYFLOAT amount | BYINT amount] [SATURATE] [LBOUND low] [UBOUND high] [EX s | PX ms
@@ -228,7 +229,13 @@ fn count<N: Counter>(
     } else {
         expiry
     };
+    let prefix = shard.item_prefix(call.db, &call.key, call.now);
+    let prefix = prefix.map(<[u8]>::to_vec);
     super::strings::put(shard, call, value.to_string().as_bytes(), expiry);
+    // As with `INCR`, an item keeps its tags.
+    if let Some(prefix) = prefix {
+        shard.set_item_prefix(call.db, &call.key, Prefix::split(&prefix).0, call.now);
+    }
     write_result(&mut call.reply, value, applied);
     Ok(())
 }

@@ -33,6 +33,14 @@ impl Shard {
         self.put_tagged(db, key, Tag::ITEM, &prefix.followed_by(text), expiry, now);
     }
 
+    /// Replaces the prefix of a string, if the key exists.
+    pub(crate) fn set_item_prefix(&mut self, db: Db, key: &Key<'_>, prefix: Prefix<'_>, now: u64) {
+        if let Some(found) = self.peek_key(db, key, now) {
+            let text = found.value.to_vec();
+            self.put_item(db, key, (prefix, &text), Expiry::Keep, now);
+        }
+    }
+
     /// Call before an item or a stub is replaced or freed. `db` is `None` if its database was
     /// flushed, and with it the index.
     #[inline(never)]

@@ -294,6 +294,16 @@ fn sketches() -> impl Strategy<Value = Vec<Vec<u8>>> {
     })
 }
 
+/// Strings with tags or a time at which they become stale.
+fn items() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    let tags = prop::collection::vec(" [a-c]", 0..3);
+    (0..6u8, 0..4u8, 1..3000u64, 0..2u8, tags).prop_map(|(tag, key, ms, stale, tags)| {
+        let options = format!("PX {ms} STALE {stale}00 TAGS {}", tags.len());
+        let line = format!("CACHE.SET {{{tag}}}{key} 12 {options}{}", tags.concat());
+        line.split(' ').map(Vec::from).collect()
+    })
+}
+
 /// Bloom filters that soon grow or fill up.
 fn filters() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let items = prop::collection::vec("[a-z]", 1..5);
@@ -370,6 +380,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0..DBS, elements()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, sorted_sets()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, sketches()).prop_map(|(db, request)| Step::Send(db, request)),
+        4 => (0..DBS, items()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, filters()).prop_map(|(db, request)| Step::Send(db, request)),
         9 => (0..DBS, streams()).prop_map(|(db, request)| Step::Send(db, request)),
         12 => (0..DBS, request()).prop_map(|(db, request)| Step::Send(db, request)),

@@ -26,6 +26,7 @@ pub(super) enum Mix {
     Everything,
     Sharded,
     Regional,
+    Fills,
     Idle,
 }
 
@@ -69,6 +70,9 @@ impl History {
         }
         if mix == Mix::Regional {
             return super::sharding::regions::choose(self, self.events, rng);
+        }
+        if mix == Mix::Fills {
+            return super::fills::choose(self, rng);
         }
         let db = u16::from(rng.one_in(5));
         let n = self.events;
@@ -333,7 +337,7 @@ impl Session {
             let mut refusals = REJECTIONS.iter().chain(
                 SHARDED_REJECTIONS
                     .iter()
-                    .filter(|_| matches!(self.mix, Mix::Sharded | Mix::Regional)),
+                    .filter(|_| matches!(self.mix, Mix::Sharded | Mix::Regional | Mix::Fills)),
             );
             *due -= 1;
             if reply.starts_with('-') && refusals.any(|code| reply.contains(code)) {

@@ -9,6 +9,8 @@ pub mod asynchronous;
 mod clients;
 mod faults;
 #[doc(hidden)]
+pub mod fills;
+#[doc(hidden)]
 pub mod linearizability;
 #[doc(hidden)]
 pub mod liveness;
@@ -131,14 +133,7 @@ pub fn run(
     bug: Option<InjectedBug>,
     report: &mut Report,
 ) -> Result<(), String> {
-    run_world(seed, bug, report, |world| match scenario {
-        Scenario::Random => world.run_random_faults(),
-        Scenario::LostLeader => {
-            world.run_until(LISTEN_NS + 300 * MS)?;
-            world.cut_off_leader();
-            world.run_until(LISTEN_NS + 1100 * MS)
-        }
-    })
+    run_world(seed, bug, report, |world| world.run_scenario(scenario))
 }
 
 /// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores
@@ -303,6 +298,24 @@ impl World {
             verifications: mpsc::channel(),
             trace: vec![format!("{options:?}, {read_mode}")],
             report,
+        }
+    }
+
+    /// Call before any node starts.
+    fn require_strict_durability(&mut self) {
+        let durability = [("durability".into(), "batch".into())];
+        self.settings = self.settings.changed(&durability).expect("it is valid");
+        self.is_strict = true;
+    }
+
+    fn run_scenario(&mut self, scenario: Scenario) -> Result<(), String> {
+        match scenario {
+            Scenario::Random => self.run_random_faults(),
+            Scenario::LostLeader => {
+                self.run_until(LISTEN_NS + 300 * MS)?;
+                self.cut_off_leader();
+                self.run_until(LISTEN_NS + 1100 * MS)
+            }
         }
     }
 

@@ -331,6 +331,13 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
         &["FT.CREATE i# SCHEMA f TAG", "FT.ALIASADD a# i#"],
         &["FT.ALIASDEL a#"],
     ),
+    (
+        &["CACHE.SET k# v EX 1000 TAGS 1 t#"],
+        &[
+            "CACHE.INVALIDATE TAGS 1 t#",
+            "CACHE.INVALIDATE STALE 9000 TAGS 1 t#",
+        ],
+    ),
     (&["FT.DICTADD d# a b"], &["FT.DICTDEL d# a"]),
     (
         &["FT.SUGADD k# a 1", "FT.SUGADD k# b 1"],

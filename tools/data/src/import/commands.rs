@@ -8,6 +8,13 @@ use wire::{Args, Limits, Parsed, parse, put_request};
 
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
+pub(super) const ITEM_PREFIX_DROPPED: &str =
+    "the item becomes a plain string, which CACHE.INVALIDATE does not find";
+
+fn is_item_note(argument: &[u8]) -> bool {
+    argument.starts_with(shards::rdb::ITEM_NOTE_START)
+}
+
 /// Receives the contents of a command stream.
 pub(super) trait Replay {
     /// Applies a write whose name and arity are valid.
@@ -67,6 +74,12 @@ impl Commands {
                 }
             }
             CommandClass::Acknowledge => return Ok(true),
+            CommandClass::Nothing if args.iter_from(1).any(is_item_note) => {
+                with_args(&request(&[b"CACHE.ANNOTATE"]), |args| {
+                    target.skip(self.db, args, ITEM_PREFIX_DROPPED);
+                    Ok(())
+                })?
+            }
             CommandClass::Nothing | CommandClass::Tell => {}
             CommandClass::Change => self.write(raw, args, target)?,
             CommandClass::Remove(key) => {

@@ -17,6 +17,7 @@ pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};
 
 use super::clients::{Mix, Session};
+use super::fills::{self, Coverage};
 use super::platform::peer_address;
 use super::process::Process;
 use super::{MS, Node, RECOVERY_NS_MAX, Report, STEP_NS, World, node_config};
@@ -82,7 +83,18 @@ struct Cluster {
 /// Runs one seed and adds to `report`. An error describes the violation and the faults before it.
 pub fn run(seed: u64, faults: Faults, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, &format!("{faults:?}"), report, |cluster| {
-        cluster.run(faults)
+        cluster.run(faults, Mix::Sharded)
+    })
+}
+
+/// Like [`run`], with the clients and the check of [`fills`].
+#[doc(hidden)]
+pub fn run_fills(seed: u64, faults: Faults, coverage: &mut Coverage) -> Result<(), String> {
+    let name = format!("{faults:?}");
+    run_cluster(seed, &name, &mut Report::default(), |cluster| {
+        cluster.world.require_strict_durability();
+        cluster.run(faults, Mix::Fills)?;
+        fills::check(&cluster.world.history, coverage)
     })
 }
 
@@ -119,7 +131,7 @@ impl Cluster {
         }
     }
 
-    fn run(&mut self, faults: Faults) -> Result<(), String> {
+    fn run(&mut self, faults: Faults, mix: Mix) -> Result<(), String> {
         for group in 0..3 {
             let is_spared = matches!(faults, Faults::Crash(victim, _) if victim as u16 != group);
             let size = if is_spared || self.world.rng.one_in(3) {
@@ -127,7 +139,7 @@ impl Cluster {
             } else {
                 3
             };
-            self.add_group(size, Mix::Sharded)?;
+            self.add_group(size, mix)?;
         }
         self.partitions = workload::TAGS
             .map(|tag| PartitionId::of(Slot::of(tag.as_bytes())))

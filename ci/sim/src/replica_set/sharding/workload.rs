@@ -5,7 +5,7 @@ use crate::replica_set::clients::{EXPIRY_DB, History, OPAQUE_DB, split};
 use netio::sim::Rng;
 
 /// Their hash tags. They are on different cores, and the first also holds the coordination store.
-pub(super) const TAGS: [&str; 2] = ["kv", "a"];
+pub(in crate::replica_set) const TAGS: [&str; 2] = ["kv", "a"];
 /// `INCR` of this key is sent as `KV.INCR`.
 pub(in crate::replica_set) const STORE_COUNTER: &str = "versioned";
 

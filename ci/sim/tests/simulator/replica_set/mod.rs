@@ -2,6 +2,7 @@
 //! number of seeds.
 
 mod asynchronous;
+mod fills;
 mod identity;
 mod liveness;
 mod regions;
