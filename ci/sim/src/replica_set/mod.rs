@@ -7,6 +7,7 @@
 #[doc(hidden)]
 pub mod asynchronous;
 mod clients;
+mod differences;
 mod faults;
 #[doc(hidden)]
 pub mod fills;
@@ -414,7 +415,10 @@ impl World {
         while let Ok(AdminReply::Digests { index, members }) = self.verifications.1.try_recv() {
             let digests: Vec<_> = members.iter().filter_map(|member| member.1).collect();
             if digests.windows(2).any(|pair| pair[0] != pair[1]) {
-                return Err(format!("digests differ at index {index}: {members:x?}"));
+                let differences = self.differences();
+                return Err(format!(
+                    "digests differ at index {index}: {members:x?}{differences}"
+                ));
             }
             is_complete |= digests.len() == self.data_nodes().len();
         }
