@@ -173,8 +173,7 @@ def cold_items_keep_their_tags(root: Path) -> None:
         server.kill()
         server.start()
         check_state(server)
-        run(server, "SAVE")
-        tool("check", root)
+    tool("check", root)
 
 
 def a_hot_restart_keeps_them(_root: Path) -> None:
@@ -188,7 +187,7 @@ def a_hot_restart_keeps_them(_root: Path) -> None:
 def tools_report_what_they_drop(root: Path) -> None:
     with resp_server() as source, resp_server() as target:
         run(source, "CACHE.SET k v EX 999 TAGS 1 tag")
-        assert "tags of cached items" in tool("export", "rdb", root / "dump.rdb", "--from", url(source), code=3)
+        assert "tags of cached items" in tool("export", "rdb", root / "dump.rdb", "--from", url(source))
         assert "CACHE.INVALIDATE does not find" in tool("import", url(source), "--to", url(target), code=3)
         assert run(target, "GET k") == b"v"
 
@@ -213,17 +212,18 @@ def invalidations_cover_moving_partitions(_root: Path) -> None:
     with ShardedCluster(COREWHEEL, groups=2, nodes=1) as cluster:
         for key in keys:
             cluster.call("CACHE.SET", f"{{{key}}}kept", "v", "EX", 999, "TAGS", 1, "kept")
-        mover = CheckedThread(target=cluster.rebalance)
+        mover = CheckedThread(target=lambda: cluster.drain("main"))
         mover.start()
         is_moving = True
         while is_moving:
             is_moving = mover.is_alive()
             for key in keys:
                 cluster.call("CACHE.SET", key, "v", "EX", 999, "TAGS", 1, "tag")
-            assert cluster.groups["g1"].leader().call("CACHE.INVALIDATE", "TAGS", 1, "tag") >= len(keys)
+            invalidated = cluster.groups["g1"].leader().call("CACHE.INVALIDATE", "TAGS", 1, "tag")
+            assert invalidated == len(keys), invalidated
             assert [cluster.call("CACHE.GET", key) for key in keys] == [MISS] * len(keys)
         mover.join()
-        assert cluster.groups["g1"].leader().call("DBSIZE") > 0
+        assert cluster.groups["g1"].leader().call("DBSIZE") == len(keys)
         assert cluster.groups["main"].leader().call("CACHE.INVALIDATE", "TAGS", 1, "kept") == len(keys)
 
 

@@ -1,8 +1,8 @@
 //! The record that stays in memory for a cold value.
 //!
 //! It has the key, expiry time and access bits of the original. Its tag is [`Tag::STUB`], and its
-//! value is `spill ID u32 | saved bytes i32 | original tag | first byte of the original value | tags
-//! of an item`. A stub never leaves its shard.
+//! value is `spill ID u32 | saved bytes i32 | original tag | first byte of the original value |
+//! tags of an item`. A stub never leaves its shard.
 
 use crate::storage::record::{Record, Tag};
 use store::spill::SpillId;
