@@ -42,6 +42,9 @@ impl Context<'_> {
             CoreInput::Event(Event::SnapshotRecorded(_)) => self.snapshots.set_recorded(),
             CoreInput::Event(Event::Failed(why)) => self.wal.fail(why),
             CoreInput::DefinitionsChanged => self.member.has_new_definitions = true,
+            CoreInput::DefinitionsOfDigest(index, definitions) => {
+                self.member.digest_definitions.insert(index, definitions);
+            }
             CoreInput::Scan(request) => self.member.sections.push(request),
             ordered => self.member.events.push_back(ordered),
         }

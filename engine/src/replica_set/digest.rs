@@ -20,6 +20,7 @@ impl Context<'_> {
         };
         let may_begin = self.has_shard && self.state.shard.digests_in_progress() < CONCURRENT_MAX;
         if may_begin {
+            self.install_definitions_of_digest(index);
             self.state
                 .shard
                 .begin_digest(index, leader_time_ms.saturating_add(EXPIRY_MARGIN_MS));

@@ -11,7 +11,7 @@ use persistence::recovery::RecoveryError;
 use persistence::task::{Outcome, Rest, Task};
 use replication::{CoreInput, Definitions, Snapshot};
 use shards::wal::Manifest;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The polling interval while waiting for other cores, the lease or followers.
@@ -128,6 +128,8 @@ pub(crate) struct Member {
     pub(super) sections: SectionScanner,
     /// The shard's definitions may differ from the committed ones.
     pub(super) has_new_definitions: bool,
+    /// Those of the requested digests, by log index.
+    pub(super) digest_definitions: BTreeMap<u64, Arc<Definitions>>,
     /// During a promotion, the committed definitions.
     pub(super) term_definitions: Option<Arc<Definitions>>,
 }

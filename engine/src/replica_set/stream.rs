@@ -90,6 +90,18 @@ impl Context<'_> {
         }
     }
 
+    /// Gives a passive shard the definitions as of a digest's log index. It may have older or newer
+    /// ones, because they are installed apart from the queue of events.
+    pub(super) fn install_definitions_of_digest(&mut self, index: u64) {
+        let requested = &mut self.member.digest_definitions;
+        let definitions = requested.remove(&index);
+        requested.retain(|other, _| *other > index);
+        if let Some(definitions) = definitions.filter(|_| self.member.is_passive()) {
+            self.install(&definitions);
+            self.member.has_new_definitions = true;
+        }
+    }
+
     fn install(&mut self, committed: &Definitions) {
         // Before the first leader has stored any, those of its snapshot stay.
         if committed.is_empty() {

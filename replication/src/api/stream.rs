@@ -1,6 +1,6 @@
 //! What the cores of an asynchronous group exchange with its [`Stream`].
 
-use crate::{Event, Handle, NodeInfo, Payload, Stream};
+use crate::{Definitions, Event, Handle, NodeInfo, Payload, Stream};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
@@ -91,6 +91,8 @@ pub enum CoreInput {
     Stream(StreamInput),
     /// To core 0: [`Handle::definitions`] has changed.
     DefinitionsChanged,
+    /// To core 0: the definitions at this log index, for the [`Event::Digest`] that follows.
+    DefinitionsOfDigest(u64, Arc<Definitions>),
     /// Another member needs one of this core's partitions.
     Scan(SectionRequest),
 }

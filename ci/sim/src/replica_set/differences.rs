@@ -2,7 +2,8 @@
 
 use super::World;
 use super::process::Process;
-use shards::{Db, PARTITION_COUNT, PartitionId, Shard};
+use shards::key::PARTITION_COUNT;
+use shards::{Db, PartitionId, Shard};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 

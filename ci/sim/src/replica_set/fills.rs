@@ -63,9 +63,10 @@ impl Read {
             return None;
         };
         let parts = reply.strip_prefix('[')?.strip_suffix(']')?;
-        let [state, value, lease] = <[String; 3]>::try_from(split(parts)).ok()?;
+        let parts = split(&parts.replace(['"', '+'], ""));
+        let [state, value, lease] = <[String; 3]>::try_from(parts).ok()?;
         Some(Read {
-            state: state.trim_start_matches('+').into(),
+            state,
             read_at: value.parse().ok(),
             lease: (lease != "nil").then_some(lease),
         })

@@ -19,6 +19,7 @@ mod network;
 mod platform;
 mod process;
 pub mod sharding;
+mod tunnel;
 
 use crate::MAIN;
 use clients::{History, Mix, Session};

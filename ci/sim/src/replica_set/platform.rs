@@ -2,6 +2,8 @@
 //! cores.
 
 use super::network::Network;
+use super::tunnel::Tunnel;
+use config::gateway_socket::GatewaySocket;
 use netio::sim::{Sim, SimNet};
 use netio::{Aligned, Event, FileDone, FileId, FileRequest, FileTraits, Kernel, Wait};
 use replication::platform::{Disk, File, Pending, Platform, Socket};
@@ -50,6 +52,7 @@ pub(super) struct SimPlatform {
     pub(super) machine: SimNet,
     pub(super) clock: Clock,
     pub(super) files: Files,
+    pub(super) gateway: Option<GatewaySocket>,
 }
 
 impl Platform for SimPlatform {
@@ -95,7 +98,9 @@ impl Platform for SimPlatform {
     }
 
     fn adopt(&self, _: UnixStream) -> io::Result<Box<dyn Socket>> {
-        Err(ErrorKind::Unsupported.into())
+        let gateway = self.gateway.as_ref().ok_or(ErrorKind::Unsupported)?;
+        let tunnel = Tunnel::open(&self.machine, gateway, self.network.clone());
+        Ok(Box::new(tunnel))
     }
 
     fn disk(&self) -> Rc<dyn Disk> {

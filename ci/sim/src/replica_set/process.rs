@@ -10,6 +10,7 @@ use engine::shared_state::SharedState;
 use netio::sim::{Rng, Sim, SimDisk, SimNet, SimOptions, SimWaker};
 use netio::{Kernel, Options};
 use replication::{Config, Error, Handle, Shard, Supervision};
+use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -106,6 +107,10 @@ impl Process {
             rng.bits()
         }));
         config.codec = shared.replica_set.codec();
+        if settings.door.is_some() {
+            // The platform replaces this socket with a simulated one.
+            config.accept_tunnel = Some(Arc::new(|| Ok(UnixStream::pair()?.0)));
+        }
         let (handle, shard) = Shard::new(config).expect("a valid configuration");
         handle.supervise(Supervision::new(
             Duration::from_nanos(SUPERVISION_STALL_NS),
@@ -143,6 +148,7 @@ impl Process {
             machine: machine.clone(),
             clock,
             files: files.clone(),
+            gateway: settings.door.clone(),
         };
         let shard = shard.run(
             Rc::new(platform),

@@ -142,6 +142,9 @@ impl Node {
                     if std::mem::take(&mut has_changed) {
                         self.publish_definitions(&definitions);
                     }
+                    let published = lock(&self.shared.stored.definitions).clone();
+                    self.cores
+                        .send_input(0, CoreInput::DefinitionsOfDigest(batch.index, published));
                     self.cores.request_digest(batch.index, time_ms);
                 }
             }

@@ -21,6 +21,7 @@ use super::fills::{self, Coverage};
 use super::platform::peer_address;
 use super::process::Process;
 use super::{MS, Node, RECOVERY_NS_MAX, Report, STEP_NS, World, node_config};
+use config::gateway_socket::GatewaySocket;
 use engine::groups::update_map;
 use engine::moves::Step;
 use netio::sim::{DiskOptions, SimDisk};
@@ -93,6 +94,7 @@ pub fn run_fills(seed: u64, faults: Faults, coverage: &mut Coverage) -> Result<(
     let name = format!("{faults:?}");
     run_cluster(seed, &name, &mut Report::default(), |cluster| {
         cluster.world.require_strict_durability();
+        cluster.world.settings.door = Some(GatewaySocket::new());
         cluster.run(faults, Mix::Fills)?;
         fills::check(&cluster.world.history, coverage)
     })

@@ -32,6 +32,14 @@ fn cold_copies_converge() {
     simulation::cold::with_all_cold(|| holds(Case::Random, 4));
 }
 
+/// In this seed, a restarted member gets its users and a digest request in the same iteration.
+#[test]
+fn a_digest_covers_the_definitions_before_it() {
+    simulation::cold::with_all_cold(|| {
+        run(198, Case::Random, None, &mut Report::default()).unwrap()
+    });
+}
+
 #[test]
 fn followers_show_whole_cuts() {
     holds(Case::BusyFollowers, 8);

@@ -61,7 +61,7 @@ fn detects(first: u64, run: impl Fn(u64, bool) -> Result<(), String>) {
 
 #[test]
 fn a_read_from_a_deposed_leader_is_detected() {
-    detects(1, |seed, is_injected| {
+    detects(14, |seed, is_injected| {
         let bug = is_injected.then_some(InjectedBug::ReadAfterLease);
         run(seed, Scenario::LostLeader, bug, &mut Coverage::default())
     });
@@ -69,7 +69,7 @@ fn a_read_from_a_deposed_leader_is_detected() {
 
 #[test]
 fn an_invalidation_that_a_move_loses_is_detected() {
-    detects(1, |seed, is_injected| {
+    detects(2, |seed, is_injected| {
         let faults = Faults::Crash(Victim::Coordinator, Step::Start);
         with(is_injected.then_some(Bug::MoveTailDropped), || {
             run_fills(seed, faults, &mut Coverage::default())
