@@ -83,6 +83,8 @@ class ClientTest(unittest.TestCase):
 
     def test_only_idempotent_requests_are_repeated(self) -> None:
         self.fails("UNKNOWN", lambda: self.lossy.keys.increment("lose_py_count"))
+        own = self.lossy.cache.get_or_compute("lose_py_fill", lambda: "own", ttl_ms=LONG_MS, lease_ms=5 * LONG_MS, wait_ms=5 * LONG_MS)
+        self.assertEqual((own, self.client.cache.delete("lose_py_fill")), ("own", False))
         self.assertEqual(self.keys.increment("lose_py_count"), 2)
         self.fails("UNKNOWN", lambda: self.lossy.queue("once").add("lose_py_add"))
         self.assertEqual(self.lossy.queue("once").add("", key="lose_py_key"), 2)

@@ -1,9 +1,10 @@
-"""Client for Corewheel's versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds.
+"""Client for Corewheel's cache, versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds.
 
 This is the synchronous API. `corewheel.asyncio` has the same classes for an event loop.
 """
 
-from ._blocking import Attempt, Client, Group, Keys, Lease, Lock, Machines, Membership, Queue
+from ._blocking import Attempt, Cache, Client, Group, Keys, Lease, Lock, Machines, Membership, Queue
+from ._cache import Serializer
 from ._groups import GroupEvent, Leader, Member, Message
 from ._jobs import Job, Policy
 from ._keys import Change, Comparison, Entry
@@ -13,6 +14,7 @@ from ._transport import CorewheelError
 
 __all__ = [
     "Attempt",
+    "Cache",
     "Change",
     "Client",
     "Comparison",
@@ -33,6 +35,7 @@ __all__ = [
     "Message",
     "Policy",
     "Queue",
+    "Serializer",
     "Signal",
     "Transition",
 ]

@@ -1,11 +1,15 @@
 """The synchronous API. Each class wraps its namesake of the asyncio API, and runs it on the `Threads` runtime."""
 
 import functools
+import inspect
+import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from threading import Event
 from typing import Any, Concatenate, NamedTuple, ParamSpec, Self, cast
 
-from . import _client, _groups, _jobs, _keys, _leases, _machines
+from . import _cache, _client, _groups, _jobs, _keys, _leases, _machines
+from ._cache import FILL_LEASE_MS, FILL_WAIT_MS, Serializer
+from ._call_keys import CallKeys, Tags
 from ._groups import GroupEvent, Message
 from ._keys import Change, Comparison, Entry
 from ._leases import TTL_MS
@@ -34,6 +38,52 @@ class Closing:
 
     def __exit__(self: Any, *_: object) -> None:
         self.close()
+
+
+class Cache:
+    """Values are ordinary Redis strings, separate from the versioned keys."""
+
+    def __init__(self, inner: _cache.Cache) -> None:
+        self._inner = inner
+
+    get_or_compute = blocking(_cache.Cache.get_or_compute)
+    invalidate = blocking(_cache.Cache.invalidate)
+    delete = blocking(_cache.Cache.delete)
+
+    def cached(
+        self,
+        *,
+        ttl_ms: int,
+        tags: Tags = (),
+        name: str | None = None,
+        key: Callable[..., object] | None = None,
+        stale_ms: int | None = None,
+        lease_ms: int = FILL_LEASE_MS,
+        wait_ms: int = FILL_WAIT_MS,
+        serializer: Serializer = json,
+    ) -> Callable[[Callable[P, T]], Callable[P, T]]:
+        """Decorates a function with `get_or_compute`. The cache key is `name` and a hash of the arguments.
+
+        `name` defaults to the function's module and name. `key` takes the function's arguments, and returns what to hash instead
+        of them. `tags` may be such a function too. An argument without a stable representation raises TypeError.
+        """
+        fetch = functools.partial(
+            self.get_or_compute, ttl_ms=ttl_ms, stale_ms=stale_ms, lease_ms=lease_ms, wait_ms=wait_ms, serializer=serializer
+        )
+
+        def decorate(function: Callable[P, T]) -> Callable[P, T]:
+            if inspect.iscoroutinefunction(function):
+                raise TypeError("use corewheel.asyncio.Client to cache an `async def` function")
+            keys = CallKeys(function, name, key, tags)
+
+            @functools.wraps(function)
+            def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                cache_key, call_tags = keys.of(args, kwargs)
+                return fetch(cache_key, lambda: function(*args, **kwargs), tags=call_tags)
+
+            return call
+
+        return decorate
 
 
 class Keys:
@@ -197,6 +247,7 @@ class Client(Closing):
         self, urls: str | Sequence[str] = "redis://127.0.0.1:6379", *, timeout_ms: int = 3000, retry_ms: int = 30_000, **settings: Any
     ) -> None:
         self._inner = ThreadedClient(urls, timeout_ms=timeout_ms, retry_ms=retry_ms, **settings)
+        self.cache = Cache(self._inner.cache)
         self.keys = Keys(self._inner.keys)
         self.machines = Machines(self._inner.machines)
 

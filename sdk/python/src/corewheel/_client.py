@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from ._cache import Cache
 from ._closing import Closing, opening
 from ._event_loop import EventLoop
 from ._groups import Group
@@ -27,6 +28,7 @@ class Client(Closing):
         self, urls: str | Sequence[str] = "redis://127.0.0.1:6379", *, timeout_ms: int = 3000, retry_ms: int = 30_000, **settings: Any
     ) -> None:
         self._transport = Transport(self._new_runtime(), urls.split(",") if isinstance(urls, str) else urls, timeout_ms, retry_ms, settings)
+        self.cache = Cache(self._transport)
         self.keys = Keys(self._transport)
         self.machines = Machines(self._transport)
 

@@ -53,6 +53,7 @@ class EventLoop:
 
     def __init__(self) -> None:
         self.admission: contextlib.AbstractAsyncContextManager[Any] = asyncio.Semaphore(CALLS_MAX)
+        self.wait_admission: contextlib.AbstractAsyncContextManager[Any] = asyncio.Semaphore(CALLS_MAX)
         # The loop keeps only weak references to tasks.
         self._spawned: set[asyncio.Task[None]] = set()
         self._abandoned: set[asyncio.Task[None]] = set()
@@ -101,6 +102,9 @@ class EventLoop:
             start(finish(task, undo), self._abandoned)
             raise
         return task.result()
+
+    async def detach(self, work: Work[None]) -> None:
+        start(work, self._abandoned)
 
     async def drain(self) -> None:
         if self._abandoned:

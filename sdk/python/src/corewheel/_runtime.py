@@ -66,6 +66,8 @@ class Connection(Protocol):
 class Runtime(Protocol):
     # Limits the number of concurrent calls.
     admission: AbstractAsyncContextManager[Any]
+    # Limits the waits for a cache fill separately, so that they cannot delay the call that ends them.
+    wait_admission: AbstractAsyncContextManager[Any]
 
     def parse_url(self, url: str) -> dict[str, Any]: ...
 
@@ -99,8 +101,11 @@ class Runtime(Protocol):
         Interrupting a request instead would let the request that undoes it, on another connection, reach the server first.
         """
 
+    async def detach(self, work: Work[None]) -> None:
+        """Runs a cancelled caller's cleanup, in the background if the runtime has cancellation."""
+
     async def drain(self) -> None:
-        """Waits for the work that `shield` has left in the background."""
+        """Waits for the work that `shield` and `detach` have left in the background."""
 
     async def close(self) -> None:
         """Cancels the work that `spawn` started, if the runtime can."""

@@ -74,6 +74,7 @@ class Threads:
 
     # The caller's number of threads is the limit.
     admission: contextlib.AbstractAsyncContextManager[Any] = contextlib.nullcontext()
+    wait_admission = admission
     connection, signal, mutex = BlockingConnection, Signal, Mutex
 
     def parse_url(self, url: str) -> dict[str, Any]:
@@ -106,6 +107,9 @@ class Threads:
 
     async def shield(self, work: Work[T], *, stop: Flag | None = None, undo: Callable[[], Work[None]] | None = None) -> T:
         return await work
+
+    async def detach(self, work: Work[None]) -> None:
+        await work
 
     async def drain(self) -> None:
         pass

@@ -21,6 +21,9 @@ from ._runtime import Argument, Connection, Flag, Runtime, Work, log
 POLL_MS = 1000
 IDLE_CONNECTIONS_MAX = 64
 ROUTES_MAX = 10_000
+PARTITION_SLOTS = 64
+# The cache's commands, and the position of their first key.
+KEY_POSITIONS = dict.fromkeys("CACHE.GET CACHE.RELEASE CACHE.SET DEL EXISTS GET MGET PEXPIRE".split(), 1) | {"EVAL": 3}
 NOT_EXECUTED = {"READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED"}
 INTERRUPTED = {"DISCONNECTED", "TRYAGAIN", "UNBLOCKED"}
 # redis-py removes the codes that it knows from the message. Subclasses come first.
@@ -217,6 +220,9 @@ class Transport:
 
 def store_of(command: Sequence[Argument]) -> str:
     """Commands with the same result are expected to have the same owner."""
+    if 0 < (position := KEY_POSITIONS.get(str(command[0]), 0)) < len(command):
+        key = command[position]
+        return f"partition {key_slot(key if isinstance(key, bytes) else str(key).encode(errors='replace')) // PARTITION_SLOTS}"
     service, dot, _ = str(command[0]).partition(".")
     if service == "SM":
         # The low byte of an ID's slot decides its store, however many the namespace has.

@@ -1,5 +1,6 @@
 """The asyncio API. It has the classes and methods of the synchronous one, with coroutines, async iterators and `asyncio.Event`."""
 
+from ._cache import Cache, Serializer
 from ._client import Client
 from ._event_loop import Signal
 from ._groups import Group, GroupEvent, Leader, Member, Membership, Message
@@ -11,6 +12,7 @@ from ._transport import CorewheelError
 
 __all__ = [
     "Attempt",
+    "Cache",
     "Change",
     "Client",
     "Comparison",
@@ -31,6 +33,7 @@ __all__ = [
     "Message",
     "Policy",
     "Queue",
+    "Serializer",
     "Signal",
     "Transition",
 ]
