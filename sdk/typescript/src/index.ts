@@ -1,5 +1,6 @@
-/** Client for Corewheel's versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds. */
+/** Client for Corewheel's cache, versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds. */
 
+import { Cache } from "./cache.js";
 import { Group } from "./groups.js";
 import { Queue } from "./jobs.js";
 import { Keys } from "./keys.js";
@@ -7,6 +8,7 @@ import { acquire, grant, type Lease, type Lock, TTL_MS } from "./leases.js";
 import { Machines } from "./machines.js";
 import { type Argument, type ClientOptions, Transport } from "./transport.js";
 
+export type { Cache, CacheOptions, Serializer } from "./cache.js";
 export type { Group, GroupEvent, JoinOptions, Leader, Member, Membership, Message, SendOptions } from "./groups.js";
 export type { Attempt, Job, Policy, Queue, WorkOptions } from "./jobs.js";
 export type { Change, Comparison, Entry, Keys } from "./keys.js";
@@ -15,6 +17,7 @@ export type { Instance, MachineEvent, Machines, Transition } from "./machines.js
 export { type ClientOptions, CorewheelError } from "./transport.js";
 
 export class Client {
+  readonly cache: Cache;
   readonly keys: Keys;
   readonly machines: Machines;
   private readonly transport: Transport;
@@ -22,6 +25,7 @@ export class Client {
   /** `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`. */
   constructor(urls: string | string[] = "redis://127.0.0.1:6379", options: ClientOptions = {}) {
     this.transport = new Transport(typeof urls === "string" ? urls.split(",") : urls, options);
+    this.cache = new Cache(this.transport);
     this.keys = new Keys(this.transport);
     this.machines = new Machines(this.transport);
   }

@@ -14,6 +14,8 @@ export type Integer = string;
 export const POLL_MS = 1000;
 const CONNECTIONS_MAX = 64;
 const ROUTES_MAX = 10_000;
+const PARTITION_SLOTS = 64;
+const CACHE_KEY_COMMANDS = ["CACHE.GET", "CACHE.RELEASE", "CACHE.SET", "DEL"];
 const NOT_EXECUTED = ["READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED"];
 const INTERRUPTED = ["DISCONNECTED", "TRYAGAIN", "UNBLOCKED"];
 export const OUTAGE = ["UNAVAILABLE", "UNKNOWN"];
@@ -40,18 +42,33 @@ export class CorewheelError extends Error {
   }
 }
 
+/** Limits the number of concurrent requests. The others wait in arrival order. */
+export class Admission {
+  private readonly waiting: (() => void)[] = [];
+  private running = 0;
+
+  async run<T>(request: () => Promise<T>): Promise<T> {
+    if (++this.running > CONNECTIONS_MAX) await new Promise<void>((resolve) => this.waiting.push(resolve));
+    try {
+      return await request();
+    } finally {
+      this.running--;
+      this.waiting.shift()?.();
+    }
+  }
+}
+
 export class Transport {
   readonly namespace: number;
   readonly warn: (error: unknown) => void;
   private readonly open = new Set<Redis>();
   private readonly idle = new Set<Redis>();
   private readonly subscribers = new Set<Redis>();
-  private readonly waiting: (() => void)[] = [];
+  private readonly calls = new Admission();
   /** In a sharded cluster, the address that each store was last redirected to, and the connections to such addresses. */
   private readonly owners = new Map<string, string>();
   private readonly redirected = new WeakMap<Redis, string>();
   private readonly order: NodeOrder;
-  private running = 0;
   private closed = false;
 
   constructor(
@@ -68,14 +85,8 @@ export class Transport {
   }
 
   /** Queues behind other calls, so that a large `Promise.all` does not open a connection for each. */
-  async call<T>(command: Argument[], idempotent = false): Promise<T> {
-    if (++this.running > CONNECTIONS_MAX) await new Promise<void>((resolve) => this.waiting.push(resolve));
-    try {
-      return await this.request(command, idempotent);
-    } finally {
-      this.running--;
-      this.waiting.shift()?.();
-    }
+  call<T>(command: Argument[], idempotent = false): Promise<T> {
+    return this.calls.run(() => this.request(command, idempotent));
   }
 
   /** Repeats a request through an outage of any length. Returns null if the signal aborts first. */
@@ -277,14 +288,19 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
 
 /** Commands with the same result are expected to have the same owner. */
 function storeOf(name: string, args: Argument[]): string {
+  if (CACHE_KEY_COMMANDS.includes(name)) return `partition ${Math.floor(slotOf(String(args[0])) / PARTITION_SLOTS)}`;
   const [service, operation] = name.split(".");
   if (service !== "SM") return operation && service !== "JOB" ? service : `${service} ${args[0]}`.slice(0, 1000);
-  // The low byte of the CRC-16 of an ID or its tag decides its store, however many the namespace has.
-  const id = String(args[args.indexOf("ID") + 1]);
+  // The low byte of an ID's slot decides its store, however many the namespace has.
+  return `SM ${slotOf(String(args[args.indexOf("ID") + 1])) % 256}`;
+}
+
+/** The low 14 bits of the CRC-16 of a key or its hash tag. */
+function slotOf(key: string): number {
   let crc = 0;
-  for (const byte of Buffer.from(/^[^{]*\{([^}]+)\}/.exec(id)?.[1] ?? id)) {
+  for (const byte of Buffer.from(/^[^{]*\{([^}]+)\}/.exec(key)?.[1] ?? key)) {
     crc ^= byte << 8;
     for (let bit = 0; bit < 8; bit++) crc = (crc << 1) ^ (crc & 0x8000 ? 0x11021 : 0);
   }
-  return `SM ${crc % 256}`;
+  return crc % 16_384;
 }

@@ -62,6 +62,14 @@ test("connection settings", async () => {
   throws(() => new Client(`${env("LOSSY_URL")}shop`), /namespace/);
 });
 
+test("a lost fill lease is not awaited", async () => {
+  const options = { ttlMs: LONG_MS, leaseMs: 5 * LONG_MS, waitMs: 5 * LONG_MS };
+  deepEqual(
+    [await lossy.cache.getOrCompute("lose_ts_fill", () => "own", options), await client.cache.delete("lose_ts_fill")],
+    ["own", false],
+  );
+});
+
 test("compaction", async () => {
   const mirror = keys.mirror("c/");
   deepEqual((await next(mirror)).size, 0);
