@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::{Cmd, FromRedisValue};
 
 use crate::transport::Transport;
-use crate::{Keys, Lease, Lock, Machines, Queue, Result, Tls};
+use crate::{Cache, Keys, Lease, Lock, Machines, Queue, Result, Tls};
 
 /// A client's settings.
 #[derive(Clone, Debug)]
@@ -47,6 +47,14 @@ impl Client {
         Ok(Client {
             transport: Arc::new(Transport::new(urls, options)?),
         })
+    }
+
+    /// The namespace's cached values.
+    #[doc(hidden)]
+    pub fn cache(&self) -> Cache {
+        Cache {
+            transport: self.transport.clone(),
+        }
     }
 
     /// The namespace's versioned keys.

@@ -16,6 +16,7 @@
 //!
 //! Any future may be dropped. A write that is dropped may still be executed.
 
+mod cache;
 mod client;
 mod connection;
 mod error;
@@ -30,6 +31,8 @@ mod transport;
 mod watch;
 mod worker;
 
+#[doc(hidden)]
+pub use cache::{Cache, CacheOptions};
 pub use client::{Client, Options};
 pub use connection::Tls;
 pub use error::{Error, Result};

@@ -11,6 +11,7 @@ use crate::nodes::Address;
 
 const ROUTES_MAX: usize = 10_000;
 const STORE_BYTES_MAX: usize = 1000;
+const PARTITION_SLOTS: u16 = 64;
 
 /// Commands with the same value are expected to have the same owner.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -29,6 +30,13 @@ impl Store {
         };
         let name = arguments().next().unwrap_or_default();
         let first = arguments().nth(1).unwrap_or_default();
+        if matches!(
+            name,
+            b"CACHE.GET" | b"CACHE.RELEASE" | b"CACHE.SET" | b"DEL"
+        ) {
+            let partition = Slot::of(first).0 / PARTITION_SLOTS;
+            return Store(format!("partition {partition}").into_bytes());
+        }
         Store(
             match name
                 .iter()
@@ -80,6 +88,13 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cached_values_are_routed_by_partition() {
+        let get = Store::of(redis::cmd("CACHE.GET").arg("{ada}1"));
+        assert!(get == Store::of(redis::cmd("CACHE.SET").arg("{ada}2")));
+        assert!(get != Store::of(redis::cmd("CACHE.GET").arg("order")));
+    }
 
     #[test]
     fn instances_are_routed_by_slot() {

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use redis::{Arg, Cmd, FromRedisValue, Value};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use wire::{Code, Redirect};
@@ -29,6 +29,7 @@ pub(crate) struct Transport {
     timeout: Duration,
     retry: Duration,
     admission: Semaphore,
+    wait_admission: Semaphore,
     state: Mutex<State>,
 }
 
@@ -75,6 +76,7 @@ impl Transport {
             timeout: options.timeout,
             retry: options.retry,
             admission: Semaphore::new(CONNECTIONS_MAX),
+            wait_admission: Semaphore::new(CONNECTIONS_MAX),
             state,
         })
     }
@@ -91,6 +93,15 @@ impl Transport {
             .await
             .expect("the semaphore is never closed");
         self.request(command, idempotent, None).await
+    }
+
+    /// Waits for a cache fill have their own limit, so that they cannot delay the call that ends
+    /// them.
+    pub(crate) async fn admit_wait(&self) -> SemaphorePermit<'_> {
+        self.wait_admission
+            .acquire()
+            .await
+            .expect("the semaphore is never closed")
     }
 
     /// Repeats a request through an outage of any length, unless `stop` is set.

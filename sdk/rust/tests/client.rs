@@ -8,6 +8,8 @@ use corewheel::serde_json::json;
 use corewheel::*;
 use tokio::time::{sleep, timeout};
 
+mod cache;
+
 const LONG: Duration = Duration::from_secs(120);
 const SHORT: Duration = Duration::from_secs(6);
 const DOOR: &str = "states: [a, b]\ninitial: a\ntransitions: [{from: [a, b], event: GO, to: b}]";
@@ -452,6 +454,19 @@ fn only_idempotent_requests_are_repeated() {
                 .await?
                 .replayed
         );
+        Ok(())
+    });
+}
+
+#[test]
+fn a_lost_fill_lease_is_not_awaited() {
+    run(async |_| {
+        let cache = Client::new(&env("LOSSY_URL"))?.cache();
+        let options = CacheOptions::new(LONG).lease(2 * LONG).wait(2 * LONG);
+        let compute = async || Ok::<_, Error>(b"own".to_vec());
+        let value = cache.get_or_compute("lose_fill", &options, compute).await?;
+        assert_eq!(value, b"own");
+        assert!(!cache.delete("lose_fill").await?);
         Ok(())
     });
 }
