@@ -74,6 +74,8 @@ func TestNodePriorities(t *testing.T) {
 func TestLostReplies(t *testing.T) {
 	equal(t, code(lossy.Put(ctx, "once", []byte("lose_go_put"))), "unknown")
 	equal(t, must(client.Get(ctx, "once")).Version, 1)
+	equal(t, must(lossy.GetOrCompute(ctx, "lose_go_fill", tagged("lost"), constant("own"))), []byte("own"))
+	equal(t, must(client.DeleteCached(ctx, "lose_go_fill")), false)
 	equal(t, client.DefineMachine(ctx, "door", 1, "states: [a, b]\ninitial: a\ntransitions: [{from: a, event: GO, to: b}]"), nil)
 	id := must(client.CreateInstance(ctx, corewheel.NewInstance{Machine: "door", Ctx: map[string]int{"n": 1}}))
 	transition := must(lossy.Apply(ctx, id, corewheel.Event{Name: "GO", Key: "lose_go_apply"}))
