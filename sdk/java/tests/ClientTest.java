@@ -30,6 +30,7 @@ final class ClientTest {
         lostReplies();
         lockRenewsAndReportsLoss();
         jobs();
+        CacheTest.main(arguments);
         lockSurvivesFailover();
     }
 
@@ -76,6 +77,9 @@ final class ClientTest {
     private static void lostReplies() {
         fails("unknown", () -> lossy.put("once", "lose_java_put".getBytes(UTF_8)));
         equal(client.get("once").version(), 1L);
+        var cacheOptions = CacheOptions.ttl(ofSeconds(600)).withLease(ofSeconds(600)).withWait(ofSeconds(600));
+        equal(lossy.cache().getOrCompute("lose_java_fill", cacheOptions, () -> BINARY), BINARY);
+        equal(client.cache().delete("lose_java_fill"), false);
         client.defineMachine("door", 1, "states: [a, b]\ninitial: a\ntransitions: [{from: a, event: GO, to: b}]");
         String id = client.createInstance("door", Map.of("initial_ctx", CONTEXT));
         equal(lossy.apply(id, "GO", Map.of("idempotency_key", "lose_java_apply")), new Client.Transition("a", "b", CONTEXT, true));
@@ -116,11 +120,11 @@ final class ClientTest {
         equal(client.lock("long", ofSeconds(60), ZERO).token() > lock.token(), true);
     }
 
-    private static Client connect(String variable) {
+    static Client connect(String variable) {
         return new Client(List.of(System.getenv(variable).split(",")), "4", "Bearer " + System.getenv("SDK_TOKEN"));
     }
 
-    private static void equal(Object actual, Object expected) {
+    static void equal(Object actual, Object expected) {
         if (!Objects.deepEquals(actual, expected)) throw new AssertionError("got " + actual + ", expected " + expected);
     }
 

@@ -44,6 +44,11 @@ public final class Client {
         transport = new Transport(urls, namespace, authorization, http);
     }
 
+    /** The namespace's cached values. */
+    public Cache cache() {
+        return new Cache(transport);
+    }
+
     /** Throws "not_found" for a missing key. */
     public Entry get(String key) {
         return entry(transport.get(route("kv/%s", key)));
