@@ -27,7 +27,18 @@ from judge.suite import run_classes
 
 PYTHON = "venv/bin/python"
 RUST_TESTS = "cargo test --locked --manifest-path rust/Cargo.toml --test client -- --test-threads=1"
+CACHE_TESTS = {
+    "python": f"{PYTHON} python/tests/test_cache.py -v",
+    "django": f"{PYTHON} python/tests/test_django.py -v",
+    "typescript": "node --test-reporter=spec typescript/tests/cache.test.js",
+    "go": "go/client.test -test.v -test.run ^TestCache",
+    "java": "java -XX:TieredStopAtLevel=1 -cp packages/*:java io.corewheel.CacheTest",
+    "rust": f"{RUST_TESTS} cache::",
+}
 EXAMPLES = {
+    f"{PYTHON} python/examples/product_cache.py": (
+        "without the cache: price 30, queries 50\nwith the cache: price 30, queries 1\nafter an update: price 25, queries 1\n"
+    ),
     f"{PYTHON} python/examples/rate_limiter.py": "allowed 5 of 20\n",
     f"{PYTHON} python/examples/order_saga.py": "order of 40: confirmed, stock reserved\norder of 900: cancelled, stock released\n",
     f"{PYTHON} python/examples/federated_averaging.py": "y = 3.0x with 2 of 3 workers left\n",
@@ -88,6 +99,22 @@ class Sharded(unittest.TestCase):
             rust = subprocess.check_output([*RUST_TESTS.split(), "basic_"], env=os.environ | {"SDK_URLS": url}, text=True, timeout=240)
             self.assertIn(" 4 passed", rust)
 
+    def test_cache_spans_groups(self) -> None:
+        """Each group owns half of the partitions."""
+        with ShardedCluster(COREWHEEL, groups=2, nodes=1, password="secret") as cluster:
+            cluster.rebalance()
+            cluster.call("ACL", "SETUSER", "app", "on", ">secret", "role=read-write")
+            token = cluster.call("ACL", "ADDTOKEN", "app", "test").decode()
+            node = cluster.first.leader()
+            environment = os.environ | {
+                "SDK_URLS": f"redis://app:secret@{node.address}/1",
+                "SDK_HTTP_URLS": f"http://{LOOPBACK}:{node.http_port}",
+                "SDK_TOKEN": token,
+            }
+            for name, command in CACHE_TESTS.items():
+                with self.subTest(name):
+                    subprocess.run(command.split(), env=environment, check=True, timeout=240)
+
 
 class Sdks(unittest.TestCase):
     def setUp(self) -> None:
@@ -103,6 +130,8 @@ class Sdks(unittest.TestCase):
     def test_python(self) -> None:
         self.namespace = 1
         self.call_all([("SM.CONFIG", "STORES", 4)])
+        self.run_client(CACHE_TESTS["python"])
+        self.run_client(CACHE_TESTS["django"])
         self.run_client(f"{PYTHON} python/tests/test_client.py -v")
 
     def test_asyncio(self) -> None:
@@ -112,6 +141,7 @@ class Sdks(unittest.TestCase):
     def test_typescript(self) -> None:
         self.namespace = 2
         self.call_all([("SM.CONFIG", "STORES", 4)])
+        self.run_client(CACHE_TESTS["typescript"])
         self.run_client("node --test-reporter=spec typescript/tests/client.test.js")
 
     def test_go(self) -> None:
