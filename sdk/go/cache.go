@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"time"
+	"unicode/utf8"
 )
 
 // The gateway gives a command 10 seconds, which includes its search for a leader.
@@ -62,14 +63,14 @@ func (c *Client) MarkStale(ctx context.Context, stale time.Duration, tags ...str
 
 // DeleteCached returns whether the cached value existed. A computation in progress will not be stored.
 func (c *Client) DeleteCached(ctx context.Context, key string) (bool, error) {
-	deleted, err := command[int64](ctx, c, request{idempotent: true}, "DEL", Bytes(key))
+	deleted, err := command[int64](ctx, c, request{idempotent: true}, "DEL", key)
 	return deleted > 0, err
 }
 
 func (c *Client) lookUp(ctx context.Context, key string, options CacheOptions) (lookup, error) {
 	deadline := time.Now().Add(cmp.Or(options.Wait, 10*time.Second))
 	for {
-		arguments := []any{"CACHE.GET", Bytes(key), "LEASE", milliseconds(cmp.Or(options.Lease, 30*time.Second))}
+		arguments := []any{"CACHE.GET", key, "LEASE", milliseconds(cmp.Or(options.Lease, 30*time.Second))}
 		wait := max(0, min(time.Until(deadline), fillPollMax))
 		// BLOCK 0 would wait forever.
 		if wait >= time.Millisecond {
@@ -97,7 +98,7 @@ func (c *Client) fill(ctx context.Context, key string, lease Bytes, options Cach
 	if err != nil {
 		return nil, err
 	}
-	arguments := []any{"CACHE.SET", Bytes(key), Bytes(value), "LEASE", lease, "PX", milliseconds(options.TTL)}
+	arguments := []any{"CACHE.SET", key, Bytes(value), "LEASE", lease, "PX", milliseconds(options.TTL)}
 	// The first execution ends the lease, so a second one stores nothing.
 	_, err = command[any](ctx, c, request{idempotent: true}, append(arguments, tagOptions(options.Stale, options.Tags)...)...)
 	isStored = err == nil
@@ -111,7 +112,7 @@ func (c *Client) fill(ctx context.Context, key string, lease Bytes, options Cach
 func (c *Client) release(ctx context.Context, key string, lease Bytes) {
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout())
 	defer cancel()
-	if _, err := command[any](cleanup, c, request{idempotent: true}, "CACHE.RELEASE", Bytes(key), lease); err != nil {
+	if _, err := command[any](cleanup, c, request{idempotent: true}, "CACHE.RELEASE", key, lease); err != nil {
 		slog.WarnContext(ctx, "corewheel: a fill lease is left to expire", "error", err)
 	}
 }
@@ -127,6 +128,12 @@ func tolerate(ctx context.Context, err error) error {
 
 // command runs a Redis command, whose arguments are strings or Bytes. r supplies the retry policy.
 func command[T any](ctx context.Context, c *Client, r request, arguments ...any) (T, error) {
+	for index, argument := range arguments {
+		// A JSON string would replace the invalid bytes.
+		if text, isText := argument.(string); isText && !utf8.ValidString(text) {
+			arguments[index] = Bytes(text)
+		}
+	}
 	r.method, r.path, r.body = "POST", route("commands"), object{"command": arguments}
 	response, err := call[struct{ Reply T }](ctx, c, r)
 	return response.Reply, err
@@ -140,7 +147,7 @@ func tagOptions(stale time.Duration, tags []string) (arguments []any) {
 		arguments = append(arguments, "TAGS", strconv.Itoa(len(tags)))
 	}
 	for _, tag := range tags {
-		arguments = append(arguments, Bytes(tag))
+		arguments = append(arguments, tag)
 	}
 	return arguments
 }

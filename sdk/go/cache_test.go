@@ -68,6 +68,11 @@ func TestCacheStoresNoOvertakenFill(t *testing.T) {
 	equal(t, must(client.DeleteCached(ctx, key)), true)
 }
 
+func TestCacheKeysAreBinary(t *testing.T) {
+	equal(t, []string{cached("\xfe", constant("a")), cached("\xff", constant("b"))}, []string{"a", "b"})
+	equal(t, must(client.Invalidate(ctx, "\xff")), 1)
+}
+
 func TestCacheStoresNothingWithoutTheLease(t *testing.T) {
 	const key = "go/waiting"
 	compute := func() (values []byte, _ error) {
