@@ -1,7 +1,5 @@
 package io.corewheel;
 
-import static io.corewheel.ClientTest.connect;
-import static io.corewheel.ClientTest.equal;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.time.Duration.ZERO;
 import static java.time.Duration.ofMillis;
@@ -21,7 +19,8 @@ final class CacheTest {
     /** Longer than the suite's time limit, so that no test passes through an expiry. */
     private static final Duration LONG = Duration.ofMinutes(10);
     private static final CacheOptions OPTIONS = CacheOptions.ttl(LONG).withLease(LONG).withWait(LONG);
-    private static final Cache cache = connect("SDK_HTTP_URLS").cache();
+    private static final Cache cache =
+        new Client(List.of(System.getenv("SDK_HTTP_URLS").split(",")), "4", "Bearer " + System.getenv("SDK_TOKEN")).cache();
 
     public static void main(String[] arguments) throws Exception {
         concurrentMissesComputeOnceAfterAFailure();
@@ -97,6 +96,10 @@ final class CacheTest {
         };
         equal(List.of(cached(key, interrupted), Thread.interrupted()), List.of("IOException", true));
         equal(cached(key, () -> "value"), "value");
+    }
+
+    private static void equal(Object actual, Object expected) {
+        if (!actual.equals(expected)) throw new AssertionError("got " + actual + ", expected " + expected);
     }
 
     private static String broken() throws IOException {

@@ -120,11 +120,11 @@ final class ClientTest {
         equal(client.lock("long", ofSeconds(60), ZERO).token() > lock.token(), true);
     }
 
-    static Client connect(String variable) {
+    private static Client connect(String variable) {
         return new Client(List.of(System.getenv(variable).split(",")), "4", "Bearer " + System.getenv("SDK_TOKEN"));
     }
 
-    static void equal(Object actual, Object expected) {
+    private static void equal(Object actual, Object expected) {
         if (!Objects.deepEquals(actual, expected)) throw new AssertionError("got " + actual + ", expected " + expected);
     }
 
