@@ -69,7 +69,7 @@ fn a_read_from_a_deposed_leader_is_detected() {
 
 #[test]
 fn an_invalidation_that_a_move_loses_is_detected() {
-    detects(2, |seed, is_injected| {
+    detects(7, |seed, is_injected| {
         let faults = Faults::Crash(Victim::Coordinator, Step::Start);
         with(is_injected.then_some(Bug::MoveTailDropped), || {
             run_fills(seed, faults, &mut Coverage::default())
