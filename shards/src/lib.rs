@@ -28,6 +28,8 @@ mod key_queue;
 mod keyspace;
 mod libraries;
 pub mod long_double;
+#[doc(hidden)]
+pub mod memcached;
 pub mod modified_keys;
 pub mod number;
 mod ownership;

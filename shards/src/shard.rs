@@ -63,6 +63,7 @@ pub use short::HashedKey;
 
 pub(crate) use change_index::PartitionKeys;
 pub(crate) use hidden_copy::ImportProgress;
+pub(crate) use short::ShortItem;
 
 use crate::IdmpWindow;
 use crate::change_index::ChangeIndex;
@@ -239,6 +240,7 @@ pub struct Shard {
     /// See [`Shard::offer_buffer`].
     offer: Option<BufferOffer>,
     replay_buffers: ReplayBuffers,
+    items: items::ItemWriter,
 }
 
 // A script on several shards swaps one into its executor for each call, so large parts are boxed.
@@ -292,6 +294,7 @@ impl Shard {
             system_changes: 0,
             offer: None,
             replay_buffers: ReplayBuffers::default(),
+            items: items::ItemWriter::default(),
             config,
         }
     }

@@ -50,6 +50,13 @@ impl Settings {
                     extended.is_lru_adaptive = text == ADAPTIVE;
                     extended.is_lrm = text == LRM;
                 }
+                "memcached-max-value-size" => {
+                    extended.memcached.value_bytes_max = parse(name, text)?;
+                }
+                "memcached-namespace" => extended.memcached.namespace.clone_from(text),
+                "memcached-port" => extended.memcached.port = parse(name, text)?,
+                "memcached-tls" => extended.memcached.uses_tls = text == "yes",
+                "memcached-user" => extended.memcached.user.clone_from(text),
                 "notify-keyspace-scope" => extended.keyspace_scope = parse(name, text)?,
                 "otlp-metrics-every-s" => extended.otlp_metrics_every_s = parse(name, text)?,
                 "replica-announce-ip" => extended.announced_host.clone_from(text),
@@ -105,7 +112,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 24] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 29] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -119,6 +126,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 24] {
         http_connections_max,
         keyspace_scope,
         load_redis_data,
+        memcached,
         is_lru_adaptive,
         is_lrm,
         large_requests,
@@ -168,6 +176,14 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 24] {
         ("http-max-connections", http_connections_max.to_string()),
         ("load-redis-data", load_redis_data.to_string()),
         ("maxmemory-policy", refinement),
+        (
+            "memcached-max-value-size",
+            memcached.value_bytes_max.to_string(),
+        ),
+        ("memcached-namespace", memcached.namespace),
+        ("memcached-port", memcached.port.to_string()),
+        ("memcached-tls", flag(memcached.uses_tls, "yes")),
+        ("memcached-user", memcached.user),
         ("notify-keyspace-scope", keyspace_scope.to_string()),
         ("otlp-metrics-every-s", otlp_metrics_every_s.to_string()),
         ("replica-announce-ip", announced_host),
@@ -219,6 +235,13 @@ mod tests {
             },
             idmp_window: shards::IdmpWindow { seconds: 9, len: 3 },
             tcp_backlog: 511,
+            memcached: crate::memcached::MemcachedSettings {
+                port: 11211,
+                namespace: "pages".to_owned(),
+                uses_tls: true,
+                user: "app".to_owned(),
+                value_bytes_max: 2048,
+            },
             otlp_metrics_every_s: 86_400,
             restore_point_every_s: 0,
             sql_memory_mib: 16_777_216,

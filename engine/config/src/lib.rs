@@ -16,6 +16,8 @@ pub mod durability;
 mod error;
 pub mod gateway_socket;
 pub mod keyring;
+#[doc(hidden)]
+pub mod memcached;
 pub mod namespaces;
 mod password_file;
 pub mod placement;

@@ -21,6 +21,7 @@ use persistence::commit::CommitLog;
 use shards::Slot;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
+use shards::memcached::{Row, is_resp};
 use shards::wal::Lsn;
 use telemetry::metrics::Metrics;
 use wire::{Code, Malformed, Proto, Reply};
@@ -125,6 +126,8 @@ impl<K: Kernel> Core<K> {
         let is_rejected = !reply.is_empty();
         if is_rejected {
             let rejected = match resolve(request.args()) {
+                // Its first argument is not the name of its row.
+                _ if route != Route::Unresolved && Row::includes(command) => Some(command),
                 Resolved::Command(command) | Resolved::WrongArity { command } => Some(command),
                 _ => None,
             };
@@ -230,12 +233,17 @@ impl<K: Kernel> Core<K> {
             conn.modes.set(Modes::REPLY_SKIP_NEXT, false);
             conn.modes.set(Modes::REPLY_SKIP, true);
         }
+        let is_memcached = conn.memcached.is_some();
+        if is_memcached && is_resp(&reply) {
+            reply = conn.translate_for_memcached(None, &reply);
+        }
         if lends_output && conn.pending.is_empty() && conn.shared_output.is_none() {
             std::mem::swap(&mut conn.output, output);
         }
         if conn.pending.is_empty() && until == Lsn(0) {
             output.extend_from_slice(&reply);
-        } else if !reply.is_empty() {
+        } else if !reply.is_empty() || (is_memcached && until != Lsn(0)) {
+            // The next reply confirms a quiet memcached write, so it waits for that one's commit.
             let taken = self.executor.journal.taken();
             let Some(conn) = self.connection(id) else {
                 return;

@@ -26,6 +26,7 @@ use persistence::wal::buffer::WalBuffer;
 use shards::cold::Reader;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, Handler, keys_of};
 use shards::events::Classes;
+use shards::memcached::Row;
 use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
@@ -231,7 +232,11 @@ impl Executor {
         } else {
             self.perform(job, command, handler, out);
         }
-        debug_assert!(out.len() > reply_from, "{} answered nothing", command.name);
+        debug_assert!(
+            out.len() > reply_from || Row::includes(job.command),
+            "{} answered nothing",
+            command.name
+        );
         if self.shard.has_long_reply() {
             // It runs again once its elements have been written.
             out.truncate(reply_from);

@@ -464,6 +464,8 @@ impl<K: Kernel> Core<K> {
         // Nothing else may have to precede or follow a direct reply.
         let is_plain = || {
             until == Lsn(0)
+                // The connection may have to translate an error.
+                && out.get(end.from) != Some(&b'-')
                 && end.value.is_none()
                 && sample.is_none()
                 && !has_hooks

@@ -2,6 +2,7 @@
 
 use crate::net::connection::{Connection, Modes};
 use crate::net::login::PROTECTED;
+use crate::net::memcached::greeting_error;
 use crate::net::sessions::Sessions;
 use crate::net::tls::Session;
 use netio::{ConnId, Kernel, ListenerId};
@@ -62,11 +63,17 @@ impl<K: Kernel> Sessions<'_, K> {
         conn.modes = modes;
         conn.modes.set(Modes::UNCOUNTED, conn.is_client());
         conn.reset_to_default_user(self.auth.users().default_user().clone());
+        if modes.has(Modes::MEMCACHED)
+            && let Err(why) = self.set_up_memcached(&mut conn)
+        {
+            return self.reject_connection(id, modes, format!("-{why}\r\n").as_bytes());
+        }
         self.keep_connection(conn);
         let error = self.admit_connection(id).err()?;
         // A TLS client could not read a plaintext error.
         if !detect_tls {
-            let _ = self.cx.kernel.send(id, format!("-{error}\r\n").as_bytes());
+            let reply = greeting_error(modes, format!("-{error}\r\n").as_bytes());
+            let _ = self.cx.kernel.send(id, &reply);
         }
         Some(id)
     }
@@ -113,7 +120,7 @@ impl<K: Kernel> Sessions<'_, K> {
         // A TLS client could not read a plaintext error.
         if !modes.has(Modes::TLS) {
             // Best effort; the socket buffer is empty, so the error should fit.
-            let _ = self.cx.kernel.send(id, why);
+            let _ = self.cx.kernel.send(id, &greeting_error(modes, why));
         }
         self.cx.kernel.close(id);
         None

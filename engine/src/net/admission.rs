@@ -5,6 +5,7 @@
 //! namespace only while it is authenticated as a user who may use that namespace.
 
 use crate::net::connection::{Connection, Modes};
+use crate::net::memcached::greeting_error;
 use crate::net::sessions::Sessions;
 use core::net::SocketAddr;
 use netio::{ConnId, Kernel};
@@ -49,7 +50,8 @@ impl<K: Kernel> Sessions<'_, K> {
             && let Some(conn) = self.clients.get_mut(id)
         {
             if conn.pending.is_empty() {
-                conn.output.extend(format!("-{error}\r\n").bytes());
+                let reply = greeting_error(conn.modes, format!("-{error}\r\n").as_bytes());
+                conn.output.extend(reply);
             }
             self.clients.mark_dirty(id);
         }

@@ -1,5 +1,6 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
+use crate::net::memcached;
 use crate::net::migration::Affinity;
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::shared_output::{EarlyValues, SharedOutput};
@@ -12,6 +13,7 @@ use config::settings::{ClientClass, OutputLimit, Settings};
 use netio::{ConnId, Kernel, ListenerId, MonotonicNs};
 use shards::Db;
 use shards::command::fused::SHARED_BYTES_MIN;
+use shards::memcached::is_resp;
 use shards::share::Permit;
 use shards::wal::Lsn;
 use std::collections::VecDeque;
@@ -110,6 +112,8 @@ pub struct Connection {
     pub caching: Option<Box<TrackingOptions>>,
     /// Its part of a tenant's share of `maxclients`.
     pub(crate) share: Option<Box<Permit>>,
+    /// Set if it speaks the protocols of memcached.
+    pub(crate) memcached: Option<Box<memcached::Session>>,
     /// Which core its requests go to.
     pub(crate) affinity: Affinity,
 }
@@ -216,6 +220,9 @@ modes! {
     /// `CLIENT RESTORE-EXPIRY ON`.
     #[doc(hidden)]
     IMPORTER = 23;
+    /// Came through the memcached port.
+    #[doc(hidden)]
+    MEMCACHED = 24;
     /// Not charged to the selected namespace, because the client is not authenticated or may not
     /// use it.
     #[doc(hidden)]
@@ -255,6 +262,7 @@ impl Modes {
             | Self::CHECKED.0
             | Self::GUEST.0
             | Self::UNCOUNTED.0
+            | Self::MEMCACHED.0
             | Self::IMPORTER.0,
     );
 
@@ -267,6 +275,7 @@ impl Modes {
             | Self::NO_TOUCH.0
             | Self::CHECKED.0
             | Self::GUEST.0
+            | Self::MEMCACHED.0
             | Self::UNCOUNTED.0,
     );
     /// The other modes that last, so that waiting for the connection to move would be in vain.
@@ -453,6 +462,7 @@ impl Connection {
             ear: None,
             caching: None,
             share: None,
+            memcached: None,
             affinity: Affinity::default(),
         }
     }
@@ -709,7 +719,8 @@ impl Connection {
     #[inline(always)]
     pub fn settle_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         self.adapt_window(reply.len());
-        if !self.is_next_reply(sequence) || self.ear.is_some() {
+        let needs_translation = || self.memcached.is_some() && is_resp(reply);
+        if !self.is_next_reply(sequence) || self.ear.is_some() || needs_translation() {
             return self.settle_any_reply(sequence, reply, synced);
         }
         self.in_flight -= 1;
@@ -749,6 +760,11 @@ impl Connection {
             Pending::OwedSilently | Pending::OwedCount { silent: true }
         );
         let mut reply = if silent { &[][..] } else { reply };
+        let translated;
+        if self.memcached.is_some() && is_resp(reply) {
+            translated = self.translate_for_memcached(Some(sequence), reply);
+            reply = &translated;
+        }
         let joined;
         if let Some(pushes) = self
             .ear
@@ -856,6 +872,10 @@ impl Connection {
                 .caching
                 .as_ref()
                 .map_or(0, |caching| caching.memory_bytes())
+            + self
+                .memcached
+                .as_ref()
+                .map_or(0, |session| session.memory_bytes())
     }
 }
 const _: () = assert!(

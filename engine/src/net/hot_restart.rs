@@ -134,6 +134,9 @@ pub struct TransferredClient {
     /// `CLIENT RESTORE-EXPIRY ON`.
     #[serde(default)]
     importer: bool,
+    /// It has come through the memcached port.
+    #[serde(default)]
+    memcached: bool,
 }
 
 impl HotRestart {
@@ -263,6 +266,7 @@ impl Connection {
         self.tls.is_none()
             && self.multi.as_ref().is_none_or(|multi| multi.is_closed())
             && self.caching.is_none()
+            && (self.memcached.as_ref()).is_none_or(|session| session.parser.is_idle())
             && self.user.is_some()
             && self.dropped_db != Some(self.db)
             && self.modes.is_within(Modes::PASSED_ON)
@@ -280,9 +284,11 @@ impl TransferredClient {
             unix,
             cluster_port,
             readonly,
+            memcached,
             ..
         } = self;
         conn.db = Db(db);
+        conn.memcached = memcached.then(Box::default);
         conn.proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
         if [&name, &lib_name, &lib_version]
             .iter()
@@ -299,6 +305,7 @@ impl TransferredClient {
             (Modes::UNIX, unix),
             (Modes::CLUSTER_PORT, cluster_port),
             (Modes::READONLY, readonly),
+            (Modes::MEMCACHED, memcached),
         ] {
             conn.modes.set(mode, is_on);
         }

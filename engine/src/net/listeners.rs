@@ -156,7 +156,12 @@ impl Listeners {
         if self.state == AcceptState::GatewayOnly {
             return gateway.collect();
         }
-        shared.chain(own).chain(tls).chain(gateway).collect()
+        let mut memcached_modes = mode(Modes::TLS, settings.extended().memcached.uses_tls);
+        memcached_modes.set(Modes::MEMCACHED, true);
+        let memcached = settings.memcached_addresses().into_iter();
+        let memcached = memcached.map(|addr| (Listen::Tcp(addr), memcached_modes));
+        let clients = shared.chain(own).chain(tls).chain(memcached);
+        clients.chain(gateway).collect()
     }
 
     /// The initial connection modes for a listener; `None` if it was closed.
@@ -170,7 +175,8 @@ impl Listeners {
     /// The bound port that all cores share.
     pub(crate) fn main_port(&self, kernel: &impl Kernel) -> Option<u16> {
         let shared = self.open.iter().filter(|listener| {
-            !listener.modes.has(Modes::CLUSTER_PORT) && !listener.modes.has(Modes::DOOR)
+            let others = [Modes::CLUSTER_PORT, Modes::DOOR, Modes::MEMCACHED];
+            !others.iter().any(|mode| listener.modes.has(*mode))
         });
         shared
             .filter_map(|listener| kernel.listener_addr(listener.id))

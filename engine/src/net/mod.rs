@@ -16,6 +16,7 @@ pub mod importers;
 mod large_buffers;
 pub(crate) mod listeners;
 pub(crate) mod login;
+pub(crate) mod memcached;
 pub(crate) mod migration;
 mod quota;
 pub mod read_buffer;

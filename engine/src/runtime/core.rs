@@ -366,6 +366,8 @@ impl<K: Kernel> Core<K> {
         self.pubsub.set_keyspace_scope(extended.keyspace_scope);
         self.connection_migration
             .set_enabled(extended.migrates_connections);
+        let item_bytes_max = extended.memcached.value_bytes_max;
+        self.executor.shard.set_item_bytes_max(item_bytes_max);
         self.shared.memory_pressure.configure(extended);
         self.executor.watch_slow(&settings);
         let lfu = Lfu {

@@ -5,7 +5,7 @@
 //! where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
-use crate::short_copy::append_line;
+use crate::short_copy::{append_line, append_pieces};
 use memchr::memchr2;
 
 /// The headers of short bulk strings. The last byte of each is its length.
@@ -320,6 +320,13 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
+    }
+
+    /// Like [`Reply::raw`], for short pieces: `head[..head_len]` and the body of each.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn pieces<const N: usize>(&mut self, pieces: [([u8; 8], usize, &[u8]); N]) {
+        append_pieces(self.out, pieces);
     }
 
     #[inline(never)]

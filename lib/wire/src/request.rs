@@ -53,6 +53,13 @@ impl<'a> Args<'a> {
         &self.bytes[span.start as usize..][..span.len as usize]
     }
 
+    /// The length of the argument at `index`, which costs less than [`Args::get`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn len_of(&self, index: usize) -> usize {
+        self.spans[index].len as usize
+    }
+
     /// The arguments after the first `count`. At least one must remain.
     #[inline]
     pub fn skip(&self, count: usize) -> Args<'a> {

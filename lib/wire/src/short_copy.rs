@@ -27,6 +27,31 @@ pub(crate) fn append_line(out: &mut Vec<u8>, head: [u8; 8], head_len: usize, bod
     }
 }
 
+/// Appends `head[..head_len]` and `body` of each piece, with one check of the capacity.
+#[inline(always)]
+pub(crate) fn append_pieces<const N: usize>(
+    out: &mut Vec<u8>,
+    pieces: [([u8; 8], usize, &[u8]); N],
+) {
+    let bytes_max = pieces
+        .iter()
+        .fold(0usize, |sum, (head, _, body)| sum + head.len() + body.len());
+    out.reserve(bytes_max);
+    let mut len = out.len();
+    for (head, head_len, body) in pieces {
+        // SAFETY: the capacity is reserved for all of this head and this body, however much the
+        // earlier pieces have taken.
+        unsafe {
+            out.as_mut_ptr().add(len).cast::<[u8; 8]>().write(head);
+            len += head_len.min(head.len());
+            copy_to(out.as_mut_ptr().add(len), body);
+        }
+        len += body.len();
+    }
+    // SAFETY: the writes have initialized all bytes up to `len`.
+    unsafe { out.set_len(len) }
+}
+
 /// # Safety
 /// `target` is valid for writing as many bytes as `source` has, and does not overlap it.
 #[inline(always)]
@@ -63,6 +88,12 @@ mod tests {
             let mut out = b"x".to_vec();
             append_line(&mut out, *b"abcdefgh", 3, &source);
             assert_eq!(out, [b"xabc", &source[..], b"\r\n"].concat());
+            let mut out = b"x".to_vec();
+            append_pieces(
+                &mut out,
+                [(*b"abcdefgh", 3, &source), (*b"ijklmnop", 9, b"q")],
+            );
+            assert_eq!(out, [b"xabc", &source[..], b"ijklmnopq"].concat());
         }
     }
 }

@@ -138,7 +138,8 @@ fn write_lease(call: &mut Call<'_, '_>, lease: Option<LeaseId>) {
 }
 
 /// A region learns of the other regions' writes too late for these commands' guarantees.
-fn is_linked(shard: &Shard, call: &Call<'_, '_>) -> bool {
+#[inline]
+pub(super) fn is_linked(shard: &Shard, call: &Call<'_, '_>) -> bool {
     change_rules::is_linked(shard.change_definitions(), call.db)
 }
 
@@ -221,6 +222,7 @@ pub(super) fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let prefix = Prefix {
         fresh_until: (stale_ms > 0).then_some(fresh_until),
         tags: options.tags.as_deref().unwrap_or_default(),
+        ..Prefix::default()
     };
     if !prefix.is_empty() && is_linked(shard, call) {
         return call.reply.error(LINKED);

@@ -5,12 +5,14 @@
 //! no special admission.
 
 use super::table::number_of;
-use super::{Call, Handler, keys, strings};
+use super::{Call, Handler, keys, memcached, strings};
 use crate::key::Key;
+use crate::memcached::Row;
 use crate::shard::{HashedKey, Shard};
 use wire::Span;
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
+pub use memcached::read::get_or_defer as get_item_or_defer;
 pub use strings::{Unfinished, get_or_share};
 
 /// How a fused command is executed.
@@ -23,6 +25,17 @@ pub enum Op {
     Mget,
     Mset,
     Del,
+    /// `get` of the memcached protocol, with one key.
+    ItemGet,
+    ItemMget,
+}
+
+impl Op {
+    /// Whether it reads several keys, and each shard can read its own.
+    #[inline]
+    pub fn gathers(self) -> bool {
+        matches!(self, Op::Mget | Op::ItemMget)
+    }
 }
 
 /// A fused command.
@@ -75,6 +88,27 @@ const ALL: [Fused; 18] = [
     fused("hset", Op::Single, 0, 0),
 ];
 
+const fn of_row(row: Row, op: Op, key_step: u8) -> Fused {
+    Fused {
+        word: 0,
+        number: row.number(),
+        op,
+        key_step,
+        value_index: 0,
+    }
+}
+
+/// These are not found by name.
+const MEMCACHED: [Fused; 7] = [
+    of_row(Row::Get, Op::ItemGet, 0),
+    of_row(Row::Mget, Op::ItemMget, 1),
+    of_row(Row::Fetch, Op::Single, 0),
+    of_row(Row::Touch, Op::Single, 0),
+    of_row(Row::Set, Op::Single, 0),
+    of_row(Row::Delete, Op::Single, 0),
+    of_row(Row::Incr, Op::Single, 0),
+];
+
 const SLOT_BITS: u32 = 6;
 
 const fn slot_of(word: u64, multiplier: u64) -> usize {
@@ -107,6 +141,11 @@ static BY_NUMBER: [Option<Fused>; super::COMMAND_COUNT] = {
     let mut index = 0;
     while index < ALL.len() {
         all[ALL[index].number as usize] = Some(ALL[index]);
+        index += 1;
+    }
+    index = 0;
+    while index < MEMCACHED.len() {
+        all[MEMCACHED[index].number as usize] = Some(MEMCACHED[index]);
         index += 1;
     }
     all
@@ -250,7 +289,8 @@ pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[
         Op::Mget => strings::mget_with(shard, call, |_, index| key(index - 1, index)),
         Op::Mset => strings::mset_with(shard, call, |_, index| key(index / 2, index)),
         Op::Del => keys::del_with(shard, call, |_, index| key(index - 1, index)),
-        Op::Get | Op::Set | Op::Single => unreachable!("{op:?} has one key"),
+        Op::ItemMget => memcached::read::mget_with(shard, call, |_, index| key(index - 1, index)),
+        Op::Get | Op::Set | Op::Single | Op::ItemGet => unreachable!("{op:?} has one key"),
     }
 }
 

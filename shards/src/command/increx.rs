@@ -233,7 +233,8 @@ fn count<N: Counter>(
     let prefix = prefix.map(<[u8]>::to_vec);
     super::strings::put(shard, call, value.to_string().as_bytes(), expiry);
     // As with `INCR`, an item keeps its tags.
-    if let Some(prefix) = prefix {
+    if let Some(mut prefix) = prefix {
+        Prefix::void_token(&mut prefix);
         shard.set_item_prefix(call.db, &call.key, Prefix::split(&prefix).0, call.now);
     }
     write_result(&mut call.reply, value, applied);

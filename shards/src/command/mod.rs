@@ -38,6 +38,7 @@ pub mod lcs;
 pub mod lists;
 #[doc(hidden)]
 pub mod long_reply;
+mod memcached;
 pub mod object;
 #[doc(hidden)]
 pub mod properties;

@@ -199,6 +199,9 @@ pub enum Attribute {
     UsesFillLease,
     /// Handlers propagate the prefix of an item as this command, which Redis lacks.
     SetsItemPrefix,
+    /// Serves the [memcached protocols](crate::memcached). Its reply is not in RESP, and may be
+    /// empty.
+    Memcached,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or

@@ -70,6 +70,17 @@ impl ReplyLimit {
         }
         is_reached
     }
+
+    /// Like [`ReplyLimit::refuses`], with an error that is already encoded.
+    #[inline]
+    pub(super) fn replaces(self, reply: &mut Reply<'_>, error: &[u8]) -> bool {
+        let is_reached = self.is_reached(reply);
+        if is_reached {
+            reply.rewind(self.start);
+            reply.raw(error);
+        }
+        is_reached
+    }
 }
 
 #[cfg(test)]

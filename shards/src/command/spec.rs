@@ -753,6 +753,9 @@ impl Flags {
     pub const NO_MULTI: Flags = Flags(1 << 19);
     /// Touches keys that no argument names.
     pub const TOUCHES_ARBITRARY_KEYS: Flags = Flags(1 << 20);
+    /// Running it again would give another result, so the WAL gets the records that it leaves.
+    #[doc(hidden)]
+    pub const LOGS_RECORDS: Flags = Flags(1 << 27);
     /// Runs when memory is exhausted although it may allocate, so it draws on a reserve.
     #[doc(hidden)]
     pub const MAY_GROW: Flags = Flags(1 << 28);

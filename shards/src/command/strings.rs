@@ -8,8 +8,6 @@ use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::heap::{SHARED_REPLY_BYTES_MIN, SharedBytes};
 use crate::storage::record::Tag;
 
-const PLAIN_STRING: Tag = Tag::of(Kind::String);
-
 /// `GET key`
 #[inline]
 pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -55,7 +53,7 @@ fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Optio
         return Some(Unfinished::Deferred);
     };
     match found {
-        Some((_, record)) if !matches!(record.tag(), PLAIN_STRING | Tag::ITEM) => {
+        Some((_, record)) if !matches!(record.tag(), Tag::STRING | Tag::ITEM) => {
             call.reply.error(errors::WRONG_TYPE)
         }
         Some((handle, record)) if record.value().len() >= SHARED_REPLY_BYTES_MIN && may_share => {

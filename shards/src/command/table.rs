@@ -17,6 +17,7 @@ mod hyperloglog;
 mod json;
 mod keys;
 mod lists;
+mod memcached;
 mod namespaces;
 mod presets;
 mod pubsub;
@@ -52,6 +53,7 @@ const GROUPS: &[Group] = &[
     json::GROUP,
     keys::GROUP,
     lists::GROUP,
+    memcached::GROUP,
     namespaces::GROUP,
     changes::GROUP,
     pubsub::GROUP,

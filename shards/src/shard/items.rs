@@ -1,10 +1,35 @@
 //! Stores [items](crate::storage::item), and finds them by their tags.
 
-use super::{Deadline, Expiry, Shard};
+use super::{Expiry, Shard};
 use crate::key::{Db, Key, PartitionId};
+use crate::memcached::VALUE_BYTES_DEFAULT;
 use crate::storage::heap::Handle;
-use crate::storage::item::{Prefix, TagHash};
+use crate::storage::item::{Prefix, STALE, TagHash};
 use crate::storage::record::Tag;
+
+/// Tokens count milliseconds from November 2023, which keeps them below 2^63 until 2093.
+const TOKEN_EPOCH_MS: u64 = 1_700_000_000_000;
+/// The bits of a token for the writes within one millisecond. More only make it run ahead.
+const TOKEN_COUNT_BITS: u32 = 14;
+const BUFFER_BYTES_RETAINED: usize = 16 * 1024;
+
+/// What a shard keeps for writing items.
+pub(super) struct ItemWriter {
+    token_count: u64,
+    value_bytes_max: usize,
+    /// Joins a prefix and its string.
+    buffer: Vec<u8>,
+}
+
+impl Default for ItemWriter {
+    fn default() -> ItemWriter {
+        ItemWriter {
+            token_count: 0,
+            value_bytes_max: VALUE_BYTES_DEFAULT,
+            buffer: Vec::new(),
+        }
+    }
+}
 
 /// A part of the items that have a tag.
 #[derive(Debug, Default)]
@@ -19,6 +44,7 @@ pub struct TaggedKeys {
 
 impl Shard {
     /// Stores a string, which is a plain one if the prefix is empty.
+    #[inline]
     pub(crate) fn put_item(
         &mut self,
         db: Db,
@@ -30,7 +56,37 @@ impl Shard {
         if prefix.is_empty() {
             return self.put_string(db, key, text, expiry, now);
         }
-        self.put_tagged(db, key, Tag::ITEM, &prefix.followed_by(text), expiry, now);
+        let mut value = std::mem::take(&mut self.items.buffer);
+        prefix.encode(&mut value);
+        value.extend_from_slice(text);
+        let first_match = self.dbs[usize::from(db.0)]
+            .table(key.partition())
+            .and_then(|table| table.first_match(key.hash));
+        let is_overwritten = prefix.tags.is_empty()
+            && first_match.is_some_and(|handle| {
+                self.overwrite_short(db, key, (Tag::ITEM, handle), &value, expiry, now)
+            });
+        if !is_overwritten {
+            self.put_tagged(db, key, Tag::ITEM, &value, expiry, now);
+        }
+        if value.capacity() <= BUFFER_BYTES_RETAINED {
+            value.clear();
+            self.items.buffer = value;
+        }
+    }
+
+    /// A CAS token that the key has never had. Tokens increase, follow the clock across restarts and
+    /// failovers, and end in the key's partition, so that no other shard makes the same one.
+    #[inline]
+    pub(crate) fn new_token(&mut self, key: &Key<'_>, now: u64) -> u64 {
+        let first_of_now = now.saturating_sub(TOKEN_EPOCH_MS) << TOKEN_COUNT_BITS;
+        if self.items.token_count < first_of_now {
+            // A new primary whose clock is behind then hardly repeats a token of the old one.
+            let offset = self.rng.below(1 << (TOKEN_COUNT_BITS - 1));
+            self.items.token_count = first_of_now + offset as u64;
+        }
+        self.items.token_count += 1;
+        self.items.token_count << u8::BITS | u64::from(key.partition().0)
     }
 
     /// Replaces the prefix of a string, if the key exists.
@@ -56,6 +112,16 @@ impl Shard {
 
 #[doc(hidden)]
 impl Shard {
+    /// The longest value that a memcached client may store.
+    pub fn item_bytes_max(&self) -> usize {
+        self.items.value_bytes_max
+    }
+
+    /// Applies `memcached-max-value-size`.
+    pub fn set_item_bytes_max(&mut self, bytes: usize) {
+        self.items.value_bytes_max = bytes;
+    }
+
     /// The argument of the `CACHE.ANNOTATE` that recreates an item from its string. `None` for any
     /// other key.
     #[inline]
@@ -70,8 +136,10 @@ impl Shard {
     pub fn stale_prefix(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
         let record = self.live_raw_record(db, key, now)?;
         let (mut prefix, _) = (record.tag() == Tag::ITEM).then(|| Prefix::split(record.value()))?;
-        // Unlike the current time, this is in the past for every member's clock.
-        prefix.fresh_until = Some(Deadline(0));
+        prefix.fresh_until = Some(STALE);
+        // The fill of a memcached client is overtaken too.
+        prefix.token = None;
+        prefix.is_claimed = false;
         Some(prefix.followed_by(b""))
     }
 

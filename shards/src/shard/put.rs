@@ -87,7 +87,8 @@ impl Shard {
             .and_then(|table| table.first_match(key.hash))
         {
             None => self.put_new_string(db, key, value, expiry, now),
-            Some(handle) if self.overwrite_short(db, key, handle, value, expiry, now) => {}
+            Some(handle)
+                if self.overwrite_short(db, key, (Tag::STRING, handle), value, expiry, now) => {}
             Some(_) => self.put_any_string(db, key, value, expiry, now),
         }
     }

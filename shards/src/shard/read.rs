@@ -139,6 +139,19 @@ impl Shard {
             .map(|(_, record)| KeyView::new(record))
     }
 
+    /// Like [`Shard::read_key`]; see [`Shard::read_or_defer`].
+    #[inline]
+    pub(crate) fn read_key_or_defer(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+        may_defer: bool,
+    ) -> Result<Option<KeyView<'_>>, Deferred> {
+        let found = self.read_or_defer(db, key, now, may_defer)?;
+        Ok(found.map(|(_, record)| KeyView::new(record)))
+    }
+
     /// Like [`Shard::read_key`], for metadata commands: counts a hit or a miss, but leaves the
     /// access data unchanged. A cold value is not read, and appears empty.
     pub(crate) fn read_metadata(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<KeyView<'_>> {
@@ -222,7 +235,7 @@ impl Shard {
     }
 
     #[inline]
-    pub(super) fn note_miss(&mut self, db: Db, key: &Key<'_>) {
+    pub(crate) fn note_miss(&mut self, db: Db, key: &Key<'_>) {
         self.counts.misses += 1;
         if self.records_misses {
             self.touch_key(db, key.bytes, Fate::Missed);

@@ -8,7 +8,8 @@ use super::{Deadline, Expiry, Shard};
 use crate::key::{Db, Key, PartitionId};
 use crate::storage::bytes;
 use crate::storage::heap::Handle;
-use crate::storage::record::{self, DEADLINE_BYTES, ShortString, short_deadline};
+use crate::storage::item::Prefix;
+use crate::storage::record::{self, DEADLINE_BYTES, ShortString, Tag, short_deadline};
 use wire::Reply;
 use wire::slot::Slot;
 
@@ -26,6 +27,17 @@ pub struct HashedKey {
     pub slot: Slot,
     /// The database of the key.
     pub db: Db,
+}
+
+/// The result of [`Shard::read_short_item`].
+pub(crate) enum ShortItem<'a> {
+    Found {
+        flags: u8,
+        value: &'a [u8],
+    },
+    Absent,
+    /// Nothing was done.
+    Other,
 }
 
 impl Shard {
@@ -80,7 +92,7 @@ impl Shard {
         let Some(string) = self
             .heap
             .slot_mut(handle)
-            .and_then(|slot| ShortString::live(slot, key.bytes, now))
+            .and_then(|slot| ShortString::live(slot, Tag::STRING, key.bytes, now))
         else {
             return false;
         };
@@ -101,14 +113,48 @@ impl Shard {
         true
     }
 
+    /// Reads a key like [`Shard::read_key`], if it holds a short item in the [usual
+    /// form](Prefix::split_usual) or is plainly absent.
+    #[inline(always)]
+    pub(crate) fn read_short_item(&mut self, db: Db, key: &Key<'_>, now: u64) -> ShortItem<'_> {
+        let Some(handle) = self.dbs[usize::from(db.0)]
+            .table(key.partition())
+            .and_then(|table| table.first_match(key.hash))
+        else {
+            self.note_miss(db, key);
+            return ShortItem::Absent;
+        };
+        let Some(item) = self
+            .heap
+            .slot_mut(handle)
+            .and_then(|slot| ShortString::live(slot, Tag::ITEM, key.bytes, now))
+        else {
+            return ShortItem::Other;
+        };
+        let len = item.value_len();
+        let Some((flags, value)) = item.rest.get(..len).and_then(Prefix::split_usual) else {
+            return ShortItem::Other;
+        };
+        self.counts.hits += 1;
+        if !self.no_read_touch {
+            let access = record::access_of(item.head);
+            let used = self.access.used(access, now, &mut self.rng);
+            if used != access {
+                record::set_access(item.head, used);
+            }
+        }
+        ShortItem::Found { flags, value }
+    }
+
     /// Does a [`Shard::put`] that replaces a short string with one of the same length, and needs no
-    /// new timer. Returns whether it did. `handle` is the first record with the key's hash.
+    /// new timer. Returns whether it did. `handle` is the first record with the key's hash. An
+    /// item must have no tags.
     #[inline(always)]
     pub(super) fn overwrite_short(
         &mut self,
         db: Db,
         key: &Key<'_>,
-        handle: Handle,
+        (tag, handle): (Tag, Handle),
         value: &[u8],
         expiry: Expiry,
         now: u64,
@@ -120,12 +166,16 @@ impl Shard {
         let Some(string) = self
             .heap
             .slot_mut(handle)
-            .and_then(|slot| ShortString::live(slot, key.bytes, now))
+            .and_then(|slot| ShortString::live(slot, tag, key.bytes, now))
         else {
             return false;
         };
         let is_armed = string.is_armed();
         if string.value_len() != value.len() {
+            return false;
+        }
+        // With the same presence byte, the old item has no tags to remove either.
+        if tag == Tag::ITEM && string.rest.first() != value.first() {
             return false;
         }
         match (string.deadline, expiry) {

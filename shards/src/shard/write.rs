@@ -5,6 +5,7 @@ use crate::collection::LargeId;
 use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
 use crate::storage::heap::{Handle, RECORD_BYTES_MAX};
+use crate::storage::item::Prefix;
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
 use crate::wheel::BATCH;
@@ -15,8 +16,8 @@ const AT_ONCE_LEN_MAX: usize = 64;
 
 impl Shard {
     /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing.
-    /// Creates a string if the key is absent, and keeps the TTL and an item's prefix. Growth is
-    /// amortized, so `APPEND` in a loop is linear.
+    /// Creates a string if the key is absent, and keeps the TTL and an item's prefix, apart from
+    /// its token. Growth is amortized, so `APPEND` in a loop is linear.
     ///
     /// The caller must have checked the type.
     pub fn resize(&mut self, db: Db, key: &Key<'_>, value_bytes: usize, now: u64) -> &mut [u8] {
@@ -29,7 +30,9 @@ impl Shard {
         let old = self.make_resident(db, key.partition(), (place, old));
         let prefix_bytes = self.raw_record(old).encoded_prefix().len();
         let (_, value) = self.resize_at(db, key, (place, old), prefix_bytes + value_bytes, now);
-        &mut value[prefix_bytes..]
+        let (prefix, text) = value.split_at_mut(prefix_bytes);
+        Prefix::void_token(prefix);
+        text
     }
 
     /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also

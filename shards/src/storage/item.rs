@@ -1,16 +1,23 @@
 //! The prefix of an *item*: a string with metadata for caches. Redis commands see only the string.
 //!
-//! `presence byte | fresh until (6) | tag count - 1 | tags (6 each, ascending)`
+//! `presence byte | token (8) | flags (4) | fresh until (6) | tag count - 1 | tags (6 each,
+//! ascending)`
 //!
-//! Each part is there only if its bit is set in the presence byte. A string without any part is
-//! stored as a plain one.
+//! Each part is there only if its bit is set in the presence byte, which also has
+//! [`Prefix::is_claimed`]. A string without any of that is stored as a plain one.
 
 use super::record::{DEADLINE_BYTES, Deadline, Record, Tag, short_deadline};
 use super::stub::STUB_VALUE_BYTES;
 
 const HAS_FRESH_UNTIL: u8 = 1 << 0;
 const HAS_TAGS: u8 = 1 << 1;
-const KNOWN_PARTS: u8 = HAS_FRESH_UNTIL | HAS_TAGS;
+const HAS_TOKEN: u8 = 1 << 2;
+const HAS_FLAGS: u8 = 1 << 3;
+const IS_CLAIMED: u8 = 1 << 4;
+
+/// The [`Prefix::fresh_until`] of an invalidated item. Unlike the current time, it is in the past
+/// for every member's clock.
+pub(crate) const STALE: Deadline = Deadline(0);
 
 /// The most tags of one item.
 pub const TAGS_MAX: usize = 256;
@@ -32,6 +39,12 @@ pub fn hash_tags<'a>(tags: impl Iterator<Item = &'a [u8]>) -> Vec<TagHash> {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Prefix<'a> {
+    /// The CAS token of the memcached protocols. Zero stands for none.
+    pub(crate) token: Option<u64>,
+    /// A memcached client's own flags.
+    pub(crate) flags: u32,
+    /// A memcached client has won the right to fill the item.
+    pub(crate) is_claimed: bool,
     /// From then on, the item is stale until it expires.
     pub(crate) fresh_until: Option<Deadline>,
     pub(crate) tags: &'a [TagHash],
@@ -41,7 +54,7 @@ impl<'a> Prefix<'a> {
     /// Splits untrusted bytes into a prefix and what follows. `None` unless it is canonical.
     pub(crate) fn check(value: &'a [u8]) -> Option<(Prefix<'a>, &'a [u8])> {
         let (prefix, rest) = Prefix::take(value)?;
-        let is_canonical = value[0] & !KNOWN_PARTS == 0
+        let is_canonical = value[0] == prefix.presence()
             && !prefix.is_empty()
             && prefix.fresh_until.is_none_or(|at| at <= Deadline::MAX)
             && prefix.tags.is_sorted_by(|tag, next| tag < next);
@@ -57,7 +70,20 @@ impl<'a> Prefix<'a> {
     #[inline]
     fn take(value: &'a [u8]) -> Option<(Prefix<'a>, &'a [u8])> {
         let (presence, mut rest) = value.split_first()?;
-        let mut prefix = Prefix::default();
+        let mut prefix = Prefix {
+            is_claimed: presence & IS_CLAIMED != 0,
+            ..Prefix::default()
+        };
+        if presence & HAS_TOKEN != 0 {
+            let token;
+            (token, rest) = rest.split_first_chunk()?;
+            prefix.token = Some(u64::from_le_bytes(*token));
+        }
+        if presence & HAS_FLAGS != 0 {
+            let flags;
+            (flags, rest) = rest.split_first_chunk()?;
+            prefix.flags = u32::from_le_bytes(*flags);
+        }
         if presence & HAS_FRESH_UNTIL != 0 {
             let time;
             (time, rest) = rest.split_first_chunk::<DEADLINE_BYTES>()?;
@@ -73,30 +99,88 @@ impl<'a> Prefix<'a> {
         Some((prefix, rest))
     }
 
+    /// The flags and the string of a stored item, if it has only a token and flags below 256. That
+    /// is what most memcached clients store.
+    #[inline(always)]
+    pub(crate) fn split_usual(value: &[u8]) -> Option<(u8, &[u8])> {
+        const WITH_FLAGS: u8 = HAS_TOKEN | HAS_FLAGS;
+        let ([presence, ..], rest) = value.split_first_chunk::<{ 1 + size_of::<u64>() }>()?;
+        match *presence {
+            HAS_TOKEN => Some((0, rest)),
+            WITH_FLAGS => {
+                let (flags, text) = rest.split_first_chunk()?;
+                Some((u8::try_from(u32::from_le_bytes(*flags)).ok()?, text))
+            }
+            _ => None,
+        }
+    }
+
+    /// Makes the token of an encoded prefix, which may be empty, match no request.
+    #[inline]
+    pub(crate) fn void_token(encoded: &mut [u8]) {
+        if let [presence, rest @ ..] = encoded
+            && *presence & HAS_TOKEN != 0
+        {
+            rest[..size_of::<u64>()].fill(0);
+            *presence &= !IS_CLAIMED;
+        }
+    }
+
+    #[inline]
+    fn presence(&self) -> u8 {
+        let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
+        bit(HAS_TOKEN, self.token.is_some())
+            | bit(HAS_FLAGS, self.flags != 0)
+            | bit(IS_CLAIMED, self.is_claimed)
+            | bit(HAS_FRESH_UNTIL, self.fresh_until.is_some())
+            | bit(HAS_TAGS, !self.tags.is_empty())
+    }
+
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Prefix::default()
+        self.presence() == 0
     }
 
     pub(crate) fn is_stale(&self, now: u64) -> bool {
         self.fresh_until.is_some_and(|at| at.0 <= now)
     }
 
-    /// The value of an item with this prefix, which must not be empty.
-    pub(crate) fn followed_by(&self, text: &[u8]) -> Vec<u8> {
+    pub(crate) fn without_tags(self) -> Prefix<'static> {
+        Prefix {
+            token: self.token,
+            flags: self.flags,
+            is_claimed: self.is_claimed,
+            fresh_until: self.fresh_until,
+            tags: &[],
+        }
+    }
+
+    /// Appends the prefix, which must not be empty.
+    #[inline]
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         assert!(!self.is_empty());
-        let tags = self.tags.as_flattened();
-        let mut value = Vec::with_capacity(size_of::<Prefix<'_>>() + tags.len() + text.len());
-        value.push(0);
+        out.push(self.presence());
+        if let Some(token) = self.token {
+            out.extend_from_slice(&token.to_le_bytes());
+        }
+        if self.flags != 0 {
+            out.extend_from_slice(&self.flags.to_le_bytes());
+        }
         if let Some(at) = self.fresh_until {
-            value[0] |= HAS_FRESH_UNTIL;
-            value.extend(&at.min(Deadline::MAX).0.to_le_bytes()[..DEADLINE_BYTES]);
+            out.extend_from_slice(&at.min(Deadline::MAX).0.to_le_bytes()[..DEADLINE_BYTES]);
         }
         if let Some(last) = self.tags.len().checked_sub(1) {
-            value[0] |= HAS_TAGS;
-            value.push(u8::try_from(last).expect("commands limit the tags"));
-            value.extend(tags);
+            out.push(u8::try_from(last).expect("commands limit the tags"));
+            out.extend_from_slice(self.tags.as_flattened());
         }
-        value.extend(text);
+    }
+
+    /// The value of an item with this prefix, which must not be empty.
+    pub(crate) fn followed_by(&self, text: &[u8]) -> Vec<u8> {
+        let bytes_max = size_of::<Prefix<'_>>() + size_of_val(self.tags) + text.len();
+        let mut value = Vec::with_capacity(bytes_max);
+        self.encode(&mut value);
+        value.extend_from_slice(text);
         value
     }
 }
@@ -138,19 +222,37 @@ mod tests {
         let prefix = Prefix {
             fresh_until: Some(Deadline(0x0102)),
             tags: &hash_tags([&b"to be or not to be"[..]; 2].into_iter()),
+            ..Prefix::default()
         };
         let tag = &1_988_685_042_348_123_509_u64.to_le_bytes()[..6];
         let value = [&[3, 2, 1, 0, 0, 0, 0, 0], tag, b"text"].concat();
         assert_eq!(prefix.followed_by(b"text"), value);
         assert_eq!(Prefix::check(&value), Some((prefix, &b"text"[..])));
+        let prefix = Prefix {
+            token: Some(0x0807_0605_0403_0201),
+            flags: 9,
+            is_claimed: true,
+            ..Prefix::default()
+        };
+        let mut value = vec![0x1C, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0, 0, 0];
+        assert_eq!(prefix.followed_by(b""), value);
+        Prefix::void_token(&mut value);
+        assert_eq!(value, [0x0C, 0, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0]);
     }
 
     proptest! {
         #[test]
-        fn only_canonical_prefixes_are_accepted(value in prop::collection::vec(0..5u8, 0..40)) {
+        fn only_canonical_prefixes_are_accepted(
+            presence in 0..64u8,
+            rest in prop::collection::vec(0..3u8, 0..50),
+        ) {
+            let value = [&[presence], &rest[..]].concat();
             if let Some((prefix, text)) = Prefix::check(&value) {
                 prop_assert_eq!(&prefix.followed_by(text), &value);
                 prop_assert!(prefix.tags.windows(2).all(|pair| pair[0] < pair[1]));
+                if let Some((flags, usual)) = Prefix::split_usual(&value) {
+                    prop_assert_eq!((u32::from(flags), usual), (prefix.flags, text));
+                }
             }
         }
     }

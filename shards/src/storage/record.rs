@@ -66,6 +66,9 @@ impl Tag {
         Tag(kind as u8 | KIND_LARGE)
     }
 
+    /// The tag of a string without a prefix.
+    pub(crate) const STRING: Tag = Tag::of(Kind::String);
+
     /// The tag of a packed hash with field TTLs.
     pub(crate) const TIMED_HASH: Tag = Tag(Kind::Hash as u8 | FLAG_EXTENDED);
 
@@ -626,13 +629,17 @@ pub(crate) struct ShortString<'a> {
 }
 
 impl<'a> ShortString<'a> {
-    /// The record in `slot`, if it is a short string with this key that has not expired.
+    /// The record in `slot`, if it is short, has this tag and this key, and has not expired. The
+    /// tag is that of a plain string or an item.
     #[inline(always)]
-    pub(crate) fn live(slot: &'a mut [u8], key: &[u8], now: u64) -> Option<ShortString<'a>> {
+    pub(crate) fn live(
+        slot: &'a mut [u8],
+        tag: Tag,
+        key: &[u8],
+        now: u64,
+    ) -> Option<ShortString<'a>> {
         let (head, mut rest) = slot.split_first_chunk_mut::<HEAD_BYTES>()?;
-        if head[0] & !(FLAG_DEADLINE | FLAG_ARMED) != Kind::String as u8
-            || usize::from(head[4]) != key.len()
-        {
+        if head[0] & !(FLAG_DEADLINE | FLAG_ARMED) != tag.0 || usize::from(head[4]) != key.len() {
             return None;
         }
         let mut deadline = None;

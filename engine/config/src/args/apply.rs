@@ -15,11 +15,12 @@ use std::path::PathBuf;
 /// The snapshot rules of a Redis server without a `save` directive.
 const REDIS_DEFAULT_SAVE: &str = "3600 1 300 100 60 10000";
 
+/// What the memcached port changes, because its clients expect eviction.
+pub(super) const EVICTING_DEFAULT: (&str, &str) = ("maxmemory-policy", "allkeys-adaptive");
+
 /// What `cache yes` changes. Any other source overrides these.
-pub(super) const CACHE_DEFAULTS: [(&str, &str); 2] = [
-    ("maxmemory-policy", "allkeys-adaptive"),
-    ("stop-writes-on-bgsave-error", "no"),
-];
+pub(super) const CACHE_DEFAULTS: [(&str, &str); 2] =
+    [EVICTING_DEFAULT, ("stop-writes-on-bgsave-error", "no")];
 
 /// Every name that a configuration may contain.
 pub(crate) fn known_names() -> impl Iterator<Item = &'static str> {
@@ -101,11 +102,15 @@ impl ServerOptions {
             }
             settings.dir.clone_from(&self.dir);
         }
-        if settings.extended().is_cache {
-            for (name, value) in CACHE_DEFAULTS {
-                if sources.get(name).is_none() {
-                    settings.set(name, value).expect("the defaults are valid");
-                }
+        let extended = settings.extended();
+        let defaults: &[_] = match (extended.is_cache, extended.memcached.port) {
+            (true, _) => &CACHE_DEFAULTS,
+            (false, 0) => &[],
+            (false, _) => &[EVICTING_DEFAULT],
+        };
+        for (name, value) in defaults {
+            if sources.get(name).is_none() {
+                settings.set(name, value).expect("the defaults are valid");
             }
         }
         for (name, value) in self.flags_of_settings() {

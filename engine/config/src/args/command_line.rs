@@ -1,7 +1,7 @@
 //! The server's command line, including the forms of `redis-server`: a positional file and
 //! `--directive value...`.
 
-use super::apply::CACHE_DEFAULTS;
+use super::apply::{CACHE_DEFAULTS, EVICTING_DEFAULT};
 use super::{ConfigError, ConfigSources, ServerConfig, ServerOptions, known_names, otel, warnings};
 use crate::password_file;
 use crate::redis_conf::directives::canonical_name;
@@ -37,6 +37,11 @@ pub struct ServerArgs {
     /// file system; 0 keeps all data in memory. Default: the directory's previous value, or 0.
     #[arg(long, value_name = "BYTES")]
     disk_limit: Option<String>,
+
+    /// Port of the memcached protocols, usually 11211. It makes allkeys-adaptive the default of
+    /// maxmemory-policy. Default: off.
+    #[arg(long, value_name = "PORT")]
+    memcached_port: Option<String>,
 
     /// Worker threads, one shard each. Default: about one per available CPU, and at most one per
     /// 64 MiB of --maxmemory.
@@ -150,6 +155,12 @@ impl ServerArgs {
             .last_flag(&names)
             .or_else(|| Some(sources.get(&name)?.1))
             .or_else(|| Some(sources.get("cache").filter(|_| follows_cache)?.1))
+            .or_else(|| {
+                let (port, source) = sources.get("memcached-port")?;
+                let is_off =
+                    port.as_integer() == Some(0) || matches!(port.as_str(), Some("0" | "off"));
+                (name == EVICTING_DEFAULT.0 && !is_off).then_some(source)
+            })
             .map(ToString::to_string)
     }
 
@@ -169,6 +180,10 @@ impl ServerArgs {
             .threads
             .as_ref()
             .map(|count| format!("threads {}", quote(count)));
+        let memcached_port = self
+            .memcached_port
+            .as_ref()
+            .map(|port| format!("memcached-port {}", quote(port)));
         let cache = self.cache.then(|| "cache yes".to_owned());
         sources.add_flags(
             &[
@@ -176,6 +191,7 @@ impl ServerArgs {
                 &self.directives[..],
                 disk_limit.as_slice(),
                 threads.as_slice(),
+                memcached_port.as_slice(),
                 &self.replica_set.0,
             ]
             .concat(),

@@ -409,6 +409,7 @@ impl ServerOptions {
         };
         settings.fixed.extend(self.fixed());
         ReplicaSetConfig::from_settings(&settings)?;
+        settings.check_memcached()?;
         let may_lack_ports = self.cluster_ports.is_none() && self.cluster_port_first.is_none();
         let archive = self.archive.into_config(settings.dir.clone())?;
         Ok(ServerConfig {

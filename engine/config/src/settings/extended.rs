@@ -7,6 +7,7 @@
 
 use super::Settings;
 use super::kind::put;
+use crate::memcached::MemcachedSettings;
 use shards::{Eviction, IdmpWindow};
 use std::fmt;
 use std::str::FromStr;
@@ -42,6 +43,7 @@ pub struct ExtendedSettings {
     pub keyspace_scope: KeyspaceScope,
     /// What to do with Redis files in an empty data directory. Fixed at start.
     pub load_redis_data: LoadRedisData,
+    pub memcached: MemcachedSettings,
     /// Refines [`Eviction::AllKeysLru`] to `allkeys-adaptive`. Other policies ignore it.
     pub is_lru_adaptive: bool,
     /// Refines the LRU policies to LRM, in which reads do not count as use.
@@ -79,6 +81,7 @@ impl Default for ExtendedSettings {
             http_connections_max: 1024,
             keyspace_scope: KeyspaceScope::Core,
             load_redis_data: LoadRedisData::Yes,
+            memcached: MemcachedSettings::default(),
             is_lru_adaptive: false,
             is_lrm: false,
             large_requests: SizeLog::default(),

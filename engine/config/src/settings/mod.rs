@@ -608,6 +608,16 @@ impl Settings {
             ("load-redis-data", _) => table::REDIS_DATA_MODES
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.load_redis_data, &value)),
+            ("memcached-namespace", _) => {
+                self.put_extended(|to| &mut to.memcached.namespace, value)
+            }
+            ("memcached-port", _) => table::MEMCACHED_PORT
+                .check(if value == "off" { "0" } else { value })
+                .and_then(|value| self.put_extended(|to| &mut to.memcached.port, &value)),
+            ("memcached-tls", _) => Kind::Switch
+                .check(value)
+                .map(|value| self.change_extended(|to| to.memcached.uses_tls = value == "yes")),
+            ("memcached-user", _) => self.put_extended(|to| &mut to.memcached.user, value),
             ("otlp-metrics-every-s", _) => table::OTLP_INTERVAL
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.otlp_metrics_every_s, &value)),

@@ -26,6 +26,7 @@ const HOST_BYTES_MAX: usize = 255;
 pub(super) const OTLP_INTERVAL: Kind = Count(0, 86_400, "seconds");
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
+pub(super) const MEMCACHED_PORT: Kind = Count(0, u16::MAX as i64, "");
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
 pub(super) const TCP_BACKLOG: Kind = Count(0, I32_MAX, "connections");
 pub(super) const THREADS: Kind = Count(0, CORE_COUNT_MAX as i64, "");
@@ -594,6 +595,42 @@ pub static SETTINGS: &[Setting] = &[
     },
     field!("maxmemory-samples", maxmemory_samples, Count(1, 64, ""))
         .summary("No effect: eviction samples whole buckets."),
+    Setting {
+        name: "memcached-max-value-size",
+        summary: "The largest value that the memcached port accepts.",
+        kind: Bytes(1 << 10, 512 << 20),
+        get: |s| s.extended().memcached.value_bytes_max.to_string(),
+        set: Some(|s, text| s.put_extended(|to| &mut to.memcached.value_bytes_max, text)),
+    },
+    Setting {
+        name: "memcached-namespace",
+        summary: "The namespace of memcached clients, which their flush_all empties.",
+        kind: Text("a name or a number"),
+        get: |s| s.extended().memcached.namespace,
+        set: None,
+    },
+    Setting {
+        name: "memcached-port",
+        summary: "Port of the memcached protocols, usually 11211; 0 disables. It makes \
+            allkeys-adaptive the default of maxmemory-policy.",
+        kind: MEMCACHED_PORT,
+        get: |s| s.extended().memcached.port.to_string(),
+        set: None,
+    },
+    Setting {
+        name: "memcached-tls",
+        summary: "Require TLS on the memcached port.",
+        kind: Switch,
+        get: |s| yes(s.extended().memcached.uses_tls),
+        set: None,
+    },
+    Setting {
+        name: "memcached-user",
+        summary: "Treat every client of the memcached port as this user, without a password.",
+        kind: Text("a user name"),
+        get: |s| s.extended().memcached.user,
+        set: None,
+    },
     field!(
         "min-replicas-max-lag",
         replicas_lag_max_s,

@@ -88,6 +88,14 @@ impl Executor {
                 #[inline(always)]
                 |shard, call, _| fused::get_or_share(shard, call, may_share),
             ),
+            Op::ItemGet => self.repeat::<_, false>(
+                first,
+                streak,
+                out,
+                timing,
+                #[inline(always)]
+                |shard, call, _| fused::get_item_or_defer(shard, call),
+            ),
             Op::Set => self.repeat::<_, true>(
                 first,
                 streak,
@@ -180,6 +188,7 @@ impl Executor {
             // Most reads concern no consumer.
             if has_consumers
                 && (writes
+                    || (MAY_WRITE && self.shard.changes() != changes_before)
                     || self.notices.is_on()
                     || self.shard.has_removals()
                     || self.journal.may_delay_reads())

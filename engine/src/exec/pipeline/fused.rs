@@ -2,7 +2,7 @@
 
 use super::router::Router;
 use super::{ParsedRequest, Requests, Route};
-use shards::command::fused::{Head, Op};
+use shards::command::fused::Head;
 use shards::shard::HashedKey;
 use shards::{Db, Key, Shard};
 use wire::Args;
@@ -70,7 +70,13 @@ impl Requests {
     /// Hashes the keys after `first` of the last request, which `input` starts with, and corrects
     /// its route.
     #[inline(never)]
-    fn add_all_keys(&mut self, input: &[u8], first: HashedKey, router: &Router<'_>, shard: &Shard) {
+    pub(super) fn add_all_keys(
+        &mut self,
+        input: &[u8],
+        first: HashedKey,
+        router: &Router<'_>,
+        shard: &Shard,
+    ) {
         let Some(
             request @ &mut ParsedRequest {
                 fused: Some(fused), ..
@@ -97,7 +103,7 @@ impl Requests {
         let from = request.first_key as usize;
         request.has_more_keys = keys.len() > from + 1;
         request.route = router.route_of_all(&keys[from..]);
-        if request.route == Route::CrossShard && fused.op == Op::Mget {
+        if request.route == Route::CrossShard && fused.op.gathers() {
             request.first_key = self.split_keys.len() as u32;
             self.split_keys.extend_from_slice(&keys[from..]);
         }

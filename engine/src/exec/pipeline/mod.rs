@@ -19,6 +19,7 @@ use tenants::Tenants;
 use wire::{Args, Malformed, Partial, Span};
 
 mod fused;
+mod memcached;
 mod order;
 mod parse;
 mod partitions;
@@ -142,7 +143,8 @@ pub(crate) enum Route {
     Moved,
     /// Rejected with `CROSSSLOT`, on a per-core port.
     CrossSlot,
-    /// Rejected: unknown command or wrong arity.
+    /// Rejected: unknown command or wrong arity. On the memcached port, any request that is for no
+    /// shard.
     Unresolved,
 }
 
@@ -252,6 +254,27 @@ impl Requests {
 }
 
 impl ParsedRequest {
+    /// A request with these bytes and spans, before it is routed and put into a batch.
+    #[inline(always)]
+    fn unresolved(bytes: Range<usize>, spans: Range<usize>, db: Db) -> ParsedRequest {
+        ParsedRequest {
+            start: bytes.start,
+            end: bytes.end,
+            spans,
+            route: Route::Unresolved,
+            command: 0,
+            fused: None,
+            key_index: 0,
+            has_more_keys: false,
+            slot: Slot(0),
+            hash: 0,
+            db,
+            index: 0,
+            first_key: 0,
+            continues_timing_batch: false,
+        }
+    }
+
     /// The key to prefetch.
     #[inline]
     fn sought_key(&self) -> HashedKey {

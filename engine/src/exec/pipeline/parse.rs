@@ -8,7 +8,7 @@ use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::fused::{BufferOffer, Fused, SHARED_BYTES_MIN};
-use shards::{Db, Shard, Slot};
+use shards::{Db, Shard};
 use std::cell::Cell;
 use wire::{Args, Limits, Malformed, Parsed, Partial, parse, parse_rest};
 
@@ -83,7 +83,8 @@ impl Requests {
             }
         }
         let mut bytes = run.source.bytes(kernel);
-        if bytes.first() != Some(&b'*') {
+        let is_memcached = conn.memcached.is_some();
+        if bytes.first() != Some(&b'*') && !is_memcached {
             run.convert_inline_requests(
                 conn,
                 kernel,
@@ -97,10 +98,15 @@ impl Requests {
         let requests_end = run.requests.start + requests_max;
         let mut at = 0;
         let may_fuse = conn.is_known();
-        if may_fuse && partial.is_none() {
+        if is_memcached {
+            let shard = &executor.shard;
+            (at, run.incomplete) = self.parse_memcached(bytes, requests_end, conn, &router, shard);
+            // That has the connection's input managed as that of a large request.
+            partial = run.incomplete.then(|| partial.unwrap_or_default());
+        } else if may_fuse && partial.is_none() {
             at = self.parse_fused(bytes, at, requests_end, conn.db, &router, &executor.shard);
         }
-        if at < bytes.len() && self.requests.len() < requests_end {
+        if at < bytes.len() && self.requests.len() < requests_end && !is_memcached {
             let mut parser = GeneralParser {
                 bytes,
                 limits: limits(conn),
@@ -230,20 +236,9 @@ impl Requests {
         let index = self.requests.len() as u32;
         // Filled in place: moving it afterwards would stall on reading back the pending stores.
         self.requests.push(ParsedRequest {
-            start: at,
-            end: at + request.len(),
-            spans: spans_from..self.spans.len(),
-            route: Route::Unresolved,
-            command: 0,
-            fused: None,
-            key_index: 0,
-            has_more_keys: false,
-            slot: Slot(0),
-            hash: 0,
-            db,
             index,
             first_key: self.ahead.keys.len() as u32,
-            continues_timing_batch: false,
+            ..ParsedRequest::unresolved(at..at + request.len(), spans_from..self.spans.len(), db)
         });
         let parsed_request = self.requests.last_mut().expect("just pushed");
         let spans = &self.spans[spans_from..];

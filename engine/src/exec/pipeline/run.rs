@@ -158,7 +158,15 @@ impl Requests {
                     route, hash, slot, ..
                 } = self.requests[*next];
                 let logged_before = core.executor.journal.last();
-                if let Some(reason) = core.dispatch(id, route, request, (hash, slot), output) {
+                let is_memcached = core
+                    .connection(id)
+                    .is_some_and(|conn| conn.memcached.is_some());
+                let wait_reason = if is_memcached {
+                    core.dispatch_memcached(id, route, request, (hash, slot), output)
+                } else {
+                    core.dispatch(id, route, request, (hash, slot), output)
+                };
+                if let Some(reason) = wait_reason {
                     core.clients.stall(id, reason);
                     return false;
                 }
@@ -324,9 +332,13 @@ impl Requests {
                 }
             };
             let wanted_before = conn.input_bytes_wanted;
-            conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| {
-                rest.len() + partial.missing_bytes_min(rest.as_slice())
-            });
+            conn.input_bytes_wanted =
+                conn.partial
+                    .as_ref()
+                    .map_or(0, |partial| match &conn.memcached {
+                        Some(session) => session.wanted_bytes,
+                        None => rest.len() + partial.missing_bytes_min(rest.as_slice()),
+                    });
             // Input received later in this iteration goes after the unexecuted input.
             let has_more_input = !conn.input.is_empty();
             if !rest.is_empty() {

@@ -1,5 +1,6 @@
 //! The request loop: executes or forwards a connection's single-shard requests.
 
+use super::memcached::{expect_reply, translate_error};
 use super::{ParsedRequest, Requests, Route, Run, Source};
 use crate::exec::admission::restrictions::Restrictions;
 use crate::exec::commit_queue::CommitQueue;
@@ -15,6 +16,7 @@ use base::slot_map::CoreId;
 use netio::{Kernel, Wake};
 use shards::Key;
 use shards::command::fused::{Fused, Op};
+use shards::memcached::{Row, is_resp};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 
@@ -156,6 +158,9 @@ impl<'a> Cursor<'a, '_> {
         };
         let outbox = mesh.outbox(to, Channel::REQUESTS);
         let mut bytes = &self.bytes[request.start..request.end];
+        if conn.memcached.is_some() && request.command != Row::Get.number() {
+            expect_reply(conn, handle, self.parsed.args(self.bytes, request));
+        }
         if let Source::Large(large) = source {
             outbox.attach(Attachment {
                 handle,
@@ -292,8 +297,7 @@ impl Requests {
                 }
             }
             let is_split = || {
-                route == Route::CrossShard
-                    && request.fused.is_some_and(|fused| fused.op == Op::Mget)
+                route == Route::CrossShard && request.fused.is_some_and(|fused| fused.op.gathers())
             };
             let is_single_shard = matches!(route, Route::Own | Route::Hop(_));
             if !(is_single_shard || is_split())
@@ -357,6 +361,9 @@ impl Requests {
                 }
                 if let Source::Large(_) = &run.source {
                     executor.shard.offer_buffer(None);
+                }
+                if cursor.conn.memcached.is_some() && is_resp(&output[from..]) {
+                    translate_error(self.args(bytes, cursor.request), output, from);
                 }
                 let mut until = Lsn(0);
                 if is_deferred {

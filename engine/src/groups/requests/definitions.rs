@@ -1,6 +1,7 @@
 //! Core 0's part: in the first group it changes the map and serves copies, and in the others it
 //! logs them.
 
+use config::memcached::NO_REDIRECTS;
 use super::{Action, Context, Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::tasks::peers;
@@ -83,6 +84,11 @@ impl<K: Kernel> Context<'_, K> {
                 directory: map.directory(GroupId::FIRST),
                 is_founder: true,
             });
+        }
+        if self.settings.extended().memcached.port != 0 {
+            return Err(CallError::Refused(format!(
+                "the first group has --memcached-port, and {NO_REDIRECTS}"
+            )));
         }
         let is_new =
             self.stored_view()?.is_none() && !self.state.joins_cluster && self.owns_system_records;

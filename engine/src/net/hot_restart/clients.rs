@@ -164,6 +164,7 @@ impl<K: Kernel> Sessions<'_, K> {
             cluster_port: conn.modes.has(Modes::CLUSTER_PORT),
             readonly: conn.modes.has(Modes::READONLY),
             importer: conn.modes.has(Modes::IMPORTER),
+            memcached: conn.modes.has(Modes::MEMCACHED),
         })
     }
 }

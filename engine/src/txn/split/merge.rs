@@ -5,6 +5,7 @@ use super::{PlannedCommand, SplitPlan};
 use base::slot_map::CoreId;
 use shards::command::Spread;
 use shards::command::hyperloglog::count_union;
+use shards::memcached::{self, Row};
 use shards::{EntryId, number};
 use std::ops::Range;
 use telemetry::metrics::Metrics;
@@ -119,6 +120,9 @@ impl SplitReplies {
                 };
                 Reply::new(out, command.proto).integer(replies.map(integer).sum());
             }
+            (Spread::Gather, 2..) if Row::includes(command.number) => {
+                self.merge_items(plan, command, out)
+            }
             (Spread::Gather, 2..) => self.merge_values(plan, command, out),
             (Spread::Read | Spread::Borrow, 2..) => self.merge_streams(plan, command, out),
             _ => out.extend_from_slice(&self.bytes[self.ranges[command.subcommands.start].clone()]),
@@ -186,6 +190,33 @@ impl SplitReplies {
         elements
             .iter()
             .for_each(|element| out.extend_from_slice(&bytes[element.clone()]));
+    }
+
+    /// Puts the entries of a memcached retrieval back in key order. A miss has none.
+    fn merge_items(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
+        let subcommands = &plan.subcommands[command.subcommands.clone()];
+        self.elements
+            .resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
+        for (sub, range) in subcommands
+            .iter()
+            .zip(&self.ranges[command.subcommands.clone()])
+        {
+            let part = &self.bytes[range.clone()];
+            if memcached::is_server_error(part) {
+                return out.extend_from_slice(part);
+            }
+            let mut at = range.start;
+            for key in &plan.keys[sub.keys.clone()] {
+                let rest = &self.bytes[at..range.end];
+                let length = memcached::value_entry_bytes(rest, plan.key_bytes(command, key));
+                self.elements[key.position as usize] = at..at + length;
+                at += length;
+            }
+        }
+        self.elements
+            .iter()
+            .for_each(|element| out.extend_from_slice(&self.bytes[element.clone()]));
+        memcached::write_end(out);
     }
 
     /// Puts the streams of `XREAD` or `XREADGROUP` back in key order.

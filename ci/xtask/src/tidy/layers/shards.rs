@@ -13,6 +13,7 @@ pub(super) const STACK: Stack = Stack {
                 "key",
                 "key_queue",
                 "long_double",
+                "memcached",
                 "number",
                 "ownership",
                 "rng",

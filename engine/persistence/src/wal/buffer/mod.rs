@@ -450,6 +450,7 @@ impl WalBuffer {
             && self.part.is_none()
             && self.group.is_none()
             && command.spread == Spread::Single
+            && !command.flags.has(Flags::LOGS_RECORDS)
         {
             return self.append_command(change, first);
         }
@@ -465,6 +466,7 @@ impl WalBuffer {
             _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => {
                 self.record_effects(shard, change)
             }
+            _ if command.flags.has(Flags::LOGS_RECORDS) => self.record_effects(shard, change),
             _ if together => self.append_whole(shard, change, first),
             Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, change),
             _ if self.record_reference(shard, change) => {}

@@ -1,0 +1,134 @@
+//! The text, meta and binary protocols of memcached. Unstable: this module may change in any
+//! release.
+//!
+//! A [`Parser`] maps a request for an item onto a [`Row`] of the command table, with arguments that
+//! are spans of the input. The row's handler decodes them as `Options`, and writes the reply in the
+//! request's own protocol. Any other request is an [`Action`] for the connection.
+//!
+//! The rest of the server answers in RESP, as when it rejects a request. A [`ReplyTo`] translates
+//! those replies.
+
+mod binary;
+mod meta;
+mod options;
+mod outcome;
+mod parser;
+mod stats;
+mod text;
+mod translation;
+
+pub(crate) use options::{Mode, Options};
+pub(crate) use outcome::{END, Hit, Outcome, write_short_value};
+pub use outcome::{is_server_error, value_entry_bytes, write_end};
+pub use parser::{Limits, Parser};
+pub use translation::{ReplyTo, is_resp};
+
+/// The memcached release whose behavior the port follows. Clients choose features by it.
+const VERSION: &str = "1.6.18";
+
+/// The longest key.
+const KEY_BYTES_MAX: usize = 250;
+
+/// The default of `memcached-max-value-size`.
+pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
+
+/// A row of the command table.
+///
+/// The first argument is the command's word, or the header of a binary request. A row with one key
+/// continues with the key, its parameters and, for [`Row::Set`], the value. The parameters are the
+/// rest of the line, or the extras of a binary request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Row {
+    /// `get` with one key, and no parameters.
+    Get,
+    /// `get` with several keys.
+    Mget,
+    /// `gets` with its keys.
+    Gets,
+    /// `gat` and `gats` with their expiry time and keys.
+    Gat,
+    /// A meta or binary read.
+    Fetch,
+    /// A read that also sets the expiry time.
+    Touch,
+    /// A meta read that may win the right to fill its key.
+    Claim,
+    Set,
+    Delete,
+    Incr,
+}
+
+/// What the input starts with.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// A request of this length, whose arguments were appended to the spans.
+    Request {
+        bytes: usize,
+        row: Row,
+    },
+    Action {
+        bytes: usize,
+        action: Action,
+    },
+    /// The request needs at least this many bytes in all.
+    Incomplete {
+        bytes_min: usize,
+    },
+}
+
+/// A request that the connection's core handles.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Sends these bytes, which may be none.
+    Answer { reply: Vec<u8>, then: Then },
+    /// Like [`Action::Answer`], for a request that is invalid.
+    Refuse { reply: Vec<u8>, then: Then },
+    /// Runs a row with arguments that are not spans of the input, because the key was encoded.
+    Decoded { row: Row, args: Vec<Vec<u8>> },
+    /// Runs a Redis command and translates its reply.
+    Command {
+        args: Vec<Vec<u8>>,
+        reply_to: ReplyTo,
+    },
+}
+
+/// What the input after an [`Action`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Then {
+    /// The next request.
+    Continue,
+    /// Nothing that may be read.
+    Close,
+    /// This many bytes of a refused value.
+    Discard(usize),
+    /// Probably this many bytes of a value whose command line was invalid. memcached would run its
+    /// lines as commands. They get its usual `ERROR` here, whatever they contain.
+    Distrust(usize),
+}
+
+impl Action {
+    /// Whether the input after it can be parsed before it has run.
+    pub fn keeps_framing(&self) -> bool {
+        match self {
+            Action::Answer { then, .. } | Action::Refuse { then, .. } => *then == Then::Continue,
+            Action::Decoded { .. } | Action::Command { .. } => true,
+        }
+    }
+
+    fn command(args: &[&[u8]], reply_to: ReplyTo) -> Action {
+        let args = args.iter().map(|arg| arg.to_vec()).collect();
+        Action::Command { args, reply_to }
+    }
+}
+
+/// The span of `part`, which is a slice of `input`.
+#[inline(always)]
+fn span_of(input: &[u8], part: &[u8]) -> wire::Span {
+    wire::Span {
+        start: (part.as_ptr().addr() - input.as_ptr().addr()) as u32,
+        len: part.len() as u32,
+    }
+}
+
+#[cfg(test)]
+mod tests;
