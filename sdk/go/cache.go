@@ -69,11 +69,12 @@ func (c *Client) DeleteCached(ctx context.Context, key string) (bool, error) {
 
 func (c *Client) lookUp(ctx context.Context, key string, options CacheOptions) (lookup, error) {
 	deadline := time.Now().Add(cmp.Or(options.Wait, 10*time.Second))
-	for {
+	// A request that may block costs the server much more, so the first one does not.
+	for mayBlock := false; ; mayBlock = true {
 		arguments := []any{"CACHE.GET", key, "LEASE", milliseconds(cmp.Or(options.Lease, 30*time.Second))}
 		wait := max(0, min(time.Until(deadline), fillPollMax))
 		// BLOCK 0 would wait forever.
-		if wait >= time.Millisecond {
+		if mayBlock && wait >= time.Millisecond {
 			arguments = append(arguments, "BLOCK", milliseconds(wait))
 		}
 		// A lost reply may have carried the lease, and a repeated request would then wait for this very caller.
@@ -81,7 +82,7 @@ func (c *Client) lookUp(ctx context.Context, key string, options CacheOptions) (
 		if err != nil {
 			return lookup{}, err
 		}
-		if reply != nil {
+		if reply != nil && (mayBlock || reply[1] != nil || reply[2] != nil) {
 			return lookup{value: reply[1], lease: reply[2]}, nil
 		}
 	}

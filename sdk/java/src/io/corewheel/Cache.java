@@ -69,15 +69,18 @@ public final class Cache {
     private Lookup lookUp(String key, CacheOptions options) {
         long startedAt = System.nanoTime();
         try {
-            while (true) {
+            // A request that may block costs the server much more, so the first one does not.
+            for (boolean mayBlock = false; ; mayBlock = true) {
                 var get = new ArrayList<Object>(List.of("CACHE.GET", key, "LEASE", millis(options.lease)));
                 long remainingMs = options.wait.minusNanos(System.nanoTime() - startedAt).toMillis();
                 var wait = Duration.ofMillis(Math.max(0, Math.min(remainingMs, POLL_MS_MAX)));
                 // BLOCK 0 would wait forever.
-                if (!wait.isZero()) get.addAll(List.of("BLOCK", millis(wait)));
+                if (mayBlock && !wait.isZero()) get.addAll(List.of("BLOCK", millis(wait)));
                 // A lost reply may have carried the lease, and a repeated request would then wait for this very caller.
                 if (command(get, false, wait) instanceof List<?> reply) {
-                    return new Lookup(Json.bytes(reply.get(1)), Json.bytes(reply.get(2)));
+                    byte[] value = Json.bytes(reply.get(1));
+                    byte[] lease = Json.bytes(reply.get(2));
+                    if (mayBlock || value != null || lease != null) return new Lookup(value, lease);
                 }
             }
         } catch (CorewheelException error) {
