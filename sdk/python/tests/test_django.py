@@ -99,7 +99,7 @@ class DjangoTest(unittest.TestCase):
     def test_tags(self) -> None:
         for store in (cache.set, cache.add, cache.get_or_set):
             store(store.__name__, 1, tags=["red"])
-        cache.set_many({"a": 1, "b": 2}, tags=["green", "red"])
+        cache.set_many({"a": 1, "b": 2}, tags=iter(["green", "red"]))
         cache.set("blue", 1, tags=["blue"])
         self.assertEqual([cache.invalidate_tags(["red"]), cache.get_many(["set", "add", "get_or_set", "a", "blue"])], [5, {"blue": 1}])
         self.assertRaises(TypeError, cache.set, "key", 1, tags="red")

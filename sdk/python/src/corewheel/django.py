@@ -22,6 +22,8 @@ __all__ = ["CorewheelCache"]
 
 # CACHE.SET needs an expiry time, so `timeout=None` stands for a century.
 TTL_MS_MAX = 100 * 365 * 86_400_000
+# Long enough for a failover, and well below the timeouts of web servers.
+RETRY_MS = 5000
 # The options of Django's own back ends that evict entries. Here, the server does.
 IGNORED_OPTIONS = ("MAX_ENTRIES", "CULL_FREQUENCY")
 ADD_SCRIPT = "if redis.call('EXISTS', KEYS[1]) == 1 then return 0 end redis.call('CACHE.SET', KEYS[1], unpack(ARGV)) return 1"
@@ -76,6 +78,7 @@ class CorewheelCache(BaseCache):
         super().__init__(params)
         self._urls = re.split("[;,]", server) if isinstance(server, str) else list(server)
         self._settings = {name: value for name, value in params.get("OPTIONS", {}).items() if name not in IGNORED_OPTIONS}
+        self._settings.setdefault("retry_ms", RETRY_MS)
         self._lease_ms = self._settings.pop("lease_ms", FILL_LEASE_MS)
         self._wait_ms = self._settings.pop("wait_ms", FILL_WAIT_MS)
         serializer = self._settings.pop("serializer", PickleSerializer)
@@ -127,8 +130,10 @@ class CorewheelCache(BaseCache):
             self._client.cache.delete(name)
 
     def set_many(
-        self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None, *, tags: Sequence[str] = ()
+        self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None, *, tags: Iterable[str] = ()
     ) -> list[str]:
+        # An iterator would last for only one key.
+        tags = tag_list(tags)
         for key, value in data.items():
             self.set(key, value, timeout, version, tags=tags)
         return []
