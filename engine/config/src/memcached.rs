@@ -2,8 +2,8 @@
 
 use crate::ConfigError;
 use crate::settings::{Settings, addresses};
+use core::net::SocketAddr;
 use shards::memcached::VALUE_BYTES_DEFAULT;
-use std::net::SocketAddr;
 
 /// The `memcached-*` settings. All but the size limit are fixed at start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,8 +72,9 @@ impl Settings {
             ))
         } else if has_all_definitions && self.resolve_db(memcached.namespace.as_bytes()).is_none() {
             conflict(format!(
-                "--memcached-namespace: there is no namespace {}",
-                memcached.namespace
+                "--memcached-namespace: there is no namespace {name}; define it, as with \
+                 --namespaces \"1 name={name}\"",
+                name = memcached.namespace
             ))
         } else if has_all_definitions && !memcached.user.is_empty() && !knows_user(&memcached.user)
         {

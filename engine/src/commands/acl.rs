@@ -358,6 +358,7 @@ fn is_level_6(name: &str) -> bool {
     let command = name.split('|').next().unwrap_or(name);
     command.starts_with("bf.")
         || command.starts_with("cache.")
+        || command.starts_with("memcached.")
         || matches!(
             command,
             "@bloom"

@@ -324,12 +324,18 @@ impl Executor {
             return true;
         }
         // A string can grow beyond the size of the arguments.
-        let bytes = if command.properties().has(Attribute::Appends) {
-            self.shard
-                .value_bytes(db, &self.shard.key(args.get(1)), now) as u64
-                + args.get(2).len() as u64
+        let properties = command.properties();
+        let appended = if properties.has(Attribute::Memcached) {
+            shards::memcached::appended(args)
         } else {
-            command.properties().padded_bytes(args)
+            properties.has(Attribute::Appends).then(|| args.get(2))
+        };
+        let bytes = match appended {
+            Some(more) => {
+                let key = self.shard.key(args.get(1));
+                (self.shard.value_bytes(db, &key, now) + more.len()) as u64
+            }
+            None => properties.padded_bytes(args),
         };
         bytes > bytes_max
     }

@@ -26,6 +26,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Call when the reply slots are numbered anew.
+    pub(crate) fn forget_slots(&mut self) {
+        self.slots.clear();
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Session>()
             + self.actions.capacity() * size_of::<Action>()
@@ -43,8 +48,10 @@ impl Connection {
     pub(crate) fn expect_memcached_reply(&mut self, sequence: u32, reply_to: ReplyTo) {
         let front = self.sequence_front;
         let slots = &mut self.memcached_session().slots;
-        let is_answered = |(slot, _): &mut (u32, ReplyTo)| (slot.wrapping_sub(front) as i32) < 0;
-        while slots.pop_front_if(is_answered).is_some() {}
+        let is_answered = |(slot, _): &(u32, ReplyTo)| (slot.wrapping_sub(front) as i32) < 0;
+        while slots.front().is_some_and(is_answered) {
+            slots.pop_front();
+        }
         if reply_to != ReplyTo::TEXT {
             slots.push_back((sequence, reply_to));
         }
@@ -68,8 +75,8 @@ impl Connection {
         let is_running = self.awaits_effects();
         let session = self.memcached_session();
         session.current = None;
-        if !has_slot {
-            session.slots.pop_back_if(|(slot, _)| *slot == sequence);
+        if !has_slot && (session.slots.back()).is_some_and(|(slot, _)| *slot == sequence) {
+            session.slots.pop_back();
         }
         session.command.take_if(|_| !is_running);
         session.command.is_some()

@@ -146,6 +146,22 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         let last = first + settings.cpus.len() as u16 - 1;
         line("cluster", format!("one port per core, {first} to {last}"));
     }
+    let memcached = settings.extended().memcached;
+    if memcached.port != 0 {
+        let tls = if memcached.uses_tls { " with TLS" } else { "" };
+        let (port, namespace) = (memcached.port, memcached.namespace);
+        line(
+            "memcached",
+            format!("port {port}{tls}; flush_all empties namespace {namespace}"),
+        );
+        if !memcached.user.is_empty() {
+            let user = memcached.user;
+            line(
+                "",
+                format!("its clients are the user {user}, without a password"),
+            );
+        }
+    }
     if settings.is_replica_set() {
         line(
             "peers",

@@ -79,8 +79,8 @@ impl fmt::Display for ServerError {
                 if error.cause.kind() == io::ErrorKind::AddrInUse {
                     write!(
                         f,
-                        "\n  The address is in use. Choose another port with --port, or stop the \
-                         other server."
+                        "\n  The address is in use. Stop the other server, or choose another \
+                         --port, --tls-port or --memcached-port."
                     )?;
                 }
                 Ok(())

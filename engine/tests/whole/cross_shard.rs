@@ -2,6 +2,7 @@
 //! logged.
 
 use base::slot_map::SlotMap;
+use shards::command::properties::Attribute;
 use shards::command::{COMMANDS_BY_NUMBER, Spread};
 use shards::{Db, Slot, number};
 use simulation::{Client, Recipe, World};
@@ -154,6 +155,8 @@ fn multi_key_commands_cost_the_same_across_shards() {
     for command in COMMANDS_BY_NUMBER
         .iter()
         .filter(|command| !matches!(command.spread, Spread::Single | Spread::Everywhere))
+        // RESP cannot reach these. They are split like `MGET`.
+        .filter(|command| !command.properties().has(Attribute::Memcached))
     {
         assert!(
             lines(CHEAP).any(|line| line.starts_with(&format!("{} ", command.name.to_uppercase()))),

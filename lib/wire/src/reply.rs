@@ -5,7 +5,7 @@
 //! where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
-use crate::short_copy::{append_line, append_pieces};
+use crate::short_copy::{Piece, append_line, append_pieces};
 use memchr::memchr2;
 
 /// The headers of short bulk strings. The last byte of each is its length.
@@ -151,6 +151,24 @@ impl<'a> Reply<'a> {
     pub fn short_bulk(&mut self, bytes: &[u8]) {
         let header = BULK_HEADERS[bytes.len()];
         append_line(self.out, header, usize::from(header[7] % 8), bytes);
+    }
+
+    /// Ten encoded bytes, then a bulk string of at most 255 bytes and a null.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn short_bulk_and_null(&mut self, before: &[u8; 10], bytes: &[u8]) {
+        let [first @ .., ninth, tenth] = *before;
+        let header = &BULK_HEADERS[bytes.len()];
+        let (ending, ending_len) = match self.proto {
+            Proto::Resp2 => (b"\r\n$-1\r\n\0", 7),
+            Proto::Resp3 => (b"\r\n_\r\n\0\0\0", 5),
+        };
+        self.pieces([
+            (&first, 8, b""),
+            (&[ninth, tenth, 0, 0, 0, 0, 0, 0], 2, b""),
+            (header, usize::from(header[7] % 8), bytes),
+            (ending, ending_len, b""),
+        ]);
     }
 
     fn long_bulk(&mut self, bytes: &[u8]) {
@@ -322,10 +340,10 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(bytes);
     }
 
-    /// Like [`Reply::raw`], for short pieces: `head[..head_len]` and the body of each.
+    /// Like [`Reply::raw`], for short pieces.
     #[doc(hidden)]
     #[inline(always)]
-    pub fn pieces<const N: usize>(&mut self, pieces: [([u8; 8], usize, &[u8]); N]) {
+    pub fn pieces<const N: usize>(&mut self, pieces: [Piece<'_>; N]) {
         append_pieces(self.out, pieces);
     }
 

@@ -27,24 +27,27 @@ pub(crate) fn append_line(out: &mut Vec<u8>, head: [u8; 8], head_len: usize, bod
     }
 }
 
-/// Appends `head[..head_len]` and `body` of each piece, with one check of the capacity.
+/// Up to eight bytes, how many of them count, and a byte string that follows them.
+pub type Piece<'a> = (&'a [u8; 8], usize, &'a [u8]);
+
+/// Appends the pieces, with one check of the capacity.
 #[inline(always)]
-pub(crate) fn append_pieces<const N: usize>(
-    out: &mut Vec<u8>,
-    pieces: [([u8; 8], usize, &[u8]); N],
-) {
+pub(crate) fn append_pieces<const N: usize>(out: &mut Vec<u8>, pieces: [Piece<'_>; N]) {
     let bytes_max = pieces
         .iter()
         .fold(0usize, |sum, (head, _, body)| sum + head.len() + body.len());
     out.reserve(bytes_max);
+    let start = out.as_mut_ptr();
     let mut len = out.len();
     for (head, head_len, body) in pieces {
         // SAFETY: the capacity is reserved for all of this head and this body, however much the
         // earlier pieces have taken.
         unsafe {
-            out.as_mut_ptr().add(len).cast::<[u8; 8]>().write(head);
+            start
+                .add(len)
+                .copy_from_nonoverlapping(head.as_ptr(), head.len());
             len += head_len.min(head.len());
-            copy_to(out.as_mut_ptr().add(len), body);
+            copy_to(start.add(len), body);
         }
         len += body.len();
     }
@@ -91,7 +94,7 @@ mod tests {
             let mut out = b"x".to_vec();
             append_pieces(
                 &mut out,
-                [(*b"abcdefgh", 3, &source), (*b"ijklmnop", 9, b"q")],
+                [(b"abcdefgh", 3, &source), (b"ijklmnop", 9, b"q")],
             );
             assert_eq!(out, [b"xabc", &source[..], b"ijklmnopq"].concat());
         }

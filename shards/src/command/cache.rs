@@ -4,7 +4,10 @@
 use super::changes::written_keys;
 use super::expire::{TimeForm, deadline_at};
 use super::properties::Attribute;
-use super::{Call, Command, blocking, change_rules, errors};
+use super::strings::Unfinished;
+use super::table::number_of;
+use super::{COMMANDS_BY_NUMBER, Call, Command, blocking, change_rules, errors};
+use crate::cold::Reader;
 use crate::fill_leases::{Lease, LeaseId};
 use crate::key::Db;
 use crate::number::{self, Digits};
@@ -12,6 +15,8 @@ use crate::shard::{Deadline, Expiry, Shard};
 use crate::storage::item::{Prefix, TAGS_MAX, TagHash, hash_tags};
 use wire::Args;
 
+/// A `CACHE.GET` with more arguments has `BLOCK`.
+pub(super) const NONBLOCKING_GET_ARGS_MAX: usize = 4;
 const LEASE_MS_MAX: u64 = 3_600_000;
 const BAD_DURATION: &str = "ERR LEASE must be between 1 and 3600000 milliseconds";
 const BAD_ID: &str = "ERR invalid lease; pass the one that CACHE.GET has returned";
@@ -88,6 +93,58 @@ pub(super) fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let lease_ms = options.lease_ms.filter(|_| is_stale);
     let lease = lease_ms.and_then(|ms| take_lease(shard, call, ms).ok()?);
     write_lease(call, lease);
+}
+
+/// [`get`] for the fused path, which leaves it to the caller if it may block or needs the disk.
+#[inline(always)]
+pub fn get_or_defer(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<Unfinished> {
+    if has_usual_options(call.args)
+        && let Some(value) = shard.read_short_fresh(call.db, &call.key, call.now)
+    {
+        call.reply.short_bulk_and_null(b"*3\r\n+hit\r\n", value);
+        return None;
+    }
+    // A new call, so that the compiler need not build the caller's in memory.
+    let reply = call.reply.reborrow();
+    get_any(shard, &mut Call { reply, ..*call })
+}
+
+/// Whether a `CACHE.GET` has no option, or a `LEASE` that is plainly valid.
+#[inline(always)]
+fn has_usual_options(args: Args<'_>) -> bool {
+    match args.len() {
+        NONBLOCKING_GET_ARGS_MAX => args.get(2) == b"LEASE" && is_short_time(args.get(3)),
+        len => len == 2,
+    }
+}
+
+/// Whether `ms` is a positive number of up to six digits, which is below the limit.
+#[inline(always)]
+fn is_short_time(ms: &[u8]) -> bool {
+    const _: () = assert!(LEASE_MS_MAX > 999_999);
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    if !matches!(ms, [b'1'..=b'9', ..]) || ms.len() > 6 {
+        return false;
+    }
+    let (Some(front), Some(back)) = (ms.first_chunk(), ms.last_chunk()) else {
+        return ms.iter().all(u8::is_ascii_digit);
+    };
+    let bytes = u64::from(u32::from_ne_bytes(*front)) << 32 | u64::from(u32::from_ne_bytes(*back));
+    let digits = bytes ^ (ONES * u64::from(b'0'));
+    // Adding six to a value above nine carries into its high half.
+    (digits | digits.wrapping_add(ONES * 6)) & (ONES * 0xF0) == 0
+}
+
+#[inline(never)]
+fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<Unfinished> {
+    let command = COMMANDS_BY_NUMBER[usize::from(const { number_of("cache.get") })];
+    if call.args.len() > NONBLOCKING_GET_ARGS_MAX
+        || (shard.spills() && shard.awaits_disk(command, call.args, call.db, Reader::Request))
+    {
+        return Some(Unfinished::Deferred);
+    }
+    get(shard, call);
+    None
 }
 
 fn get_missing(shard: &mut Shard, call: &mut Call<'_, '_>, options: GetOptions) {
@@ -294,4 +351,19 @@ fn lease_id(text: &[u8]) -> Result<LeaseId, &'static str> {
 fn held_lease(shard: &mut Shard, call: &Call<'_, '_>, id: LeaseId) -> Option<Lease> {
     let lease = shard.fill_lease(call.db, call.key.bytes, call.now);
     lease.copied().filter(|lease| lease.id == id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn short_times_are_those_of_the_parser(
+            ms in proptest::collection::vec(proptest::sample::select(&b"/019:\xFF"[..]), 0..8),
+        ) {
+            let parsed = number::parse_u64(&ms).filter(|ms| (1..=999_999).contains(ms));
+            assert_eq!(is_short_time(&ms), parsed.is_some());
+        }
+    }
 }

@@ -5,13 +5,14 @@
 //! no special admission.
 
 use super::table::number_of;
-use super::{Call, Handler, keys, memcached, strings};
+use super::{Call, Handler, cache, keys, memcached, strings};
 use crate::key::Key;
 use crate::memcached::Row;
 use crate::shard::{HashedKey, Shard};
 use wire::Span;
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
+pub use cache::get_or_defer as cache_get_or_defer;
 pub use memcached::read::get_or_defer as get_item_or_defer;
 pub use strings::{Unfinished, get_or_share};
 
@@ -25,6 +26,8 @@ pub enum Op {
     Mget,
     Mset,
     Del,
+    /// `CACHE.GET`. With `BLOCK`, it is left to the general path.
+    CacheGet,
     /// `get` of the memcached protocol, with one key.
     ItemGet,
     ItemMget,
@@ -88,25 +91,32 @@ const ALL: [Fused; 18] = [
     fused("hset", Op::Single, 0, 0),
 ];
 
-const fn of_row(row: Row, op: Op, key_step: u8) -> Fused {
+const fn unnamed(number: u16, op: Op, key_step: u8) -> Fused {
     Fused {
         word: 0,
-        number: row.number(),
+        number,
         op,
         key_step,
         value_index: 0,
     }
 }
 
-/// These are not found by name.
-const MEMCACHED: [Fused; 7] = [
-    of_row(Row::Get, Op::ItemGet, 0),
-    of_row(Row::Mget, Op::ItemMget, 1),
-    of_row(Row::Fetch, Op::Single, 0),
-    of_row(Row::Touch, Op::Single, 0),
-    of_row(Row::Set, Op::Single, 0),
-    of_row(Row::Delete, Op::Single, 0),
-    of_row(Row::Incr, Op::Single, 0),
+const CACHE_GET_NAME: &str = "cache.get";
+static CACHE_GET: Fused = unnamed(number_of(CACHE_GET_NAME), Op::CacheGet, 0);
+/// The length of its [`Head`], which is the longest.
+const LONG_HEAD_BYTES: usize = "*4\r\n$9\r\n".len() + CACHE_GET_NAME.len();
+const _: () = assert!(LONG_HEAD_BYTES == size_of::<u128>() + 1);
+
+/// These are not in the table of names.
+const UNNAMED: [Fused; 8] = [
+    CACHE_GET,
+    unnamed(Row::Get.number(), Op::ItemGet, 0),
+    unnamed(Row::Mget.number(), Op::ItemMget, 1),
+    unnamed(Row::Fetch.number(), Op::Single, 0),
+    unnamed(Row::Touch.number(), Op::Single, 0),
+    unnamed(Row::Set.number(), Op::Single, 0),
+    unnamed(Row::Delete.number(), Op::Single, 0),
+    unnamed(Row::Incr.number(), Op::Single, 0),
 ];
 
 const SLOT_BITS: u32 = 6;
@@ -144,8 +154,8 @@ static BY_NUMBER: [Option<Fused>; super::COMMAND_COUNT] = {
         index += 1;
     }
     index = 0;
-    while index < MEMCACHED.len() {
-        all[MEMCACHED[index].number as usize] = Some(MEMCACHED[index]);
+    while index < UNNAMED.len() {
+        all[UNNAMED[index].number as usize] = Some(UNNAMED[index]);
         index += 1;
     }
     all
@@ -186,6 +196,8 @@ pub struct Head {
     /// Its first 16 bytes, and which of them belong to it.
     bytes: u128,
     mask: u128,
+    /// For the head of `CACHE.GET`, which is one byte longer: its first 16 bytes and the last.
+    long: Option<(u128, u8)>,
 }
 
 impl Head {
@@ -198,7 +210,13 @@ impl Head {
             start: (at + header_len) as u32,
             len: len as u32,
         };
-        let fused = Fused::named(input, name)?;
+        let is_cache_get = || {
+            let word = input.get(name.start as usize..LONG_HEAD_BYTES);
+            len == CACHE_GET_NAME.len()
+                && args <= cache::NONBLOCKING_GET_ARGS_MAX
+                && word.is_some_and(|word| word.eq_ignore_ascii_case(CACHE_GET_NAME.as_bytes()))
+        };
+        let fused = Fused::named(input, name).or_else(|| is_cache_get().then_some(&CACHE_GET))?;
         let command = super::COMMANDS_BY_NUMBER[usize::from(fused.number)];
         // A key without its value is refused by the command itself.
         if !command.takes(args) || (fused.key_step == 2 && args.is_multiple_of(2)) {
@@ -206,7 +224,7 @@ impl Head {
         }
         let bytes = u128::from_le_bytes(*input.first_chunk()?);
         let end = name.start + name.len;
-        // A longer head never matches again, because a mask of zero cannot leave the `*`.
+        // A longer head never matches by these, because a mask of zero cannot leave the `*`.
         let mask = 128u32
             .checked_sub(8 * end)
             .map_or(0, |unused_bits| u128::MAX >> unused_bits);
@@ -217,15 +235,20 @@ impl Head {
             name,
             bytes: bytes & (mask | 0xFF),
             mask,
+            long: (end as usize == LONG_HEAD_BYTES).then(|| (bytes, input[LONG_HEAD_BYTES - 1])),
         })
     }
 
     /// Whether `input` starts with this head.
     #[inline(always)]
     pub fn starts(&self, input: &[u8]) -> bool {
-        input
-            .first_chunk()
-            .is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.bytes)
+        let Some((bytes, rest)) = input.split_first_chunk() else {
+            return false;
+        };
+        let bytes = u128::from_le_bytes(*bytes);
+        bytes & self.mask == self.bytes
+            || (self.long)
+                .is_some_and(|(first, last)| bytes == first && rest.first() == Some(&last))
     }
 
     /// Parses a request with this head, like [`wire::parse`], and returns its length.
@@ -290,7 +313,9 @@ pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[
         Op::Mset => strings::mset_with(shard, call, |_, index| key(index / 2, index)),
         Op::Del => keys::del_with(shard, call, |_, index| key(index - 1, index)),
         Op::ItemMget => memcached::read::mget_with(shard, call, |_, index| key(index - 1, index)),
-        Op::Get | Op::Set | Op::Single | Op::ItemGet => unreachable!("{op:?} has one key"),
+        Op::Get | Op::Set | Op::Single | Op::CacheGet | Op::ItemGet => {
+            unreachable!("{op:?} has one key")
+        }
     }
 }
 
@@ -404,6 +429,26 @@ mod tests {
                 }
                 assert_eq!(spans, expected);
             }
+        }
+    }
+
+    #[test]
+    fn cache_get_is_fused_unless_it_may_block() {
+        let request = |line: &str| {
+            let mut request = Vec::new();
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            put_request(&mut request, &args);
+            request
+        };
+        let head = Head::parse(&request("CACHE.GET key LEASE 5")).expect("it is fused");
+        assert_eq!(head.fused.op, Op::CacheGet);
+        assert!(head.starts(&request("CACHE.GET other LEASE 500")));
+        for other in [
+            "CACHE.GEX key LEASE 5",
+            "CACHE.SET key LEASE 5",
+            "CACHE.GET key LEASE 5 BLOCK 5",
+        ] {
+            assert!(Head::parse(&request(other)).is_none() && !head.starts(&request(other)));
         }
     }
 

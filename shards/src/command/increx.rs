@@ -5,7 +5,6 @@ use super::{Call, errors};
 use crate::long_double::LongDouble;
 use crate::number;
 use crate::shard::{Expiry, Shard};
-use crate::storage::item::Prefix;
 use wire::{Proto, Reply};
 
 /// `INCREX key [BYFLOAT amount | BYINT amount] [SATURATE] [LBOUND low] [UBOUND high] [EX s | PX ms
@@ -229,13 +228,13 @@ fn count<N: Counter>(
     } else {
         expiry
     };
-    let prefix = shard.item_prefix(call.db, &call.key, call.now);
-    let prefix = prefix.map(<[u8]>::to_vec);
-    super::strings::put(shard, call, value.to_string().as_bytes(), expiry);
-    // As with `INCR`, an item keeps its tags.
-    if let Some(mut prefix) = prefix {
-        Prefix::void_token(&mut prefix);
-        shard.set_item_prefix(call.db, &call.key, Prefix::split(&prefix).0, call.now);
+    let text = value.to_string();
+    match expiry {
+        Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
+            shard.delete(call.db, &call.key, call.now);
+        }
+        // As with `INCR`, an item keeps its tags.
+        _ => shard.replace_text(call.db, &call.key, text.as_bytes(), expiry, call.now),
     }
     write_result(&mut call.reply, value, applied);
     Ok(())

@@ -158,6 +158,7 @@ fn put_at(shard: &mut Shard, call: &Call<'_, '_>, key: &Key<'_>, value: &[u8], e
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
             shard.delete(call.db, key, call.now);
         }
+        Expiry::Keep => shard.replace_text(call.db, key, value, expiry, call.now),
         _ => shard.put_string(call.db, key, value, expiry, call.now),
     }
 }

@@ -29,6 +29,9 @@ const VERSION: &str = "1.6.18";
 /// The longest key.
 const KEY_BYTES_MAX: usize = 250;
 
+/// The argument of [`Row::Set`] that is the value.
+pub(crate) const VALUE_INDEX: usize = 3;
+
 /// The default of `memcached-max-value-size`.
 pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
 
@@ -119,6 +122,12 @@ impl Action {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         Action::Command { args, reply_to }
     }
+}
+
+/// What a request for [`Row::Set`] adds to an existing value, if it is an `append` or a `prepend`.
+pub fn appended(args: wire::Args<'_>) -> Option<&[u8]> {
+    let extends = matches!(Options::of(args)?.mode, Mode::Append | Mode::Prepend);
+    args.iter_from(VALUE_INDEX).next().filter(|_| extends)
 }
 
 /// The span of `part`, which is a slice of `input`.

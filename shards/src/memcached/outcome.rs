@@ -79,14 +79,14 @@ pub(crate) fn write_short_value<const ENDS: bool>(
     flags: u8,
     value: &[u8],
 ) {
-    let flags = SHORT_NUMBERS[usize::from(flags)];
-    let length = SHORT_NUMBERS[value.len()];
+    let flags = &SHORT_NUMBERS[usize::from(flags)];
+    let length = &SHORT_NUMBERS[value.len()];
     let ending_bytes = if ENDS { 2 + END.len() } else { 2 };
     reply.pieces([
-        (*b"VALUE \0\0", 6, key),
+        (b"VALUE \0\0", 6, key),
         (flags, usize::from(flags[7].wrapping_sub(2) % 8), b""),
         (length, usize::from(length[7] % 8), value),
-        (*b"\r\nEND\r\n\0", ending_bytes, b""),
+        (b"\r\nEND\r\n\0", ending_bytes, b""),
     ]);
 }
 

@@ -137,9 +137,7 @@ impl Report {
         match self {
             Report::Reset | Report::Empty => Vec::new(),
             Report::Settings => {
-                let evicts = info.field("maxmemory_policy") != Some("noeviction");
                 let mut all = copied(SETTINGS);
-                all.push(("evictions", if evicts { "on" } else { "off" }.to_owned()));
                 all.push(("cas_enabled", "yes".to_owned()));
                 all
             }

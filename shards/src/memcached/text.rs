@@ -308,8 +308,8 @@ fn parse_keyed(line: &Line<'_>, row: Row, limits: Limits, spans: &mut Vec<Span>)
         Err(error) => {
             // A line with the wrong number of words cannot be trusted to mean its `noreply`.
             let is_silent = error != BAD_ARITY && words.end_in_noreply();
-            let length = words.nth(2).filter(|_| row == Row::Set);
-            return line.refuses_value(error, is_silent, length.and_then(value_length));
+            let length = (row == Row::Set).then(|| probable_length(line.word, words));
+            return line.refuses_value(error, is_silent, length.flatten());
         }
     };
     line.push(&[line.word, key, parameters], spans);
@@ -328,6 +328,20 @@ fn parse_keyed(line: &Line<'_>, row: Row, limits: Limits, spans: &mut Vec<Span>)
         }
         Err(other) => other,
     }
+}
+
+/// The length of the value that follows an invalid storage command with these parameters.
+#[cold]
+fn probable_length(word: &[u8], parameters: Words<'_>) -> Option<usize> {
+    const LENGTH_INDEX: usize = 2;
+    let count = parameters.count() - usize::from(parameters.end_in_noreply());
+    let count_wanted = LENGTH_INDEX + 1 + usize::from(word == b"cas");
+    // Surplus words mostly come from spaces in the key, and shift the others.
+    let surplus = count.saturating_sub(count_wanted);
+    let mut parameters = parameters;
+    parameters
+        .nth(LENGTH_INDEX + surplus)
+        .and_then(value_length)
 }
 
 /// A client logs in with a `set` of any key, whose value is a user name, a space and a password.

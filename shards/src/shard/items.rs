@@ -11,6 +11,8 @@ use crate::storage::record::Tag;
 const TOKEN_EPOCH_MS: u64 = 1_700_000_000_000;
 /// The bits of a token for the writes within one millisecond. More only make it run ahead.
 const TOKEN_COUNT_BITS: u32 = 14;
+/// How far ahead of its lookup a part of the tag index is prefetched.
+const PREFETCH_PARTITIONS: u16 = 4;
 const BUFFER_BYTES_RETAINED: usize = 16 * 1024;
 
 /// What a shard keeps for writing items.
@@ -59,11 +61,8 @@ impl Shard {
         let mut value = std::mem::take(&mut self.items.buffer);
         prefix.encode(&mut value);
         value.extend_from_slice(text);
-        let first_match = self.dbs[usize::from(db.0)]
-            .table(key.partition())
-            .and_then(|table| table.first_match(key.hash));
         let is_overwritten = prefix.tags.is_empty()
-            && first_match.is_some_and(|handle| {
+            && self.first_match(db, key).is_some_and(|handle| {
                 self.overwrite_short(db, key, (Tag::ITEM, handle), &value, expiry, now)
             });
         if !is_overwritten {
@@ -75,8 +74,8 @@ impl Shard {
         }
     }
 
-    /// A CAS token that the key has never had. Tokens increase, follow the clock across restarts and
-    /// failovers, and end in the key's partition, so that no other shard makes the same one.
+    /// A CAS token that the key has never had. Tokens increase, follow the clock across restarts
+    /// and failovers, and end in the key's partition, so that no other shard makes the same one.
     #[inline]
     pub(crate) fn new_token(&mut self, key: &Key<'_>, now: u64) -> u64 {
         let first_of_now = now.saturating_sub(TOKEN_EPOCH_MS) << TOKEN_COUNT_BITS;
@@ -87,6 +86,22 @@ impl Shard {
         }
         self.items.token_count += 1;
         self.items.token_count << u8::BITS | u64::from(key.partition().0)
+    }
+
+    /// Stores a string. It keeps the prefix of the item that it replaces, apart from the token.
+    pub(crate) fn replace_text(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        text: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
+        let Some(mut prefix) = self.item_prefix(db, key, now).map(<[u8]>::to_vec) else {
+            return self.put_string(db, key, text, expiry, now);
+        };
+        Prefix::void_token(&mut prefix);
+        self.put_item(db, key, (Prefix::split(&prefix).0, text), expiry, now);
     }
 
     /// Replaces the prefix of a string, if the key exists.
@@ -162,6 +177,9 @@ impl Shard {
         now: u64,
     ) -> TaggedKeys {
         let keyspace = &self.dbs[usize::from(db.0)];
+        // An invalidation asks each partition in turn.
+        let ahead = PartitionId(partition.0 + PREFETCH_PARTITIONS);
+        keyspace.tags().prefetch(ahead, tag);
         let mut candidates = keyspace.tags().candidates(partition, tag, from);
         let mut found = TaggedKeys::default();
         for hash in candidates.by_ref().take(entries_max) {

@@ -82,10 +82,7 @@ impl Shard {
         expiry: Expiry,
         now: u64,
     ) {
-        match self.dbs[usize::from(db.0)]
-            .table(key.partition())
-            .and_then(|table| table.first_match(key.hash))
-        {
+        match self.first_match(db, key) {
             None => self.put_new_string(db, key, value, expiry, now),
             Some(handle)
                 if self.overwrite_short(db, key, (Tag::STRING, handle), value, expiry, now) => {}

@@ -81,34 +81,15 @@ impl Shard {
         now: u64,
         reply: &mut Reply<'_>,
     ) -> bool {
-        let Some(handle) = self.dbs[usize::from(db.0)]
-            .table(key.partition())
-            .and_then(|table| table.first_match(key.hash))
-        else {
+        let Some(handle) = self.first_match(db, key) else {
             self.note_miss(db, key);
             reply.null();
             return true;
         };
-        let Some(string) = self
-            .heap
-            .slot_mut(handle)
-            .and_then(|slot| ShortString::live(slot, Tag::STRING, key.bytes, now))
-        else {
+        let found = self.read_short(handle, key, now, |_| Tag::STRING, |_, value| Some(value));
+        let Some(value) = found else {
             return false;
         };
-        let Some(value) = string.rest.get(..string.value_len()) else {
-            return false;
-        };
-        self.counts.hits += 1;
-        let access = record::access_of(string.head);
-        let used = if self.no_read_touch {
-            access
-        } else {
-            self.access.used(access, now, &mut self.rng)
-        };
-        if used != access {
-            record::set_access(string.head, used);
-        }
         reply.short_bulk(value);
         true
     }
@@ -117,33 +98,72 @@ impl Shard {
     /// form](Prefix::split_usual) or is plainly absent.
     #[inline(always)]
     pub(crate) fn read_short_item(&mut self, db: Db, key: &Key<'_>, now: u64) -> ShortItem<'_> {
-        let Some(handle) = self.dbs[usize::from(db.0)]
-            .table(key.partition())
-            .and_then(|table| table.first_match(key.hash))
-        else {
+        let Some(handle) = self.first_match(db, key) else {
             self.note_miss(db, key);
             return ShortItem::Absent;
         };
-        let Some(item) = self
-            .heap
-            .slot_mut(handle)
-            .and_then(|slot| ShortString::live(slot, Tag::ITEM, key.bytes, now))
-        else {
-            return ShortItem::Other;
-        };
-        let len = item.value_len();
-        let Some((flags, value)) = item.rest.get(..len).and_then(Prefix::split_usual) else {
-            return ShortItem::Other;
-        };
+        let found = self.read_short(
+            handle,
+            key,
+            now,
+            |_| Tag::ITEM,
+            |_, value| Prefix::split_usual(value),
+        );
+        found.map_or(ShortItem::Other, |(flags, value)| ShortItem::Found {
+            flags,
+            value,
+        })
+    }
+
+    /// Reads a key like [`Shard::read_key`], if it holds a short string that is not stale.
+    #[inline(always)]
+    pub(crate) fn read_short_fresh(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<&[u8]> {
+        let handle = self.first_match(db, key)?;
+        self.read_short(
+            handle,
+            key,
+            now,
+            Tag::of_string_in,
+            |tag, value| match tag {
+                Tag::STRING => Some(value),
+                _ => Prefix::fresh_text(value, now),
+            },
+        )
+    }
+
+    /// The first record with the key's hash.
+    #[inline(always)]
+    pub(super) fn first_match(&self, db: Db, key: &Key<'_>) -> Option<Handle> {
+        let table = self.dbs[usize::from(db.0)].table(key.partition())?;
+        table.first_match(key.hash)
+    }
+
+    /// Counts a hit and a use, if the record is a live [`ShortString`] with the tag that `tag_in`
+    /// wants of its slot, and `decode` accepts its value.
+    #[inline(always)]
+    fn read_short<'s, T>(
+        &'s mut self,
+        handle: Handle,
+        key: &Key<'_>,
+        now: u64,
+        tag_in: impl FnOnce(&[u8]) -> Tag,
+        decode: impl FnOnce(Tag, &'s [u8]) -> Option<T>,
+    ) -> Option<T> {
+        let slot = self.heap.slot_mut(handle)?;
+        let tag = tag_in(slot);
+        let string = ShortString::live(slot, tag, key.bytes, now)?;
+        let len = string.value_len();
+        let ShortString { head, rest, .. } = string;
+        let decoded = decode(tag, <[u8]>::get(rest, ..len)?)?;
         self.counts.hits += 1;
         if !self.no_read_touch {
-            let access = record::access_of(item.head);
+            let access = record::access_of(head);
             let used = self.access.used(access, now, &mut self.rng);
             if used != access {
-                record::set_access(item.head, used);
+                record::set_access(head, used);
             }
         }
-        ShortItem::Found { flags, value }
+        Some(decoded)
     }
 
     /// Does a [`Shard::put`] that replaces a short string with one of the same length, and needs no

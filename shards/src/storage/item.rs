@@ -115,6 +115,27 @@ impl<'a> Prefix<'a> {
         }
     }
 
+    /// The string of a stored item that has only what `CACHE.SET` stores, and is not stale.
+    #[inline(always)]
+    pub(crate) fn fresh_text(value: &[u8], now: u64) -> Option<&[u8]> {
+        let (presence, mut rest) = value.split_first()?;
+        if presence & !(HAS_FRESH_UNTIL | HAS_TAGS) != 0 {
+            return None;
+        }
+        if presence & HAS_FRESH_UNTIL != 0 {
+            let time;
+            (time, rest) = rest.split_first_chunk()?;
+            if short_deadline(time).0 <= now {
+                return None;
+            }
+        }
+        if presence & HAS_TAGS == 0 {
+            return Some(rest);
+        }
+        let tag_count = usize::from(*rest.first()?) + 1;
+        rest.get(1 + tag_count * size_of::<TagHash>()..)
+    }
+
     /// Makes the token of an encoded prefix, which may be empty, match no request.
     #[inline]
     pub(crate) fn void_token(encoded: &mut [u8]) {
@@ -205,7 +226,7 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn tags(self) -> &'a [TagHash] {
         match self.tag() {
-            Tag::ITEM => Prefix::split(self.value()).0.tags,
+            Tag::ITEM if self.value()[0] & HAS_TAGS != 0 => Prefix::split(self.value()).0.tags,
             Tag::STUB => self.value()[STUB_VALUE_BYTES..].as_chunks().0,
             _ => &[],
         }
@@ -250,6 +271,9 @@ mod tests {
             if let Some((prefix, text)) = Prefix::check(&value) {
                 prop_assert_eq!(&prefix.followed_by(text), &value);
                 prop_assert!(prefix.tags.windows(2).all(|pair| pair[0] < pair[1]));
+                if let Some(fresh) = Prefix::fresh_text(&value, 1 << 40) {
+                    prop_assert_eq!((fresh, prefix.is_stale(1 << 40)), (text, false));
+                }
                 if let Some((flags, usual)) = Prefix::split_usual(&value) {
                     prop_assert_eq!((u32::from(flags), usual), (prefix.flags, text));
                 }

@@ -6,6 +6,7 @@ pub(crate) mod heap;
 pub(crate) mod item;
 pub(crate) mod record;
 pub(crate) mod retained;
+mod sorted_chunks;
 pub(crate) mod stub;
 pub(crate) mod table;
 pub(crate) mod tag_index;

@@ -83,6 +83,12 @@ impl Tag {
     /// shard's memory.
     pub(crate) const STUB: Tag = Tag(KIND_STUB);
 
+    /// The tag that the record in `slot` has if it is a string or an item.
+    #[inline(always)]
+    pub(crate) fn of_string_in(slot: &[u8]) -> Tag {
+        Tag(Tag::STRING.0 | slot.first().map_or(0, |flags| flags & FLAG_EXTENDED))
+    }
+
     pub(crate) fn bits(self) -> u8 {
         self.0
     }

@@ -4,16 +4,17 @@
 //! moves or is spilled. It names candidates, whose records must be checked.
 
 use super::item::TagHash;
+use super::sorted_chunks::SortedChunks;
 use crate::key::PartitionId;
 use std::collections::BTreeMap;
 
-/// The memory of an entry, in B-tree nodes that are two thirds full.
-const ENTRY_BYTES: usize = 17;
-/// The memory of a partition's first node and of its place among the partitions.
-const PARTITION_BYTES: usize = 160;
+/// The memory of an entry, with its share of spare capacity and of the list of chunks.
+const ENTRY_BYTES: usize = 11;
+/// The memory of a partition's first chunk and of its place among the partitions.
+const PARTITION_BYTES: usize = 256;
 
-/// How many tags of how many items an entry stands for. It is one, unless their hashes collide.
-type Entries = BTreeMap<u64, u8>;
+/// An entry is there once for each tag of each item, so it repeats if their hashes collide.
+type Entries = SortedChunks;
 
 /// Each partition has entries of its own, so that they can move with its table.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,9 +44,8 @@ impl TagIndex {
     pub(crate) fn insert(&mut self, partition: PartitionId, key_hash: u32, tags: &[TagHash]) {
         for tag in tags {
             let entries = self.partitions.entry(partition).or_default();
-            let count = entries.entry(entry_of(*tag, key_hash)).or_default();
-            self.len += usize::from(*count == 0);
-            *count = count.saturating_add(1);
+            entries.insert(entry_of(*tag, key_hash));
+            self.len += 1;
         }
     }
 
@@ -53,17 +53,10 @@ impl TagIndex {
         const INDEXED: &str = "every tag of a stored item has an entry";
         for tag in tags {
             let entries = self.partitions.get_mut(&partition).expect(INDEXED);
-            let entry = entry_of(*tag, key_hash);
-            match entries.get_mut(&entry).expect(INDEXED) {
-                1 => {
-                    entries.remove(&entry);
-                    self.len -= 1;
-                }
-                // Only deliberate collisions saturate a count. Its entry then stays until a flush.
-                &mut u8::MAX => {}
-                count => *count -= 1,
-            }
-            if entries.is_empty() {
+            let was_indexed = entries.remove(entry_of(*tag, key_hash));
+            assert!(was_indexed, "{INDEXED}");
+            self.len -= 1;
+            if entries.len() == 0 {
                 self.partitions.remove(&partition);
             }
         }
@@ -76,10 +69,21 @@ impl TagIndex {
         tag: TagHash,
         first: u32,
     ) -> impl Iterator<Item = u32> {
-        let range = entry_of(tag, first)..=entry_of(tag, u32::MAX);
+        let last = entry_of(tag, u32::MAX);
+        let mut previous = None;
         let entries = self.partitions.get(&partition).into_iter();
         entries
-            .flat_map(move |entries| entries.range(range.clone()).map(|(entry, _)| *entry as u32))
+            .flat_map(move |entries| entries.iter_from(entry_of(tag, first)))
+            .take_while(move |entry| *entry <= last)
+            .filter(move |entry| previous.replace(*entry) != Some(*entry))
+            .map(|entry| entry as u32)
+    }
+
+    /// Prefetches for the first [`TagIndex::candidates`] of a tag.
+    pub(crate) fn prefetch(&self, partition: PartitionId, tag: TagHash) {
+        if let Some(entries) = self.partitions.get(&partition) {
+            entries.prefetch(entry_of(tag, 0));
+        }
     }
 
     /// O(1) in the entries.
@@ -96,7 +100,7 @@ impl TagIndex {
     }
 
     fn put(&mut self, partition: PartitionId, entries: Entries) {
-        if !entries.is_empty() {
+        if entries.len() > 0 {
             self.len += entries.len();
             self.partitions.insert(partition, entries);
         }
@@ -108,13 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colliding_keys_share_an_entry_until_both_are_gone() {
+    fn colliding_keys_are_one_candidate_until_both_are_gone() {
         let partition = PartitionId(7);
         let tag = [1; 6];
         let mut index = TagIndex::default();
         index.insert(partition, 5, &[tag, [2; 6]]);
         index.insert(partition, 5, &[tag]);
         index.insert(partition, 9, &[tag]);
+        assert_eq!(Vec::from_iter(index.candidates(partition, tag, 0)), [5, 9]);
         index.remove(partition, 5, &[tag, [2; 6]]);
         assert_eq!(Vec::from_iter(index.candidates(partition, tag, 0)), [5, 9]);
         assert_eq!(Vec::from_iter(index.candidates(partition, tag, 6)), [9]);

@@ -16,6 +16,8 @@ const EXEMPT: &[&str] = &[
     // The table and the handlers.
     "shards/src/command/",
     "shards/src/stores.rs",
+    // Parses the commands of another protocol.
+    "shards/src/memcached/",
     "engine/src/commands/",
     // Clients of a server.
     "engine/src/bin/",

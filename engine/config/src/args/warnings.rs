@@ -1,8 +1,10 @@
 //! Warnings about a valid configuration that may not do what its author expects.
 
 use super::{ConfigSources, human_bytes, redis_data_to_load};
+use crate::memcached::MemcachedSettings;
 use crate::redis_conf::directives::{DATA_FILES, without_effect};
 use crate::settings::Settings;
+use crate::settings::extended::is_adaptive;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -32,7 +34,22 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     let is_set_to =
         |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
     let has_wal = settings.durability_policy().logs();
+    let extended = settings.extended();
+    let has_memcached = extended.memcached.port != 0;
+    let evicts_for_memcached = has_memcached
+        && !extended.is_cache
+        && sources.get("maxmemory-policy").is_none()
+        && is_adaptive(settings);
     let differences = [
+        (
+            evicts_for_memcached && settings.dir.is_some(),
+            "memcached-port makes a full server evict any key, including those that dir has \
+             stored; confirm that with --cache, or set maxmemory-policy",
+        ),
+        (
+            !has_memcached && extended.memcached != MemcachedSettings::default(),
+            "the memcached settings have no effect without memcached-port",
+        ),
         (
             sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
             "nothing is persisted because dir is not set; Redis would save snapshots in the \

@@ -88,6 +88,14 @@ impl Executor {
                 #[inline(always)]
                 |shard, call, _| fused::get_or_share(shard, call, may_share),
             ),
+            Op::CacheGet => self.repeat::<_, false>(
+                first,
+                streak,
+                out,
+                timing,
+                #[inline(always)]
+                |shard, call, _| fused::cache_get_or_defer(shard, call),
+            ),
             Op::ItemGet => self.repeat::<_, false>(
                 first,
                 streak,

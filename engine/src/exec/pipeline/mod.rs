@@ -152,7 +152,10 @@ impl Route {
     /// Whether a command on this route uses shards by itself. The commands of a transaction have
     /// their own routes, so `EXEC` does not.
     pub(crate) fn uses_shards(self, command: u16) -> bool {
-        self != Route::Engine || matches!(properties_of(command).action, Action::RunScript(_))
+        match self {
+            Route::Engine => matches!(properties_of(command).action, Action::RunScript(_)),
+            route => route != Route::Unresolved,
+        }
     }
 }
 

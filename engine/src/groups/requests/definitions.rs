@@ -1,11 +1,11 @@
 //! Core 0's part: in the first group it changes the map and serves copies, and in the others it
 //! logs them.
 
-use config::memcached::NO_REDIRECTS;
 use super::{Action, Context, Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::tasks::peers;
 use crate::system;
+use config::memcached::NO_REDIRECTS;
 use netio::{Kernel, MonotonicNs};
 use persistence::counter_floor;
 use persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};

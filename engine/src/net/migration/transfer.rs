@@ -2,6 +2,7 @@
 
 use super::{DEPARTURE_NS_MAX, Departure};
 use crate::net::connection::{Connection, Modes, Names, Totals};
+use crate::net::memcached;
 use crate::net::tls::Session;
 use crate::runtime::core::Core;
 use auth::{User, Users};
@@ -36,6 +37,7 @@ pub(super) struct Transfer {
     last_command: Option<u16>,
     totals: Totals,
     share: Option<Box<Permit>>,
+    memcached: Option<Box<memcached::Session>>,
 }
 
 impl Transfer {
@@ -57,6 +59,7 @@ impl Transfer {
             last_command: conn.last_command,
             totals: conn.totals,
             share: conn.share,
+            memcached: conn.memcached,
         }
     }
 
@@ -65,10 +68,13 @@ impl Transfer {
     }
 
     /// The connection on `kernel`, and the users that it was last checked against.
-    fn attach(self, kernel: &mut impl Kernel) -> (Connection, Arc<Users>) {
+    fn attach(mut self, kernel: &mut impl Kernel) -> (Connection, Arc<Users>) {
         let id = kernel
             .adopt(self.socket)
             .expect("a backend that detaches sockets also adopts them");
+        if let Some(session) = &mut self.memcached {
+            session.forget_slots();
+        }
         let conn = Connection {
             db: self.db,
             proto: self.proto,
@@ -81,6 +87,7 @@ impl Transfer {
             last_command: self.last_command,
             totals: self.totals,
             share: self.share,
+            memcached: self.memcached,
             ..Connection::new(id, self.client_id, self.listener, self.since)
         };
         (conn, self.users)

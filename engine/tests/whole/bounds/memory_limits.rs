@@ -2,6 +2,7 @@
 
 use crate::durable;
 use netio::sim::Rng;
+use shards::command::properties::Attribute;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler};
 use simulation::{Client, Recipe, Value, World};
 use std::time::Duration;
@@ -438,7 +439,11 @@ fn call_in_any_context(server: &mut Server, command: &Command, line: &str, rng: 
 
 fn run_exempt_commands(limit: Limit, cores: u16) {
     let mut rng = Rng::new(u64::from(cores));
-    for command in write_commands().filter(|command| !UNTESTED.contains(&command.full_name)) {
+    // RESP cannot reach the commands of the memcached port.
+    let is_tested = |command: &&Command| {
+        !UNTESTED.contains(&command.full_name) && !command.properties().has(Attribute::Memcached)
+    };
+    for command in write_commands().filter(is_tested) {
         let all = EXEMPT
             .iter()
             .flat_map(|(fixtures, lines)| lines.iter().map(move |line| (*fixtures, *line)));

@@ -9,6 +9,7 @@ use crate::key::Key;
 use crate::memcached::{END, Hit, Options, Outcome, Row, write_short_value};
 use crate::number::Digits;
 use crate::shard::{Deadline, KeyView, Kind, Shard, ShortItem, Usage};
+use crate::storage::record::earlier;
 use store::FeatureLevel;
 
 const TOO_LARGE: &[u8] = b"SERVER_ERROR out of memory writing get response\r\n";
@@ -242,9 +243,13 @@ fn fetch_key(
         return Change::Nothing;
     };
     let old_deadline = found.deadline;
-    let deadline = options
+    let mut deadline = options
         .expiry
         .map_or(old_deadline, |expiry| deadline_of(expiry, now));
+    // Only the meta commands show that an item is stale, so no other may prolong one.
+    if !options.may_win() && found.prefix().is_stale(now) {
+        deadline = earlier(deadline, old_deadline);
+    }
     let mut hit = Hit {
         new_ttl_ms: ttl_ms(deadline, now),
         idle_ms,

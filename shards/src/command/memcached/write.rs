@@ -2,13 +2,11 @@
 
 use super::{Draft, deadline_of, options, store, storing_options, ttl_ms};
 use crate::command::Call;
-use crate::memcached::{Hit, Mode, Options, Outcome};
+use crate::memcached::{Hit, Mode, Options, Outcome, VALUE_INDEX};
 use crate::number::Digits;
 use crate::shard::{KeyView, Kind, Shard};
 use crate::storage::item::{Prefix, STALE};
 use wire::Args;
-
-const VALUE_INDEX: usize = 3;
 
 /// Whether a storage command or a delete needs more than to know that its key exists.
 pub(in crate::command) fn uses_value(args: Args<'_>) -> bool {

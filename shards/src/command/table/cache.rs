@@ -64,7 +64,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::NO_MULTI])
         .databases(|_, db| vec![Reach::Current(db)])
         .docs(
-            "[STALE milliseconds] TAGS count tag...",
+            "[STALE milliseconds] TAGS count [tag...]",
             "Deletes the items that have any of these tags, or makes them stale.",
         ),
     Row::new("cache.release", 3, Shard(cache::release))

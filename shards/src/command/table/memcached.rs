@@ -26,7 +26,7 @@ const EXPIRE: Events = Events::Write(Classes::GENERIC, "expire");
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
     row("memcached.claim", 3, read::claim)
-        .flags(&[WRITES, Flags::DENYOOM, Flags::NOSCRIPT])
+        .flags(&[WRITES, Flags::DENYOOM])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::None)
         .level(FeatureLevel::V6)
@@ -35,7 +35,7 @@ const COMMANDS: &[Row] = &[
             "Serves mg with N or R; only on the memcached port.",
         ),
     row("memcached.delete", 3, write::delete)
-        .flags(&[WRITES, Flags::NOSCRIPT])
+        .flags(&[WRITES])
         .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
         .level(FeatureLevel::V6)
@@ -45,7 +45,7 @@ const COMMANDS: &[Row] = &[
             "Serves delete and md; only on the memcached port.",
         ),
     row("memcached.fetch", 3, read::fetch)
-        .flags(&[MARKS, Flags::NOSCRIPT])
+        .flags(&[MARKS])
         .key(1, READ_MARK)
         .writes(Form::Outcome, Events::None)
         .docs(
@@ -54,7 +54,7 @@ const COMMANDS: &[Row] = &[
         ),
     row("memcached.gat", -3, read::gat)
         .about("7.4.0", "O(n) in the keys")
-        .flags(&[WRITES, Flags::MAY_GROW, Flags::NOSCRIPT])
+        .flags(&[WRITES, Flags::MAY_GROW])
         .keys(2, -1, 1, READ_UPDATE)
         .spread(Spread::Gather)
         .writes(Form::Outcome, EXPIRE)
@@ -64,7 +64,7 @@ const COMMANDS: &[Row] = &[
             "Serves gat and gats; only on the memcached port.",
         ),
     row("memcached.get", 2, read::get)
-        .flags(&[READS, Flags::NOSCRIPT])
+        .flags(&[READS])
         .key(1, READ)
         .docs(
             "key",
@@ -72,13 +72,13 @@ const COMMANDS: &[Row] = &[
         ),
     row("memcached.gets", -2, read::gets)
         .about("7.4.0", "O(n) in the keys")
-        .flags(&[MARKS, Flags::NOSCRIPT])
+        .flags(&[MARKS])
         .keys(1, -1, 1, READ_MARK)
         .spread(Spread::Gather)
         .writes(Form::Outcome, Events::None)
         .docs("key...", "Serves gets; only on the memcached port."),
     row("memcached.incr", 3, write::incr)
-        .flags(&[WRITES, Flags::DENYOOM, Flags::NOSCRIPT])
+        .flags(&[WRITES, Flags::DENYOOM])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrby"))
         .level(FeatureLevel::V6)
@@ -88,7 +88,7 @@ const COMMANDS: &[Row] = &[
         ),
     row("memcached.mget", -2, read::mget)
         .about("7.4.0", "O(n) in the keys")
-        .flags(&[READS, Flags::NOSCRIPT])
+        .flags(&[READS])
         .keys(1, -1, 1, READ)
         .spread(Spread::Gather)
         .docs(
@@ -96,7 +96,7 @@ const COMMANDS: &[Row] = &[
             "Serves get with several keys; only on the memcached port.",
         ),
     row("memcached.set", 4, write::set)
-        .flags(&[WRITES, Flags::DENYOOM, Flags::NOSCRIPT])
+        .flags(&[WRITES, Flags::DENYOOM])
         .key(1, UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .level(FeatureLevel::V6)
@@ -106,7 +106,7 @@ const COMMANDS: &[Row] = &[
             "Serves the storage commands; only on the memcached port.",
         ),
     row("memcached.touch", 3, read::fetch)
-        .flags(&[WRITES, Flags::MAY_GROW, Flags::NOSCRIPT])
+        .flags(&[WRITES, Flags::MAY_GROW])
         .key(1, READ_UPDATE)
         .writes(Form::Outcome, EXPIRE)
         .level(FeatureLevel::V6)
