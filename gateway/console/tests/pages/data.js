@@ -46,6 +46,16 @@ for (const [type, inputs, edited, read, expected] of /** @type {const} */ ([
   });
 }
 
+test("data: an edited item keeps its tag, which can be invalidated", async () => {
+  await demo.call("CACHE.SET", "tagged", "first", "EX", "999", "TAGS", "1", "user:7");
+  await open("/data?prefix=tagged&key=tagged");
+  await act("Edit", { Value: "25" });
+  await act("Invalidate tag", { Tag: "user:7", "Stale seconds": "500" });
+  assert.deepEqual(await demo.call("CACHE.GET", "tagged"), ["stale", "25", null]);
+  await act("Invalidate tag", { Tag: "user:7" });
+  assert.equal(await demo.call("EXISTS", "tagged"), 0);
+});
+
 test("data: a save fails if the key has changed or vanished", async () => {
   const key = "race";
   /** @type {[string, string, string, Record<string, string>][]} */

@@ -9,13 +9,16 @@ import { badge, button, card, code, empty, muted, pager, split, table } from "..
 import { bulkDeleteButton } from "./bulk.js";
 import { newKeyButton } from "./edit.js";
 import { byName, filterBar, keyFilter } from "./scan.js";
+import { invalidateButton } from "./tags.js";
 import { NEW_SELECTION, valuePanel } from "./value.js";
 
 /** @import { Key } from "./scan.js" */
 
 /** @param {import("../../lib/dom.js").Child} keys */
-export const browser = (keys) =>
-  split(card("Keys", [filterBar(), keys], button("Refresh", refresh, "small"), bulkDeleteButton(), newKeyButton()), valuePanel());
+export function browser(keys) {
+  const actions = [button("Refresh", refresh, "small"), invalidateButton(), bulkDeleteButton(), newKeyButton()];
+  return split(card("Keys", [filterBar(), keys], ...actions), valuePanel());
+}
 
 /** @param {Key} key @param {string} label */
 export const keyLink = ({ name, key }, label = name) =>
