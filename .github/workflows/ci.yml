@@ -37,7 +37,7 @@ jobs:
           - name: raft-simulator
             sections: raft_simulator regions spill
           - name: async-groups
-            sections: async_groups
+            sections: async_groups fill_leases memcached
           - name: faults
             sections: instructions e2e durable replica_faults resharding upgrade
           - name: redis

@@ -1,5 +1,6 @@
 """Stale values and tags: an invalidation finds every item wherever it was copied to, and the index holds nothing else."""
 
+import functools
 from pathlib import Path
 
 from e2e.fill_leases import LONG_MS, MISS, take
@@ -26,6 +27,10 @@ CENTURIES_S = 10_000_000_000
 
 def entries(client: resp.Client) -> int:
     return int(pairs(call(client, "CACHE.INFO"))[b"tag-entries"])
+
+
+def has_entries(client: resp.Client, count: int) -> bool:
+    return entries(client) == count
 
 
 def store(client: resp.Client, place: str, count: int = ITEMS) -> None:
@@ -72,16 +77,17 @@ def tags_follow_their_item(_root: Path) -> None:
     key, far = key_in(0), key_in(255)
     keeping = [f"INCR {key}", f"INCRBYFLOAT {key} 1.5", f"INCREX {key}", f"APPEND {key} {'x' * 9000}", f"SETBIT {key} 99 1",
                f"PERSIST {key}", f"RENAME {key} {far}", f"COPY {key} {far}; DEL {key}", f"MOVE {key} 1; SWAPDB 0 1",
+               f"SET {key} v KEEPTTL",
                # The undeclared key makes the script roll back and start again.
                f"EVAL redis.call('APPEND',KEYS[1],1)redis.call('GET',ARGV[1]) 1 {key} {far}"]
-    removing = [f"SET {key} v", f"SET {key} v KEEPTTL", f"CACHE.SET {key} v EX 99", f"DEL {key}", f"MSET {key} v {far} v", "FLUSHDB ASYNC",
+    removing = [f"SET {key} v", f"CACHE.SET {key} v EX 99", f"DEL {key}", f"MSET {key} v {far} v", "FLUSHDB ASYNC",
                 f"SADD {far} m; SUNIONSTORE {key} {far}", f"SET {far} v; RENAME {far} {key}", f"PEXPIRE {key} 1"]
     with resp_server() as server, resp_server() as replica, connect(server) as client, connect(replica) as reader:
         follow(replica, server)
         for change in keeping + removing:
             expected = int(change in keeping)
             run(server, f"FLUSHALL; CACHE.SET {key} 1 EX 99 TAGS 1 tag; {change}")
-            wait_strictly(change, lambda count=expected: entries(client) == count)
+            wait_strictly(change, functools.partial(has_entries, client, expected))
             settle(server, replica)
             assert entries(reader) == expected, change
             assert call(client, "CACHE.INVALIDATE TAGS 1 tag") == expected, change

@@ -136,6 +136,7 @@ def redis_clients(server: Job) -> list[Job]:
         provides=f'export PATH="$PWD/{PROGRAMS_HOME}/venv/bin:$PATH" NODE_PATH="$PWD/{PROGRAMS_HOME}/node_modules"',
     )
     return [
+        *suites.scripts("memcached", (server, tools.MEMCACHED)),
         Job("frameworks/programs", f"{compare} --cores {TWO_CORES} programs", (*needs, frameworks)),
         Job("frameworks/guides", "python3 -m manual.examples --full", (server, tools.REDIS_CLIENTS, libraries)),
         Job("redis_tcl/suites", f"{compare} --cores 0 tcl tcl_own", (*needs, tools.tool("tcl", "apt_install tcl"))),

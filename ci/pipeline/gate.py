@@ -34,6 +34,7 @@ def jobs() -> list[Job]:
         *durable(server),
         *suites.e2e(server),
         *suites.conformance(server, "--quick"),
+        *suites.scripts("memcached", (server, tools.MEMCACHED), "--quick"),
         *(suites.etcd(name, server) for name in ("differential", "failover", "etcdctl", "migration")),
         suites.etcd("leases", server, "--leases 2000 --ttl 8 --rounds 4"),
         Job("plugins/functions", "python3 ci/plugins/functions.py", (server, tools.PEERS, tools.WASM)),

@@ -37,6 +37,13 @@ BROWSER = tool("browser", "apt_install chromium fonts-dejavu-core", needs=(CONSO
 S3 = tool("s3", "python3 -c 'from durable.stores import program; program()'")
 WASM = tool("wasm", "bash ci/plugins/build")
 REDIS_CLIENTS = tool("redis-clients", "apt_install procps", "bash ci/conformance/run --install", needs=(NODE, PEERS))
+MEMCACHED = tool(
+    "memcached",
+    "apt_install memcached libmemcached-tools python3-pymemcache python3-pylibmc ruby ruby-dalli php-cli php-memcached",
+    'npm install --silent --no-audit --no-fund --prefix "$TOOLS/memcached" memjs@1.3.2',
+    needs=(NODE,),
+    provides='export NODE_PATH="$TOOLS/memcached/node_modules"',
+)
 SQL_PYTHON = python("sql", "-r ci/sql/requirements.txt")
 SQL_CLIENTS = tool(
     "sql-clients",
