@@ -306,6 +306,9 @@ fn parse_keyed(line: &Line<'_>, row: Row, limits: Limits, spans: &mut Vec<Span>)
     let options = match checked {
         Ok(options) => options,
         Err(error) => {
+            // memcached counts the words before it reads any.
+            let has_surplus = words.count() > parameter_count(line.word) + 1;
+            let error = if has_surplus { BAD_ARITY } else { error };
             // A line with the wrong number of words cannot be trusted to mean its `noreply`.
             let is_silent = error != BAD_ARITY && words.end_in_noreply();
             let length = (row == Row::Set).then(|| probable_length(line.word, words));
@@ -330,14 +333,22 @@ fn parse_keyed(line: &Line<'_>, row: Row, limits: Limits, spans: &mut Vec<Span>)
     }
 }
 
+/// The number of words after the key of a command, without `noreply`.
+fn parameter_count(word: &[u8]) -> usize {
+    match word {
+        b"delete" | b"touch" | b"incr" | b"decr" => 1,
+        b"cas" => 4,
+        _ => 3,
+    }
+}
+
 /// The length of the value that follows an invalid storage command with these parameters.
 #[cold]
 fn probable_length(word: &[u8], parameters: Words<'_>) -> Option<usize> {
     const LENGTH_INDEX: usize = 2;
     let count = parameters.count() - usize::from(parameters.end_in_noreply());
-    let count_wanted = LENGTH_INDEX + 1 + usize::from(word == b"cas");
     // Surplus words mostly come from spaces in the key, and shift the others.
-    let surplus = count.saturating_sub(count_wanted);
+    let surplus = count.saturating_sub(parameter_count(word));
     let mut parameters = parameters;
     parameters
         .nth(LENGTH_INDEX + surplus)
