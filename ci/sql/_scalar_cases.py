@@ -34,6 +34,12 @@ VALID = {
     "text[]": '{}|{a}|{a,b}|{a,b,0}|{-1}|{2,5}|{"a b",NULL,"","null"}',
     "numeric[]": "{1.0,2.5}",
     "oid": "0|7|4294967295",
+    "timetz": "00:00+00|12:34:56.789-08:30|20:34:56.789+00|24:00+15:59|01:00-01:02:03",
+    "money": "0|-0.01|1234567.895|$1,000.50|92233720368547758.07",
+    "macaddr": "08:00:2b:01:02:03|ff-ff-ff-ff-ff-00",
+    "macaddr8": "08:00:2b:01:02:03|08002b0102030405",
+    "int4multirange": "{}|{[1,3), [3,5], [9,12)}|{(,2), [4,10)}|{[12,)}",
+    "nummultirange": "{(1,2), (2,3.0]}|{empty, [2,2]}",
 }
 
 # Unusual and malformed input, by the types that parse it.
@@ -47,10 +53,21 @@ SPELLINGS = {
     "2024-01-02 23:59:60|2024-01-02 12:05 am|2024-01-02 13:05 pm|2024-07-02 03:04 Europe/Paris|2024-07-02 03:04 CET|"
     "2024-01-02 03:04 UTC+3|2024-01-02 03:04 No/Where|2024-01-02 +02|2024-01-02 03|4714-11-24 BC|4714-11-22 BC|294276-12-30|"
     "294277-01-02|5874897-12-31|5874898-01-01",
+    "timestamptz": "J2451187|J2451187.5|J2451187-08|J2451187T040506|1999.008|1999-008|y2001m02d04h05mm06s07|20011227 040506-08|"
+    "2001-12-27T0405|19990108 04:05 IST|2015-01-01 00:00 MSK|2001-06-01 12:00 MET DST|2001-06-01 12:00 est5edt|2001-06-01 dst|"
+    "Tues Jan 8 2002 4:05 pm|Jan 8 99 BC|8 1999 Jan|1999 Jan 8|1999 8 Jan|99-Jan-08|Jan-08-99|2001-01-01 allballs|294277-01-01 00:00+01",
+    "money": "|1|(1.005)|1-|$ -1|1,2,3|1.2.3|x|92233720368547758.08",
+    "macaddr macaddr8": "|08002b:010203|0800.2b01.0203|0800-2b01-0203|8:0:2b:1:2:3|08:00-2b:01:02:03|08002b0102|08:00:2b:01:02:0g",
+    "int4multirange": '|{|{,}|{[1,2),}|{ [1,2) , EMPTY }|{["1","3"]}|{[2,1)}|{[1,2)} x',
+    "jsonpath": r'''|strict $|$.a.b[1, 2 to last]|$.**{1 to last}.*|$."a b".\u0041|$a.size|1 + 2 * -3|'''
+    r'''(1 + 2) * 3|-(-1)|1.e2|.5|01|1a|@|last|'''
+    r'''$?(@.a == 1 && !(@.b < 2) && exists (@.c))|$?((@ > 1) is unknown)|$?(@ starts with $p)|$ like_regex "a" flag "iq"|(1).type()|'''
+    r'''$ like_regex "("|$ like_regex "a" flag "z"|$.datetime("HH24")|$.foo()|$ ? (1)|"\ud83d\ude04\n"|"\u0000"|$ /* c */ .a|1 < 2 < 3''',
+    "time timetz": "2003-04-12 04:05:06 America/New_York|04:05 America/New_York|T040506.7-08|04:05 PST|04:05+16|",
     "time": "|4:5|04:05 PM|040506|0405|04:05:06-08|2024-01-02 03:04|2024-01-02|25:00|12:60|05:06.5|allballs|12",
     "interval": "|1|1.5 years|1.5 mons|-1.5 weeks|1d2h3m4s|@ 1 day 2 hours ago|1-2|-1-2 +3 -4:05:06|1-12|1 2:03|2:03.5|1:60|- 1 day|"
     "1 day 1 day|1 fortnight|day|P1Y2M3DT4H5M6.5S|P1.5W|PT-1M|P|2147483648 days|178956971 years|9999999999999 hours|1.5 us|3 decades|"
-    "1:00 1.5 days|1.5 days 1:00|-1:00 1.5 weeks|1.5 s 3 ms|3 us 1.5 s|1.0 s 3 ms",
+    "1:00 1.5 days|1.5 days 1:00|-1:00 1.5 weeks|1.5 s 3 ms|3 us 1.5 s|1.0 s 3 ms|P0001-02-03T04:05:06|P00010203T040506|PT1:2|-1 2:03",
     "uuid": "|a0ee-bc99-9c0b-4ef8-bb6d-6bb9-bd38-0a11|a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1|g0eebc999c0b4ef8bb6d6bb9bd380a11",
     "bytea": r"\x1|\xzz|\x01 02|\9|\\|é",
     "json jsonb": r'|01|1.|-0|1E+2|[1,]|{"a"}|{a:1}|tru|[] []|"\u0000"|"\ud83d\ude00"|"\ud83d"|"\x"|"\u0001\/"|NaN',
@@ -63,7 +80,7 @@ GROUPS = {
     "number": "int2 int4 int8 float4 float8 numeric",
     "string": "text varchar char(4) name",
     "instant": "date timestamp timestamptz",
-    "temporal": "date time timestamp timestamptz interval",
+    "temporal": "date time timetz timestamp timestamptz interval",
     "document": "json jsonb",
     "array": "int4[] text[] numeric[]",
     "any": " ".join(VALID),
@@ -84,8 +101,27 @@ POOLS |= {
     "zone": literals("UTC|Asia/Kolkata|america/new_york|Australia/Lord_Howe|PST|UTC+3|-02:30"),
     "like": literals(r"%|a%|%b_|_|%a%c|ab|h%D|a\\%|%\%|ż__w%|"),
     "regex": [*literals(r"|b|^a.*c$|(a)(x)?|\s+|\w+|[^a-c]|[[:upper:]]{2,}|b*|a.*?c|\yw|(?i)HE|[],]|("), "'(bc|a)'"],
-    "date_mask": literals('YYYY-MM-DD"T"HH24:MI:SS.US OF|FMDay, FMDD Month YY BC|dy MON hh12 am MS TZ|IYYY IW ID Q W WW DDD D J SSSS'),
-    "number_mask": literals("999|0000|9,999,999.99|FM9G990D00|FM999.999|90.0|FM9909"),
+    "date_mask": literals('YYYY-MM-DD"T"HH24:MI:SS.US OF|FMDay, FMDD Month YY BC|dy MON hh12 am MS TZ|IYYY IW ID Q W WW DDD D J SSSS')
+    + literals(r'DDth FMDDDTH Y,YYY CC RM rm a.d. P.M.|TZH:TZM FF1 FF4 IDDD IY I YYY|TMMonth FXday \"x "a\"b" FMOF'),
+    "number_mask": literals(
+        "999|0000|9,999,999.99|FM9G990D00|FM999.999|90.0|FM9909|S999.9|999.9S|9999S|MI999|999.99MI|PL999|SG0999|999.9PR|FM999.9PR|999th|"
+        'FM9999TH|RN|FMrn|9.99EEEE|99V99|L999D9|"x9"999 9|.99|FM.99|FMS99.90|99999999999999999999.9999|9.9.9|S9MI'
+    ),
+    "number_text": literals("12|-1,234.56| 12.5-|<7.25>|+003|$ 42.1|1st|x||.5|12345678"),
+    "interval_mask": literals("HH24:MI:SS.MS|YYYY MM DD DDD HH12 am|FMHH24th SSSS RM Q CC WW W|Mon"),
+    "jsonpath": [
+        f"'{mode}{path}'::jsonpath"
+        for mode in ["", "strict "]
+        for path in r"""$|$.a|$.a.b[last]|$.*|$[*]|$[0 to 1, last - 1]|$[9]|$.**|$.**{last}|$.**.b|$.size()|$[*].type()|-$[*]|$.b + 1|1 / $|
+        $[*] ? (@ > 1)|$ ? (@.b == 1).b|$[*] ? (@ != null)|$ ? (exists (@.a))|$[*] ? ((@ > 0) is unknown)|$[*] starts with "a"|$ == $x|
+        $[*] like_regex "^A" flag "i"|$.keyvalue().key|$.abs().floor()|$.double()|$[*] > 0 && $[0] == 1|$[$x]|$y""".split("|")
+    ],
+    "json_time": literals(
+        '"2024-02-29"|"12:30:45"|"12:30:45.5+02"|"2024-02-29 12:30:45"|"2024-02-29T12:30:45-08:30"|"2024-02-30"|"29.02.2024"|1', "::jsonb"
+    ),
+    "range": [*literals("empty|[1,3)|[5,9)|(,4)|[12,13)", "::int4range"), *POOLS["int4multirange"]],
+    "tsquery": literals("a|a & b|b & c & a|!a & (b <-> c)|c & (a & d)|", "::tsquery"),
+    "irregular": literals(r"(a)\1|(.)b*\1|(?<=a)b+|(\w)(?=c)|(b)(?!c)|(.+?)\1|(?x) a b # c|***=a\b|[[:<:]].|\141|(a)|\2"),
     "date_text": literals("2024-02-29 13:05:06.5|2023-02-29|2024/1/2|2024|2024-01-02 25|x"),
 }
 
@@ -196,6 +232,48 @@ ARRAY[<number>, <number>]
 array_{length lower upper append remove position positions}(<array>, <n>)
 array_replace(<int4[]>, <int4>, <n>)
 array_to_string(<array>, <key>, <text>)
+(<timestamp>, {<timestamp> <interval>}) OVERLAPS (<timestamp>, <timestamp>)
+(<time>, <time>) OVERLAPS (<time>, {<time> NULL::time})
+{<timetz> <time>} AT TIME ZONE {<zone> 'IST'}
+<timetz> {+ -} {<interval> <date>}
+<money> {+ - / <} <money>
+<money> {* /} {<n> 0.37::float8}
+{sind cosd tand cotd}({<n>*15 <n>*90 <decimal>})
+{asind acosd atand}(<n> / 2.0)
+{gcd lcm}(<numeric>, <numeric>)
+{factorial min_scale pg_size_pretty}({<n> <decimal>})
+pg_size_bytes(<n> || '{.5kb MB e2 x}')
+to_char(<interval>, <interval_mask>)
+to_char({<numeric> <n>/4::float4 <n> <n>/8.0 <n>*100.5 <int8>}, <number_mask>)
+to_number(<number_text>, <number_mask>)
+to_timestamp('2011-12-18 11:38 {-05:20 +5 x}', '{FX "" FM}YYYY-MM-DD HH12:MI TZH:TZM')
+jsonb_path_{query_array query_first exists match}(<jsonb>, <jsonpath>, jsonb_build_object('x', 1), <bool>)
+<jsonb> {@? @@} <jsonpath>
+jsonb_path_query_array(<json_time>, '{$.datetime() $.datetime().type() $.datetime("DD.MM.YYYY")}')
+jsonb_path_{match match_tz}(jsonb_build_array(<json_time>, <json_time>), '$[0].datetime() <= $[1].datetime()')
+jsonb_set_lax(<jsonb>, <text[]>, NULL, true, '{delete_key use_json_null return_target raise_exception}')
+json_strip_nulls(<json>)
+{json_to_tsvector(<json> jsonb_to_tsvector(<jsonb>}, '["{all string key numeric x}"]')
+ts_rewrite(<tsquery>, <tsquery>, <tsquery>)
+querytree(<tsquery>)
+<range> {@> <@ && << >> &< &> -|-} <range>
+<int4multirange> {+ - * <} <int4multirange>
+{lower upper_inf isempty range_merge}(<int4multirange>)
+{regexp_match regexp_count regexp_split_to_array regexp_like}({<text> 'abbaab'}, <irregular>)
+regexp_{substr instr count}(<text>, <regex>, <n>)
+regexp_substr(<text>, <regex>, <n>, <n>, 'i', <n>)
+regexp_instr(<text>, <regex>, 1, <n>, <n>)
+regexp_replace(<text>, <regex>, 'X', <n>, <n>)
+substring(<text> SIMILAR '{%#"b_#"% a#"%#"c #"_% #"a#"b#"}' ESCAPE '#')
+{get_bit(<bytea>,<n>) set_bit(<bytea>,<n>,1) set_byte(<bytea>,<n>,300) btrim(<bytea>,<bytea>)}
+overlay({<bytea> B'10110'} PLACING '01' FROM <n> FOR <n>)
+<bytea> LIKE '{a% _ %\\\\}'
+parse_ident({<text> '"a""B".C' 'f(x)' 'a.'}, <bool>)
+unistr('{\\0061 \\+01F604 \\d83d\\de04 \\d83d \\u0000 \\x}')
+format('%*s|%-*2$s|%0$s', <n>, <key>, <key>)
+format('%*s|%2$*1$s|', <n>, <key>)
+{concat json_build_array num_nulls}(VARIADIC <array>)
+{concat_ws('-', format('%s', jsonb_extract_path(<jsonb>,} VARIADIC <text[]>)
 """.strip().splitlines()
 
 # These need a query plan, so fewer of them run.
@@ -215,19 +293,25 @@ min(x) FROM (VALUES (<not_bytea>), (NULL)) t (x)
 * FROM jsonb_{each each_text object_keys array_elements array_elements_text}(<jsonb>)
 * FROM regexp_matches(<text>, <regex>, 'g')
 * FROM regexp_split_to_table(<text>, <regex>)
+to_timestamp(to_char(<finite>, t), t) FROM lower('{IYYY-IW-ID YYYY/DDD J CC-YY-RM YYYYMMDDHH24MISSFF2 Y,YYY.WW SSSS:TZH:TZM}') t
+{range_agg range_intersect_agg}(x) FROM (VALUES (<int4multirange>), (<int4multirange>)) t (x)
+""".strip().splitlines()
+
+# These run in each pair of DateStyle and IntervalStyle.
+STYLES = [("SQL, DMY", "sql_standard"), ("Postgres, MDY", "postgres_verbose"), ("Postgres, DMY", "iso_8601"), ("German, YMD", "postgres")]
+STYLE_TEMPLATES = """
+{<date> <timestamp> <timestamptz> <interval> -<interval> ARRAY[<instant>] to_json(<temporal>)}
+(<timestamp>)::text::timestamp
+(<interval>)::text::interval
+'{01/02/03 1-2-2003 13.1.99 03-Feb-01 Feb-03-01 2001-02-03}'::{date timestamptz}
+'-1 {2:03 day}'::interval
 """.strip().splitlines()
 
 # PostgreSQL answers these. We must refuse them with 0A000.
 UNSUPPORTED = [
-    "'12:00+01'::timetz",
-    "'1'::money",
+    "'<a/>'::xml",
     "substring('aaa' FROM '(a+?){0,2}')",
-    r"'aa' ~ '(a)\1'",
-    "regexp_match('ab', 'a(?=b)')",
-    "to_char(now(), 'DDth')",
-    "to_char(1, 'RN')",
     "to_tsvector('french', 'a')",
-    "jsonb_path_exists('1', '$')",
 ]
 
 # Each of these calls would run for minutes or hours if it ignored the statement timeout.

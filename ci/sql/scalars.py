@@ -9,7 +9,7 @@ from psycopg.pq import DiagnosticField, Format
 from psycopg.pq.abc import PGresult
 
 from judge.sql import Connection, Postgres, SqlServer
-from sql._scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, TEMPLATES, UNSUPPORTED, VALID, literals
+from sql._scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, STYLE_TEMPLATES, STYLES, TEMPLATES, UNSUPPORTED, VALID, literals
 
 Answer = str | tuple[list[int], list[list[bytes | None]]]
 
@@ -100,16 +100,21 @@ def main() -> None:
     rng = random.Random(options.seed)
     compared = errors = differences = 0
     with SqlServer() as server, Postgres() as postgres, server.connect() as ours, postgres.connect() as reference:
-        for zone in ("UTC", "America/New_York"):
+        samples = 8 if options.quick else 150
+        passes = [(zone, "ISO, MDY", "postgres", expressions(samples, rng)) for zone in ("UTC", "America/New_York")]
+        passes += [("America/New_York", *styles, generate(STYLE_TEMPLATES, samples, rng)) for styles in STYLES]
+        for *settings, selected in passes:
             for connection in (ours, reference):
-                connection.execute("SELECT set_config('TimeZone', %s, false)", [zone])
-            for expression in expressions(8 if options.quick else 150, rng):
+                connection.pgconn.exec_("SET TimeZone = '{}'; SET DateStyle = '{}'; SET IntervalStyle = {}".format(*settings).encode())
+            for expression in selected:
                 actual, expected = select(ours, expression), select(reference, expression)
                 compared += 1
                 errors += isinstance(expected, str)
                 if actual != expected:
                     differences += 1
-                    print(f"{zone}: SELECT {expression}\n  ours:       {actual!s:.300}\n  PostgreSQL: {expected!s:.300}")
+                    print(f"{settings}: SELECT {expression}\n  ours:       {actual!s:.300}\n  PostgreSQL: {expected!s:.300}")
+        for connection in (ours, reference):
+            connection.execute("RESET ALL")
         check_binary_formats(ours, reference)
         for expression in UNSUPPORTED:
             assert not isinstance(select(reference, expression), str), expression

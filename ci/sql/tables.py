@@ -45,7 +45,6 @@ UNSUPPORTED = {
     "CREATE EXTENSION postgis": "postgis",
     "GRANT SELECT (a) ON x TO ann": "column privilege",
     "SET logical_decoding_work_mem = 1000": "work_mem",
-    "SET DateStyle = German": "DateStyle",
     "COPY x FROM 'rows.csv'": "server file",
 }
 

@@ -209,6 +209,9 @@ fn is_zero(number: &u64) -> bool {
 #[serde(default)]
 pub struct RelationOptions {
     pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
+    /// A hash key with a type that release 0.2.0 hashed differently is hashed as in PostgreSQL.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_postgres_hash: bool,
     pub partition_of: Option<(Oid, PartitionBound)>,
     /// For each index and foreign key of a partition's parent, the partition's own that is attached
     /// to it. A partition from before feature level 6 has no such list.

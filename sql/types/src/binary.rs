@@ -6,12 +6,13 @@ use bigdecimal::{BigDecimal, Zero};
 use crate::array::{self, Dimension};
 use crate::datetime::{DAY, check_date, check_timestamp};
 use crate::error::{ensure, error};
+use crate::format::Format;
 use crate::geometry::{Point, Rectangle, coordinates, point};
 use crate::internal::{Datum, DefaultEnv, Interval, Numeric, Result, Type, utf8};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
-use crate::{bits, hstore};
+use crate::{bits, hstore, multirange};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;
@@ -46,6 +47,13 @@ impl Datum {
         let ty = ty.base();
         match self {
             Datum::Null => {}
+            _ if let Some(format) = Format::of(ty) => _ = (format.send)(self, out),
+            Datum::Array(ranges) if let Some(range) = ty.member_range() => {
+                write_ints(&[ranges.len() as i32], out);
+                for each in ranges.iter() {
+                    write_with_length(each, range, out);
+                }
+            }
             _ if ty.is_enum() => out.extend(self.to_text(ty, &DefaultEnv).into_bytes()),
             Datum::Text(text) if ty.is_bits() => bits::write_binary(text, out),
             Datum::Text(text) if ty == Type::TsVector => {
@@ -142,10 +150,7 @@ fn write_array(value: &Datum, ty: Type, out: &mut Vec<u8>) {
         .for_each(|item| write_with_length(item, element, out));
 }
 
-fn write_range(value: &Datum, subtype: Type, out: &mut Vec<u8>) {
-    let Some(bounds) = range::bounds(value) else {
-        return out.push(RANGE_EMPTY);
-    };
+pub(crate) fn range_flags(value: &Datum) -> u8 {
     let flag = |bound: &Bound| {
         if bound.infinity != 0 {
             RANGE_LOWER_UNBOUNDED
@@ -153,9 +158,16 @@ fn write_range(value: &Datum, subtype: Type, out: &mut Vec<u8>) {
             RANGE_LOWER_INCLUSIVE * u8::from(bound.offset == 0)
         }
     };
-    out.push(flag(&bounds[0]) | flag(&bounds[1]) << 1);
-    bounds
+    range::bounds(value).map_or(RANGE_EMPTY, |[lower, upper]| {
+        flag(&lower) | flag(&upper) << 1
+    })
+}
+
+fn write_range(value: &Datum, subtype: Type, out: &mut Vec<u8>) {
+    out.push(range_flags(value));
+    range::bounds(value)
         .iter()
+        .flatten()
         .filter(|bound| bound.infinity == 0)
         .for_each(|bound| write_with_length(&bound.value, subtype, out));
 }
@@ -180,7 +192,7 @@ fn write_with_length(value: &Datum, ty: Type, out: &mut Vec<u8>) {
 
 /// The digit count, the weight of the first digit, the sign, the scale, and the digits in
 /// base 10000.
-fn numeric_words(number: &Numeric) -> Vec<u16> {
+pub(crate) fn numeric_words(number: &Numeric) -> Vec<u16> {
     // PostgreSQL sends this scale with infinities.
     const INFINITE_SCALE: u16 = 32;
     let scale = number.scale() as u16;
@@ -223,10 +235,10 @@ fn numeric_words(number: &Numeric) -> Vec<u16> {
     .concat()
 }
 
-struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N]> {
+    pub(crate) fn take<const N: usize>(&mut self) -> Result<[u8; N]> {
         let (head, rest) = self
             .0
             .split_first_chunk()
@@ -235,19 +247,19 @@ impl Reader<'_> {
         Ok(*head)
     }
 
-    fn word(&mut self) -> Result<u16> {
+    pub(crate) fn word(&mut self) -> Result<u16> {
         self.take().map(u16::from_be_bytes)
     }
 
-    fn int(&mut self) -> Result<i32> {
+    pub(crate) fn int(&mut self) -> Result<i32> {
         self.take().map(i32::from_be_bytes)
     }
 
-    fn long(&mut self) -> Result<i64> {
+    pub(crate) fn long(&mut self) -> Result<i64> {
         self.take().map(i64::from_be_bytes)
     }
 
-    fn text(&mut self, ty: Type) -> Result<Datum> {
+    pub(crate) fn text(&mut self, ty: Type) -> Result<Datum> {
         Datum::from_text(utf8(std::mem::take(&mut self.0))?, ty, &DefaultEnv)
     }
 
@@ -313,6 +325,11 @@ impl Reader<'_> {
                 )));
             }
             _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,
+            _ if let Some(range) = ty.member_range() => {
+                let ranges = Datum::collect((0..self.int()?).map(|_| self.with_length(range)))?;
+                multirange::pack(multirange::ranges(&ranges))
+            }
+            _ if let Some(format) = Format::of(ty) => (format.receive)(self)?,
             Type::User(_) if ty.is_row() => self.composite(ty)?,
             _ => match ty.element() {
                 Some(element) => self.array(element, ty.lower_bound())?,

@@ -1,12 +1,12 @@
 //! Conversions between types, and enforcement of declared lengths and precisions.
 
-use crate::datetime::{self, DAY, HOUR, MINUTE};
+use crate::datetime::{self, DAY, HOUR, MINUTE, SECOND, ZonedTime};
 use crate::error::{ensure, error};
 use crate::geometry::{Rectangle, point};
 use crate::internal::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility};
 use crate::network::Network;
 use crate::types::Category;
-use crate::{array, bits};
+use crate::{array, bits, mac, money, multirange, vector};
 
 /// Where a cast is applied. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -56,7 +56,19 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         | (Type::Citext, Type::Text | Type::Varchar)
         | (Type::RegProc, Type::RegProcedure)
         | (Type::RegProcedure, Type::RegProc) => Implicit,
-        (Type::Box, Type::Point) => Explicit,
+        (Type::Box, Type::Point) | (Type::Array(Type::Text), Type::Hstore) => Explicit,
+        _ if to.member_range() == Some(from) => Explicit,
+        (Type::Time, Type::TimeTz)
+        | (Type::MacAddr, Type::MacAddr8)
+        | (Type::MacAddr8, Type::MacAddr)
+        | (Type::Vector, Type::Array(Type::Float4)) => Implicit,
+        (Type::TimeTz, Type::Time)
+        | (Type::TimestampTz, Type::TimeTz)
+        | (Type::Int4 | Type::Int8 | Type::Numeric, Type::Money)
+        | (Type::Money, Type::Numeric)
+        | (Type::Array(Type::Int4 | Type::Float4 | Type::Float8 | Type::Numeric), Type::Vector) => {
+            Assignment
+        }
         (Type::Inet, Type::Cidr) | (Type::Point, Type::Box) | (_, Type::Citext) => Assignment,
         (Type::Text | Type::Varchar | Type::Bpchar, _) if to.is_string() => Implicit,
         (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => {
@@ -112,15 +124,16 @@ pub fn cast_volatility(from: Type, to: Type) -> Volatility {
         ty.category() == Category::DateTime
             || ty.is_row()
             || ty
+                .member_range()
+                .unwrap_or(ty)
                 .subtype()
                 .is_some_and(|bound| bound.category() == Category::DateTime)
             || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig))
     });
     // A label can be renamed.
     let prints_label = from.is_enum();
-    if from != to
-        && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies) || prints_label)
-    {
+    let uses_zone = either(|ty| ty == Type::TimestampTz) || to == Type::TimeTz;
+    if from != to && (uses_zone || (uses_text && text_varies) || prints_label) {
         Volatility::Stable
     } else {
         Volatility::Immutable
@@ -214,6 +227,22 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => {
             Network::of(&value)?.format(Type::Cidr).into()
         }
+        (_, Type::Time) if from == Type::TimeTz => Datum::Time(ZonedTime::of(&value)?.time),
+        (&Datum::Time(time), Type::TimeTz) => {
+            let zone = env.time_zone();
+            let (today, _) = datetime::split(zone.to_local(env.transaction_time()));
+            let local = datetime::timestamp(today, time)?;
+            let offset = (local - zone.to_utc(local)?) / SECOND;
+            ZonedTime { time, offset }.into()
+        }
+        (Datum::Bytea(bytes), Type::MacAddr | Type::MacAddr8) => mac::resize(bytes, to)?,
+        (Datum::Int(cents), Type::Numeric) if from == Type::Money => money::amount(*cents).into(),
+        (Datum::Int(units), Type::Money) => money::of_amount(&Numeric::from(*units))?,
+        (Datum::Numeric(amount), Type::Money) => money::of_amount(amount)?,
+        (_, Type::Vector) if from.element().is_some() => vector::of_array(&value, from, env)?,
+        (_, Type::Array(_)) if from == Type::Vector => vector::to_array(&value),
+        (_, Type::Hstore) if from.element().is_some() => crate::hstore::of_array(&value)?,
+        _ if to.member_range() == Some(from) => multirange::pack(crate::range::bounds(&value)),
         (_, Type::Box) if from == Type::Point => Rectangle::of(&value).to_datum(to),
         (_, Type::Point) if from == Type::Box => point(Rectangle::of(&value).center()?),
         (Datum::Record(fields), Type::User(_)) if from.is_row() => cast_row(fields, to, env)?,
@@ -352,6 +381,12 @@ fn cast_timestamp(micros: i64, from: Type, to: Type, env: &dyn Env) -> Result<Da
     Ok(match (to, datetime::is_finite(micros)) {
         (Type::Date, true) => Datum::Date(datetime::check_date(local.div_euclid(DAY))?),
         (Type::Date, false) => Datum::Date(if micros < 0 { i32::MIN } else { i32::MAX }),
+        (Type::TimeTz, false) => Datum::Null,
+        (Type::TimeTz, true) => {
+            let time = local.rem_euclid(DAY);
+            let offset = (local - micros) / SECOND;
+            ZonedTime { time, offset }.into()
+        }
         (Type::Time, finite) => finite.then_some(Datum::Time(local.rem_euclid(DAY))).into(),
         _ => Datum::Timestamp(TimeZone::of(to, env).unwrap_or_default().to_utc(local)?),
     })
@@ -401,6 +436,12 @@ impl Datum {
                 } else {
                     head.into()
                 }
+            }
+            Datum::Bytea(_) if ty == Type::Vector => vector::fit(self, length)?,
+            Datum::Bytea(_) if ty == Type::TimeTz => {
+                let own = ZonedTime::of(&self)?;
+                let time = round(own.time);
+                ZonedTime { time, ..own }.into()
             }
             Datum::Time(micros) => Datum::Time(round(*micros)),
             Datum::Timestamp(micros) if datetime::is_finite(*micros) => {

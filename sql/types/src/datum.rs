@@ -100,6 +100,15 @@ impl Datum {
         }
     }
 
+    /// The contents of a `bytea`, or of a value that is stored as one. Others have none.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        if let Datum::Bytea(bytes) = self {
+            bytes
+        } else {
+            &[]
+        }
+    }
+
     /// The elements of an array, in row-major order.
     pub fn as_array(&self) -> Option<&[Datum]> {
         match self {

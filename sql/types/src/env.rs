@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use crate::internal::{Datum, Error, Function, Result, TimeZone, now};
+use crate::internal::{DateStyle, Datum, Error, Function, IntervalStyle, Result, TimeZone, now};
 
 /// The session in which an expression is evaluated.
 pub trait Env: Send + Sync {
@@ -56,20 +56,12 @@ pub trait Env: Send + Sync {
 /// How values are printed.
 #[derive(Clone, Copy, Default)]
 pub struct OutputStyle {
+    /// `DateStyle`.
+    pub date: DateStyle,
     /// `IntervalStyle`.
     pub interval: IntervalStyle,
     /// Whether `bytea_output` is `escape`.
     pub escapes_bytes: bool,
-}
-
-/// The formats of intervals.
-#[derive(Clone, Copy, Default)]
-pub enum IntervalStyle {
-    /// `1 day 02:00:00`
-    #[default]
-    Postgres,
-    /// `P1DT2H`
-    Iso8601,
 }
 
 /// An environment without a session, in UTC.

@@ -1,27 +1,10 @@
-//! The hashes by which PostgreSQL assigns rows to partitions. Its dumps load each partition
-//! directly, so ours must be the same.
-//!
-//! The terms of indexes use the same function.
+//! PostgreSQL's hash of byte strings, which places rows in partitions and makes the terms of
+//! indexes.
 //!
 //! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
 
 use crate::codec::encode_key;
 use crate::internal::Datum;
-
-const PARTITION_SEED: u64 = 0x7A5B_2236_7996_DCFD;
-
-/// Combines the hashes of a partition key. NULLs take no part.
-pub fn partition_hash(key: &[Datum]) -> u64 {
-    key.iter()
-        .filter(|value| !value.is_null())
-        .map(|value| hash(value, PARTITION_SEED))
-        .fold(0, |sum, next| {
-            sum ^ next
-                .wrapping_add(0x49a0_f4dd_15e5_a8e3)
-                .wrapping_add(sum << 54)
-                .wrapping_add(sum >> 7)
-        })
-}
 
 /// Equal to PostgreSQL's hash for booleans, integers, strings, bytes, UUIDs, dates and times.
 pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {
@@ -85,4 +68,15 @@ fn mix(state: &mut [u32; 3]) {
         state[target] = state[target].wrapping_sub(state[source]) ^ state[source].rotate_left(bits);
         state[source] = state[source].wrapping_add(state[next]);
     }
+}
+
+/// PostgreSQL's checksum of words in text search. It shifts as one form of CRC-32 does, with the
+/// table of the other, so no library has it.
+pub(crate) fn legacy_crc32(bytes: &[u8]) -> u32 {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
+    let table_entry =
+        |index: u32| (0..8).fold(index, |bits, _| (bits >> 1) ^ ((bits & 1) * POLYNOMIAL));
+    !bytes.iter().fold(u32::MAX, |sum, byte| {
+        table_entry((sum >> 24) ^ u32::from(*byte)) ^ (sum << 8)
+    })
 }

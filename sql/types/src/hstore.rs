@@ -1,8 +1,8 @@
 //! The text format of `hstore`. A value is a `jsonb` object of strings and nulls, whose keys have
 //! the same order.
 
-use crate::error::error;
-use crate::internal::{Datum, Json, Result};
+use crate::error::{ensure, error};
+use crate::internal::{Datum, Dimension, Json, Result, Type};
 
 /// Of several pairs with one key, the first counts.
 pub(crate) fn build(pairs: impl IntoIterator<Item = (String, Option<String>)>) -> Datum {
@@ -28,6 +28,30 @@ pub(crate) fn pairs(json: &Json) -> impl ExactSizeIterator<Item = (&str, Option<
             } else {
                 None
             },
+        )
+    })
+}
+
+/// Of an array of keys and values in turn, or of one with two columns.
+pub(crate) fn of_array(array: &Datum) -> Result<Datum> {
+    let dimensions = crate::array::dimensions(array, Type::AnyArray);
+    let (pairs, rest) = array.as_array().unwrap_or_default().as_chunks();
+    ensure!(
+        rest.is_empty() && matches!(dimensions[..], [] | [_] | [_, Dimension { length: 2, .. }]),
+        ARRAY_SUBSCRIPT_ERROR,
+        "array must have an even number of elements, or two columns"
+    );
+    of_values(pairs.iter().map(|[key, value]| (key, value)))
+}
+
+pub(crate) fn of_values<'a>(pairs: impl Iterator<Item = (&'a Datum, &'a Datum)>) -> Result<Datum> {
+    let pairs = pairs
+        .map(|(key, value)| Some((key.as_str()?.to_owned(), value.as_str().map(str::to_owned))))
+        .collect::<Option<Vec<_>>>();
+    pairs.map(build).ok_or_else(|| {
+        error!(
+            NULL_VALUE_NOT_ALLOWED,
+            "null value not allowed for hstore key"
         )
     })
 }

@@ -19,6 +19,7 @@ mod datetime;
 mod datum;
 mod env;
 mod error;
+mod format;
 mod functions;
 mod geometry;
 mod hash;
@@ -26,19 +27,27 @@ mod hstore;
 #[doc(hidden)]
 pub mod index;
 mod json;
+mod jsonpath;
 mod limits;
+mod ltree;
+mod mac;
 mod memory;
+mod money;
+mod multirange;
 mod network;
 mod numeric;
+mod partition_hash;
 mod quote;
 mod range;
 mod search;
 pub mod sqlstate;
 mod tally;
+mod template;
 mod text;
 mod trigram;
 mod types;
 mod user;
+mod vector;
 
 pub use cast::{CastContext, can_cast, cast_is_noop, cast_volatility, common_type};
 pub use compat::datum::{Datum, Field, cast, number_literal};
@@ -64,19 +73,21 @@ pub mod internal {
     pub use crate::cast::{
         CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
     };
-    pub use crate::datetime::{Interval, TimeZone, now};
+    pub use crate::datetime::{DateStyle, Interval, IntervalStyle, TimeZone, now};
     pub use crate::datum::{Datum, Field};
-    pub use crate::env::{DefaultEnv, Env, IntervalStyle, OutputStyle, sort_interruptibly};
+    pub use crate::env::{DefaultEnv, Env, OutputStyle, sort_interruptibly};
     pub use crate::error::{Error, ErrorFields, Result};
     pub use crate::functions::{
         Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution, Rows,
         Signature, Volatility, function_kind, resolve_call, resolve_function, resolve_operator,
-        resolve_procedure, resolve_symbol, signatures, type_category,
+        resolve_procedure, resolve_spread, resolve_symbol, signatures, type_category,
     };
-    pub use crate::hash::partition_hash;
     pub use crate::json::Json;
     pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
     pub use crate::numeric::Numeric;
+    pub use crate::partition_hash::{
+        is_hashed_as_released, partition_hash, released_partition_hash,
+    };
     pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
     pub use crate::sqlstate;
     pub use crate::tally::Tally;

@@ -6,13 +6,12 @@ use std::str::FromStr;
 
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
-use crate::internal::{
-    Datum, Env, Error, Interval, IntervalStyle, Json, Numeric, Result, TimeZone, Type,
-};
+use crate::format::Format;
+use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, TimeZone, Type};
 use crate::limits::truncate_name;
 use crate::network::Network;
 use crate::search::{Configuration, Query, Vector};
-use crate::{array, datetime, json, range};
+use crate::{array, datetime, json, multirange, range};
 
 pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
     error!(
@@ -73,7 +72,7 @@ impl Datum {
             Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz => {
                 datetime::parse(text, ty, env)?
             }
-            Type::Interval => Interval::parse(text)?.into(),
+            Type::Interval => Interval::parse(text, env.output_style().interval)?.into(),
             Type::Uuid => Datum::Uuid(parse_uuid(text).ok_or_else(|| invalid_input(ty, text))?),
             Type::Json => json::validate(text).map(|_| text)?.into(),
             Type::Jsonb => Json::parse(text)?.into(),
@@ -107,6 +106,8 @@ impl Datum {
             )?,
             Type::Array(element) => array::parse(text, *element, env)?,
             _ if let Some(subtype) = ty.subtype() => range::parse(text, subtype, env)?,
+            _ if let Some(range) = ty.member_range() => multirange::parse(text, range, env)?,
+            _ if let Some(format) = Format::of(ty) => (format.parse)(text, env)?,
             Type::User(_) if ty.is_row() => parse_composite(text, ty, env)?,
             Type::User(_) => ty.parse_label(text)?,
             Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
@@ -126,6 +127,7 @@ impl Datum {
         let ty = ty.base();
         match self {
             Datum::Null => {}
+            _ if let Some(format) = Format::of(ty) => out.extend((format.print)(self, env)),
             Datum::Float(order) if let Some(label) = ty.label(*order) => out.push_str(&label),
             Datum::Bytea(_) if ty != Type::Bytea => {
                 out.extend(Network::of(self).map(|network| network.format(ty)))
@@ -133,16 +135,14 @@ impl Datum {
             Datum::Bytea(bytes) if env.output_style().escapes_bytes => {
                 out.extend(bytes.iter().map(|byte| escape_byte(*byte, b' '..0x7f)))
             }
-            Datum::Interval(interval)
-                if matches!(env.output_style().interval, IntervalStyle::Iso8601) =>
-            {
-                out.push_str(&interval.to_iso_8601())
-            }
             Datum::Array(_) if let Type::Array(element) = ty => {
                 out.push_str(&array::format(self, *element, env))
             }
             Datum::Array(_) if let Some(subtype) = ty.subtype() => {
                 out.push_str(&range::format(self, subtype, env))
+            }
+            Datum::Array(_) if let Some(range) = ty.member_range() => {
+                out.push_str(&multirange::format(self, range, env))
             }
             Datum::Array(_) if ty.is_geometric() => out.push_str(&crate::geometry::format(self)),
             Datum::ShapedArray(_) => {
@@ -158,14 +158,15 @@ impl Datum {
             Datum::Numeric(number) => _ = write!(out, "{number}"),
             Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => out.push_str(text),
             Datum::Bytea(bytes) => out.extend(["\\x", &hex::encode(bytes)]),
-            Datum::Date(days) => out.push_str(&datetime::format_date(*days)),
+            Datum::Date(days) => out.push_str(&env.output_style().date.date(*days)),
             Datum::Time(micros) => out.push_str(&datetime::format_time(micros.unsigned_abs())),
-            Datum::Timestamp(micros) => out.push_str(&datetime::format_timestamp(
-                *micros,
-                TimeZone::of(ty, env),
-                false,
-            )),
-            Datum::Interval(interval) => _ = write!(out, "{interval}"),
+            Datum::Timestamp(micros) => {
+                let style = env.output_style().date;
+                out.push_str(&style.timestamp(*micros, TimeZone::of(ty, env)))
+            }
+            Datum::Interval(interval) => {
+                out.push_str(&env.output_style().interval.interval(*interval))
+            }
             Datum::Uuid(bytes) => _ = write!(out, "{}", uuid::Uuid::from_bytes(*bytes)),
             Datum::Jsonb(json) if ty == Type::Hstore => out.push_str(&crate::hstore::format(json)),
             Datum::Jsonb(json) => _ = write!(out, "{json}"),

@@ -29,18 +29,17 @@ const INTERVAL_FIELDS: [(i32, &str); 6] = [
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
-const UNSUPPORTED: &str = "aclitem cid circle datemultirange int4multirange int8multirange \
-    jsonpath line lseg macaddr macaddr8 money nummultirange path pg_lsn pg_snapshot polygon \
-    regcollation regdictionary regoper regoperator tid timetz tsmultirange tstzmultirange \
-    txid_snapshot xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
-/// Each range type, and the type of its bounds.
-const RANGES: [(Type, Type); 6] = [
-    (Type::Int4Range, Type::Int4),
-    (Type::Int8Range, Type::Int8),
-    (Type::NumRange, Type::Numeric),
-    (Type::DateRange, Type::Date),
-    (Type::TsRange, Type::Timestamp),
-    (Type::TsTzRange, Type::TimestampTz),
+const UNSUPPORTED: &str = "aclitem cid circle line lseg path pg_lsn pg_snapshot polygon \
+    regcollation regdictionary regoper regoperator tid txid_snapshot xid xid8 xml event_trigger \
+    internal cstring anycompatiblerange anycompatiblemultirange";
+/// Each range type, the type of its bounds, and its multirange type.
+const RANGES: [(Type, Type, Type); 6] = [
+    (Type::Int4Range, Type::Int4, Type::Int4Multirange),
+    (Type::Int8Range, Type::Int8, Type::Int8Multirange),
+    (Type::NumRange, Type::Numeric, Type::NumMultirange),
+    (Type::DateRange, Type::Date, Type::DateMultirange),
+    (Type::TsRange, Type::Timestamp, Type::TsMultirange),
+    (Type::TsTzRange, Type::TimestampTz, Type::TsTzMultirange),
 ];
 
 /// Groups of types that overload resolution treats as related.
@@ -212,6 +211,22 @@ types! {
     AnyRange: "anyrange", "anyrange", 3831, 0, -1, Pseudo;
     AnyCompatible: "anycompatible", "anycompatible", 5077, 0, 4, Pseudo;
     AnyCompatibleArray: "anycompatiblearray", "anycompatiblearray", 5078, 0, -1, Pseudo;
+    AnyMultirange: "anymultirange", "anymultirange", 4537, 0, -1, Pseudo;
+    TimeTz: "timetz", "time with time zone", 1266, 1270, 12, DateTime;
+    JsonPath: "jsonpath", "jsonpath", 4072, 4073, -1, Other;
+    Money: "money", "money", 790, 791, 8, Number;
+    MacAddr: "macaddr", "macaddr", 829, 1040, 6, Other;
+    MacAddr8: "macaddr8", "macaddr8", 774, 775, 8, Other;
+    Int4Multirange: "int4multirange", "int4multirange", 4451, 6150, -1, Range;
+    Int8Multirange: "int8multirange", "int8multirange", 4536, 6157, -1, Range;
+    NumMultirange: "nummultirange", "nummultirange", 4532, 6151, -1, Range;
+    DateMultirange: "datemultirange", "datemultirange", 4535, 6155, -1, Range;
+    TsMultirange: "tsmultirange", "tsmultirange", 4533, 6152, -1, Range;
+    TsTzMultirange: "tstzmultirange", "tstzmultirange", 4534, 6153, -1, Range;
+    Ltree: "ltree", "ltree", 13_504, 13_505, -1, Other;
+    Lquery: "lquery", "lquery", 13_506, 13_507, -1, Other;
+    LtxtQuery: "ltxtquery", "ltxtquery", 13_508, 13_509, -1, Other;
+    Vector: "vector", "vector", 13_510, 13_511, -1, Other;
 }
 
 /// The name of an array type, within the 63 bytes of an identifier.
@@ -281,15 +296,29 @@ impl Type {
     pub fn subtype(self) -> Option<Type> {
         RANGES
             .iter()
-            .find(|(range, _)| *range == self)
-            .map(|(_, subtype)| *subtype)
+            .find(|(range, ..)| *range == self)
+            .map(|(_, subtype, _)| *subtype)
     }
 
     pub(crate) fn range(self) -> Option<Type> {
         RANGES
             .iter()
-            .find(|(_, subtype)| *subtype == self)
-            .map(|(range, _)| *range)
+            .find(|(_, subtype, _)| *subtype == self)
+            .map(|(range, ..)| *range)
+    }
+
+    /// The type of a multirange's ranges.
+    #[doc(hidden)]
+    pub fn member_range(self) -> Option<Type> {
+        let found = RANGES.iter().find(|(.., multirange)| *multirange == self);
+        found.map(|(range, ..)| *range)
+    }
+
+    /// The multirange type whose ranges are of this type.
+    #[doc(hidden)]
+    pub fn multirange(self) -> Option<Type> {
+        let found = RANGES.iter().find(|(range, ..)| *range == self);
+        found.map(|(.., multirange)| *multirange)
     }
 
     /// Whether no column can have this type.
@@ -303,13 +332,32 @@ impl Type {
     /// Whether it stands for a type that each call of a function determines.
     #[doc(hidden)]
     pub fn is_polymorphic(self) -> bool {
-        (Type::AnyElement..=Type::AnyCompatibleArray).contains(&self)
+        (Type::AnyElement..=Type::AnyMultirange).contains(&self)
     }
 
-    /// Whether it, or its element, belongs to the extension of the same name.
+    /// Whether it, or its element, belongs to an extension.
     #[doc(hidden)]
     pub fn is_extension(self) -> bool {
-        matches!(self.element().unwrap_or(self), Type::Citext | Type::Hstore)
+        self.extension().is_some()
+    }
+
+    /// The extension to which it, or its element, belongs.
+    #[doc(hidden)]
+    pub fn extension(self) -> Option<&'static str> {
+        match self.element().unwrap_or(self) {
+            Type::Citext => Some("citext"),
+            Type::Hstore => Some("hstore"),
+            Type::Ltree | Type::Lquery | Type::LtxtQuery => Some("ltree"),
+            Type::Vector => Some("vector"),
+            _ => None,
+        }
+    }
+
+    /// Whether release 0.2.0 lacks this built-in type, or its element.
+    #[doc(hidden)]
+    pub fn needs_level_6(self) -> bool {
+        let ty = self.element().unwrap_or(self);
+        ty > Type::AnyCompatibleArray && !ty.is_user_defined()
     }
 
     /// Whether the first SQL storage format has this type.
@@ -348,7 +396,13 @@ impl Type {
 
     /// Whether values can be compared, and therefore sorted, grouped and indexed.
     pub fn is_ordered(self) -> bool {
-        !self.contains(&|ty| matches!(ty, Type::Json | Type::Void | Type::Point | Type::Box))
+        !self.contains(&|ty| {
+            ty.is_geometric()
+                || matches!(
+                    ty,
+                    Type::Json | Type::Void | Type::JsonPath | Type::Lquery | Type::LtxtQuery
+                )
+        })
     }
 
     /// Whether this is `oid` or one of its aliases.
@@ -388,13 +442,15 @@ impl Type {
             Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => {
                 Some((typmod - TYPMOD_OFFSET, 0))
             }
-            Type::Bit | Type::VarBit if typmod > 0 => Some((typmod, 0)),
+            Type::Bit | Type::VarBit | Type::Vector if typmod > 0 => Some((typmod, 0)),
             // The scale is a signed 11-bit number.
             Type::Numeric if typmod >= TYPMOD_OFFSET => Some((
                 (typmod - TYPMOD_OFFSET) >> 16,
                 (typmod - TYPMOD_OFFSET) << 21 >> 21,
             )),
-            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => {
+            Type::Time | Type::TimeTz | Type::Timestamp | Type::TimestampTz | Type::Interval
+                if typmod >= 0 =>
+            {
                 Some(((typmod & 0xffff).min(6), 0))
             }
             _ => None,
@@ -421,10 +477,21 @@ impl Type {
                 }
             }
             (Type::Numeric, Some((precision, scale))) => format!("numeric({precision},{scale})"),
-            (Type::Time | Type::Timestamp | Type::TimestampTz, Some((digits, _))) => {
-                self.to_string().replacen(' ', &format!("({digits}) "), 1)
-            }
+            (
+                Type::Time | Type::TimeTz | Type::Timestamp | Type::TimestampTz,
+                Some((digits, _)),
+            ) => self.to_string().replacen(' ', &format!("({digits}) "), 1),
             (_, Some((length, _))) => format!("{self}({length})"),
+        }
+    }
+
+    /// Adds the modifier to the name of an extension's type or array, which may be qualified.
+    #[doc(hidden)]
+    pub fn add_modifier(self, name: &str, typmod: i32) -> String {
+        let element = name.trim_end_matches("[]");
+        match self.element().unwrap_or(self).decode_typmod(typmod) {
+            Some((length, _)) => format!("{element}({length}){}", &name[element.len()..]),
+            None => name.to_owned(),
         }
     }
 
@@ -505,8 +572,6 @@ impl Type {
             ("char varying", _) => "varchar",
             ("int", _) => "int4",
             ("dec" | "decimal", _) => "numeric",
-            ("time with time zone", _) => "timetz",
-
             _ => spelling
                 .trim_start_matches("pg_catalog.")
                 .trim_start_matches("\"pg_catalog\".")
@@ -534,6 +599,7 @@ impl Type {
                 INVALID_PARAMETER_VALUE,
                 "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"
             )),
+            (Type::Vector, _) => crate::vector::encode_typmod(modifiers),
             (Type::Numeric, &[precision]) => self.encode_typmod(&[precision, 0]),
             (Type::Numeric, [precision @ 1..=1000, scale @ -1000..=1000]) => {
                 Ok(((precision << 16) | (scale & 0x7ff)) + TYPMOD_OFFSET)
@@ -542,9 +608,10 @@ impl Type {
                 INVALID_PARAMETER_VALUE,
                 "NUMERIC precision must be between 1 and 1000, and scale between -1000 and 1000"
             )),
-            (Type::Time | Type::Timestamp | Type::TimestampTz, &[digits @ (0..)]) => {
-                Ok(digits.min(6))
-            }
+            (
+                Type::Time | Type::TimeTz | Type::Timestamp | Type::TimestampTz,
+                &[digits @ (0..)],
+            ) => Ok(digits.min(6)),
             (Type::Interval, &[digits @ (0..)]) => Ok(INTERVAL_ALL_FIELDS | digits.min(6)),
             _ => Err(error!(
                 SYNTAX_ERROR,

@@ -113,7 +113,7 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 3541,
         name: "pg_range",
-        columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid=0, rngcollation oid=0, rngsubopc \
+        columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid=0, rngsubopc \
             oid",
         source: Source::Builtin(types::ranges, None),
     },

@@ -206,11 +206,9 @@ impl Dependencies<'_> {
                 .for_each(|array| self.add((PG_TYPE, array.oid(), 0), own, "i"));
             if context.catalog().table(ty.oid()).is_some() {
                 self.add(own, (PG_CLASS, ty.oid(), 0), "i");
-            } else if let Some(extension) = context
-                .catalog()
-                .objects()
-                .extension(&ty.catalog_name())
-                .filter(|_| ty.is_extension())
+            } else if let Some(extension) = ty
+                .extension()
+                .and_then(|name| context.catalog().objects().extension(name))
             {
                 self.add(own, (PG_EXTENSION, extension.oid, 0), "e");
             }

@@ -275,7 +275,8 @@ fn views(selection: &Selection) -> Vec<Row> {
 
 fn data_type(ty: Type) -> String {
     match ty.base() {
-        Type::User(_) | Type::Citext | Type::Hstore => "USER-DEFINED".to_owned(),
+        Type::User(_) => "USER-DEFINED".to_owned(),
+        ty if ty.is_extension() && ty.element().is_none() => "USER-DEFINED".to_owned(),
         ty if ty.element().is_some() => "ARRAY".to_owned(),
         ty => ty.to_string(),
     }

@@ -152,7 +152,7 @@ pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
         context
             .catalog()
             .objects()
-            .extension(&Type::from_oid(oid)?.catalog_name())
+            .extension(Type::from_oid(oid)?.extension()?)
             .map(|own| &**own)
     };
     let found = object(context, oid).or_else(extension);

@@ -341,11 +341,7 @@ fn candidates(context: &Context, term: &Term) -> Vec<Oid> {
 /// label, array type or type of an extension.
 fn owners(context: &Context, oid: Oid) -> Vec<Oid> {
     let catalog = context.catalog();
-    let member = Type::from_oid(oid).and_then(|ty| {
-        catalog
-            .objects()
-            .extension(&ty.element().unwrap_or(ty).catalog_name())
-    });
+    let member = Type::from_oid(oid).and_then(|ty| catalog.objects().extension(ty.extension()?));
     let derived = [
         Some(oid),
         Some(oid % ARRAY_OID_OFFSET),

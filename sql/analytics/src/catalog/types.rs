@@ -22,13 +22,16 @@ pub(super) fn defined<'a>(
     selection: &Selection<'a>,
 ) -> impl Iterator<Item = (Type, &'a str, &'a str)> + use<'a> {
     let context = selection.context;
-    let declared = selection
-        .objects()
-        .filter_map(|object| match object.definition {
-            Definition::Extension => Some((Type::from_name(&object.name)?, object)),
-            _ if object.is_type() => Some((type_by_oid(context, object.oid)?, object)),
-            _ => None,
-        });
+    let declared = selection.objects().flat_map(|object| {
+        let types = match object.definition {
+            Definition::Extension => Type::all()
+                .filter(|ty| ty.extension() == Some(&object.name) && ty.element().is_none())
+                .collect(),
+            _ if object.is_type() => Vec::from_iter(type_by_oid(context, object.oid)),
+            _ => Vec::new(),
+        };
+        types.into_iter().map(move |ty| (ty, object))
+    });
     let tables = selection
         .relations()
         .filter(|table| table.sequence().is_none());
@@ -56,8 +59,10 @@ pub(super) fn property(ty: Type, column: &str) -> Datum {
 fn template(ty: Type) -> Type {
     match ty.base() {
         Type::Citext => Type::Text,
-        Type::Hstore => Type::Jsonb,
-        Type::Array(Type::User(_) | Type::Citext | Type::Hstore) => Type::Array(&Type::Text),
+        Type::Array(element) if element.is_user_defined() || element.is_extension() => {
+            Type::Array(&Type::Text)
+        }
+        ty if ty.is_extension() => Type::Jsonb,
         ty if ty.is_enum() => Type::Int4,
         ty if ty.is_row() => Type::Record,
         ty => ty,
@@ -173,8 +178,8 @@ fn labels(selection: &Selection) -> Vec<Row> {
 pub(super) fn format(context: &Context, ty: Type) -> String {
     match ty {
         Type::Array(element) => format(context, *element) + "[]",
-        Type::User(_) | Type::Citext | Type::Hstore
-            if let Some(name) = super::names::format_object(context, ty.oid()) =>
+        _ if (ty.is_user_defined() || ty.is_extension())
+            && let Some(name) = super::names::format_object(context, ty.oid()) =>
         {
             name
         }

@@ -23,7 +23,7 @@ use crate::error::Failure;
 
 /// Plans name functions by their position in a table, so all nodes of a query must have the same
 /// release. The suffix separates builds between releases whose stages or reports differ.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+2");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+3");
 
 /// What the distributed queries of a process share.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use sql_planner::internal::{Comparison, Expr};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
-use sql_types::internal::{Datum, Result, partition_hash};
+use sql_types::internal::{Datum, Result, partition_hash, released_partition_hash};
 
 use super::Catalog;
 use super::rules::bind_key;
@@ -16,6 +16,7 @@ use crate::foundation::Row;
 pub(crate) struct Partitions {
     pub(crate) key: Vec<Expr>,
     strategy: Strategy,
+    pub(crate) has_postgres_hash: bool,
     /// In the order of their bounds.
     all: Vec<(Oid, PartitionBound)>,
     listed: BTreeMap<Datum, Oid>,
@@ -59,6 +60,7 @@ impl Partitions {
         Ok(Some(Self {
             key,
             strategy: *strategy,
+            has_postgres_hash: objects.options(table.oid).has_postgres_hash,
             listed: values.collect(),
             default: default.first().map(|(oid, _)| *oid),
             all,
@@ -87,7 +89,11 @@ impl Partitions {
                     .map(|(oid, _)| *oid)
             }
             Strategy::Hash => {
-                let hash = partition_hash(key);
+                let hash = if self.has_postgres_hash {
+                    partition_hash(key, self.key.iter().map(|part| part.ty))
+                } else {
+                    released_partition_hash(key)
+                };
                 self.all
                     .iter()
                     .find(|(_, bound)| {

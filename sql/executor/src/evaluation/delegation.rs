@@ -36,6 +36,7 @@ pub struct Delegation {
 #[derive(PartialEq)]
 pub struct Scheme {
     key: Vec<Type>,
+    has_postgres_hash: bool,
     bounds: Vec<(PartitionBound, Place)>,
 }
 
@@ -122,6 +123,7 @@ impl Context {
         Some((
             names.collect::<Option<_>>()?,
             Scheme {
+                has_postgres_hash: partitions.has_postgres_hash,
                 key: key.collect(),
                 bounds: bounds.collect::<Option<_>>()?,
             },

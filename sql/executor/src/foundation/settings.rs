@@ -71,11 +71,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("corewheel.read_failed_views", "off", Kind::Bool),
     ("corewheel.spread_tables", "off", Kind::Bool),
     ("corewheel.stores", "16", Kind::Text),
-    (
-        "DateStyle",
-        "ISO, MDY",
-        Kind::Fixed(&["iso", "mdy", "iso,mdy", "iso, us"]),
-    ),
+    ("DateStyle", "ISO, MDY", Kind::Text),
     ("default_table_access_method", "heap", Kind::Fixed(&[])),
     ("default_tablespace", "", Kind::Fixed(&[])),
     (
@@ -105,7 +101,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     (
         "IntervalStyle",
         "postgres",
-        Kind::Only(&["postgres", "iso_8601"]),
+        Kind::Choice(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]),
     ),
     ("is_superuser", "off", Kind::ReadOnly),
     ("jit", "off", Kind::Bool),
@@ -300,13 +296,12 @@ impl Values {
             "enable_indexscan" => self.scan_methods.index = value == "on",
             "enable_bitmapscan" => self.scan_methods.bitmap = value == "on",
             "bytea_output" => self.style.escapes_bytes = value == "escape",
-            "IntervalStyle" => {
-                self.style.interval = if value == "iso_8601" {
-                    IntervalStyle::Iso8601
-                } else {
-                    IntervalStyle::Postgres
-                }
+            "DateStyle" => {
+                let changed = self.style.date.changed(value);
+                self.style.date = changed.ok_or_else(|| invalid(name, value))?;
+                text = self.style.date.to_string().into();
             }
+            "IntervalStyle" => self.style.interval = IntervalStyle::named(value),
             "transaction_isolation" => {
                 self.isolation = match value {
                     "serializable" => Isolation::Serializable,

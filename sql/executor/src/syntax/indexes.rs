@@ -12,7 +12,7 @@ use super::{
 use crate::foundation::settings::parse_bool;
 
 /// Each method with its storage parameters.
-const METHODS: [(&str, &[&str]); 6] = [
+const METHODS: [(&str, &[&str]); 8] = [
     (
         "btree",
         &[
@@ -26,6 +26,8 @@ const METHODS: [(&str, &[&str]); 6] = [
     ("gist", &["fillfactor", "buffering"]),
     ("spgist", &["fillfactor"]),
     ("brin", &["pages_per_range", "autosummarize"]),
+    ("hnsw", &["m", "ef_construction"]),
+    ("ivfflat", &["lists"]),
 ];
 
 pub(super) fn create(index: ast::IndexStmt) -> Result<Ddl> {
@@ -105,7 +107,7 @@ fn shape(
     });
     let lacking = [
         (
-            keys.len() > 1 && matches!(method.as_str(), "hash" | "spgist"),
+            keys.len() > 1 && matches!(method.as_str(), "hash" | "spgist" | "hnsw" | "ivfflat"),
             "multicolumn indexes",
         ),
         (

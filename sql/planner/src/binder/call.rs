@@ -6,10 +6,10 @@ use sql_types::internal::{
     sqlstate,
 };
 
+use super::Binder;
 use super::coerce::types_of;
 use super::routines::Call;
 use super::scope::Clause;
-use super::{Binder, reject};
 use crate::internal::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 use crate::objects::RoutineKind;
 
@@ -21,8 +21,14 @@ const PARAMETER_NAMES: &[(&str, &str)] = &[
     ("make_timestamp", "year month mday hour min sec"),
     ("make_timestamptz", "year month mday hour min sec timezone"),
     ("jsonb_set", "jsonb_in path replacement create_if_missing"),
+    (
+        "jsonb_set_lax",
+        "jsonb_in path replacement create_if_missing null_value_treatment",
+    ),
+    ("parse_ident", "str strict"),
     ("jsonb_insert", "jsonb_in path replacement insert_after"),
 ];
+const JSONPATH_PARAMETERS: (&str, &str) = ("", "target path vars silent");
 
 impl Binder<'_> {
     /// The domain that a value was declared with. Bound expressions have its base type.
@@ -147,10 +153,6 @@ impl Binder<'_> {
     pub(super) fn builtin_arguments(&mut self, call: &ast::FuncCall) -> Result<Vec<Expr>> {
         let function = call.funcname.name();
         let args = &call.args;
-        reject(&[(
-            call.func_variadic,
-            "VARIADIC in a call of a built-in function",
-        )])?;
         let positional = args
             .iter()
             .take_while(|arg| !matches!(arg, Ast::NamedArgExpr(_)))
@@ -175,6 +177,9 @@ impl Binder<'_> {
             let (_, names) = PARAMETER_NAMES
                 .iter()
                 .find(|(name, _)| *name == function)
+                .or(function
+                    .starts_with("jsonb_path_")
+                    .then_some(&JSONPATH_PARAMETERS))
                 .ok_or_else(mismatch)?;
             let position = names
                 .split(' ')
@@ -188,10 +193,19 @@ impl Binder<'_> {
                 )));
             }
         }
-        let default = (function == "make_interval").then(|| Expr::literal(0, Type::Int4));
+        // An omitted argument before a named one.
+        let default = |position: usize| match (function, position) {
+            ("make_interval", _) => Some(Expr::literal(0, Type::Int4)),
+            ("jsonb_set_lax", 3) => Some(Expr::literal(true, Type::Bool)),
+            (_, 2) if function.starts_with("jsonb_path_") => {
+                Some(Expr::literal("{}", Type::Unknown))
+            }
+            _ => None,
+        };
         bound
             .into_iter()
-            .map(|arg| arg.or_else(|| default.clone()).ok_or_else(mismatch))
+            .enumerate()
+            .map(|(position, arg)| arg.or_else(|| default(position)).ok_or_else(mismatch))
             .collect()
     }
 
@@ -199,6 +213,9 @@ impl Binder<'_> {
     pub(super) fn call(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = resolve_function(name, &types_of(&args))?;
         self.check_allowed(function.kind)?;
+        if self.notes.is_some() && name == "current_time" {
+            self.catalog.check_storable(&function)?;
+        }
         self.apply(function, args)
     }
 

@@ -44,16 +44,25 @@ impl Binder<'_> {
         }
         let from = expr.ty;
         let literal_is_null = expr.as_literal().map(|value| value.is_null());
-        let is_fixed = from == Type::Unknown
-            && expr
-                .as_literal()
-                .and_then(Datum::as_str)
-                .is_some_and(|text| is_fixed_literal(text, ty));
+        let text = expr
+            .as_literal()
+            .and_then(Datum::as_str)
+            .filter(|_| from == Type::Unknown);
+        let is_fixed = text.is_some_and(|text| is_fixed_literal(text, ty));
+        // `IntervalStyle` decides whether the sign of `-1 2:00` applies to both parts.
+        let depends_on_style = ty == Type::Interval
+            && text.is_some_and(|text| {
+                let numbers = text
+                    .split(' ')
+                    .filter(|word| word.starts_with(|first: char| first.is_ascii_digit()));
+                text.trim_start().starts_with('-') && numbers.count() > 0
+            });
         let cast = Expr::new(ExprKind::Cast { explicit, typmod }, vec![expr], ty);
         // An explicit modifier stays in the tree, because it is part of the result's description.
         if literal_is_null
             .is_some_and(|null| null || is_fixed || cast.volatility() == Volatility::Immutable)
             && !explicit
+            && !depends_on_style
         {
             match cast.eval(
                 &[],
@@ -210,8 +219,16 @@ impl Binder<'_> {
 /// Whether a literal means the same in every session and at any time, although others of its type
 /// do not.
 fn is_fixed_literal(text: &str, ty: Type) -> bool {
+    // `DateStyle` decides the order of a date that does not start with its year.
+    let starts_with_year = text.bytes().take_while(u8::is_ascii_digit).count() > 2;
     match ty {
+        Type::Date | Type::Timestamp | Type::TimestampTz if !starts_with_year => false,
         Type::Date | Type::Time | Type::Timestamp => !text.contains(char::is_alphabetic),
+        Type::TimeTz => {
+            text.contains(['+', '-'])
+                && text.matches('-').count() < 2
+                && !text.contains(char::is_alphabetic)
+        }
         // A numeric offset or `Z` follows the time of day.
         Type::TimestampTz => text.split_once(':').is_some_and(|(date, time)| {
             let has_words = date.contains(|letter: char| letter.is_alphabetic() && letter != 'T');

@@ -141,12 +141,15 @@ impl Binder<'_> {
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = self.resolve_operator(symbol, &types_of(&args))?;
+        if self.notes.is_some() {
+            self.catalog.check_storable(&function)?;
+        }
         let objects = self.catalog.objects();
         let extension = match function.extension() {
             Some(name) => objects.extension(name),
             None => {
-                let ty = function.args.iter().find(|ty| ty.is_extension());
-                ty.and_then(|ty| objects.extension(&ty.catalog_name()))
+                let name = function.args.iter().find_map(|ty| ty.extension());
+                name.and_then(|name| objects.extension(name))
             }
         };
         self.note(|notes| notes.last_operator = extension.map(|extension| extension.oid));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{
     Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call,
-    resolve_procedure, sqlstate,
+    resolve_procedure, resolve_spread, sqlstate,
 };
 
 use super::coerce::types_of;
@@ -171,7 +171,7 @@ impl<'a> Binder<'a> {
             None => sees_builtins,
         };
         let candidates = self.candidates(call, &schemas)?;
-        let args = if candidates.is_empty() {
+        let mut args = if candidates.is_empty() {
             self.builtin_arguments(call)?
         } else {
             self.given_arguments(&call.args)?
@@ -182,7 +182,15 @@ impl<'a> Binder<'a> {
         } else {
             resolve_call
         };
-        let (position, element) = match resolve(name, &types_of(&args), &is_visible, &signatures) {
+        let is_spread = call.func_variadic && candidates.is_empty() && sees_builtins;
+        let resolution =
+            if is_spread && let Some(function) = resolve_spread(name, &types_of(&args))? {
+                args.insert(0, Expr::literal(name, Type::Text));
+                Ok(Resolution::Builtin(function))
+            } else {
+                resolve(name, &types_of(&args), &is_visible, &signatures)
+            };
+        let (position, element) = match resolution {
             Ok(Resolution::Routine(position, element))
                 if (candidates[position].routine.kind == RoutineKind::Procedure)
                     == is_procedure =>

@@ -86,6 +86,9 @@ fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i3
     let ty = found.ok_or(error)?;
     if name.typmods.is_empty() {
         Ok((ty, NO_TYPMOD))
+    } else if ty.is_extension() {
+        let modifiers = name.typmods.iter().map(modifier);
+        Type::with_modifiers(&ty.catalog_name(), &modifiers.collect::<Result<Vec<_>>>()?)
     } else {
         Err(Error::syntax(format!(
             "type modifier is not allowed for type \"{bare}\""
@@ -105,8 +108,9 @@ fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Resu
         {
             return Ok(type_by_oid(catalog, object.oid));
         } else if let Some(ty) = Type::from_name(name)
-            && objects
-                .extension(name)
+            && ty
+                .extension()
+                .and_then(|name| objects.extension(name))
                 .is_some_and(|extension| extension.schema == schema)
         {
             return Ok(Some(ty));

@@ -109,7 +109,7 @@ impl Printer<'_> {
             return self.text(ty.format(typmod));
         }
         self.pieces.push(Piece::Object(element.oid()));
-        self.text(if element == ty { "" } else { "[]" });
+        self.text(ty.add_modifier(if element == ty { "" } else { "[]" }, typmod));
     }
 
     pub(super) fn declared(&self, name: &ast::TypeName) -> Result<(Type, i32)> {

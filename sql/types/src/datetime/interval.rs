@@ -2,10 +2,11 @@
 
 use std::fmt;
 
-use super::parse::{MAX_INPUT_BYTES, parse_clock, take_while};
+use super::fields::take_while;
+use super::parse::{MAX_INPUT_BYTES, parse_clock};
 use super::{
-    Civil, DAY, HOUR, MINUTE, SECOND, TimeZone, Unit, check_timestamp, days_from_civil,
-    format_time, is_finite, split, timestamp,
+    Civil, DAY, HOUR, IntervalStyle, MINUTE, SECOND, TimeZone, Unit, check_timestamp,
+    days_from_civil, format_time, is_finite, split, timestamp,
 };
 use crate::cast::float_to_int;
 use crate::error::error;
@@ -131,13 +132,23 @@ impl Interval {
         format!("P{date}{}{time}", if time.is_empty() { "" } else { "T" })
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self> {
+    pub(crate) fn parse(text: &str, style: IntervalStyle) -> Result<Self> {
         let mut parts = Parts::default();
         let parsed = match text.strip_prefix('P') {
             _ if text.len() > MAX_INPUT_BYTES => None,
             Some(iso) => parts.parse_iso(iso),
-            None => parts.parse_units(&text.to_ascii_lowercase()),
+            None => parts.parse_units(&text.to_ascii_lowercase(), style),
         };
+        if parts.ago {
+            for part in [
+                &mut parts.years,
+                &mut parts.months,
+                &mut parts.days,
+                &mut parts.micros,
+            ] {
+                *part = -*part;
+            }
+        }
         if parts.overflowed || Self::new(parts.months, parts.days, parts.micros).is_err() {
             return Err(error!(
                 INTERVAL_FIELD_OVERFLOW,
@@ -149,12 +160,7 @@ impl Interval {
                 "invalid input syntax for type interval: \"{text}\""
             ));
         }
-        let interval = Self::new(parts.years * 12 + parts.months, parts.days, parts.micros)?;
-        if parts.ago {
-            interval.neg()
-        } else {
-            Ok(interval)
-        }
+        Self::new(parts.years * 12 + parts.months, parts.days, parts.micros)
     }
 }
 
@@ -175,6 +181,10 @@ impl Parts {
     fn parse_iso(&mut self, text: &str) -> Option<()> {
         let (date, time) = text.split_once('T').unwrap_or((text, ""));
         for (section, designators) in [(date, "YMWD"), (time, "HMS")] {
+            if !section.is_empty() && !section.contains(|c| designators.contains(c)) {
+                self.parse_iso_positional(section, designators == "HMS")?;
+                continue;
+            }
             for item in section.split_inclusive(|c| designators.contains(c)) {
                 let number = item.strip_suffix(|c| designators.contains(c))?;
                 let unit = Unit::parse(&item[number.len()..])?;
@@ -191,7 +201,27 @@ impl Parts {
         Some(())
     }
 
-    fn parse_units(&mut self, mut rest: &str) -> Option<()> {
+    /// The form without designators: `P0001-02-03T04:05:06` or `P00010203T040506`.
+    fn parse_iso_positional(&mut self, section: &str, is_time: bool) -> Option<()> {
+        let (units, separator, first_digits) = if is_time {
+            ([Unit::Hour, Unit::Minute, Unit::Second], ':', 2)
+        } else {
+            ([Unit::Year, Unit::Month, Unit::Day], '-', 4)
+        };
+        let is_compact = section.bytes().take_while(u8::is_ascii_digit).count() == first_digits + 4;
+        let numbers = if is_compact {
+            let (first, rest) = section.split_at(first_digits);
+            vec![first, &rest[..2], &rest[2..]]
+        } else {
+            section.splitn(3, separator).collect()
+        };
+        numbers
+            .into_iter()
+            .zip(units)
+            .try_for_each(|(number, unit)| self.add(number, unit))
+    }
+
+    fn parse_units(&mut self, mut rest: &str, style: IntervalStyle) -> Option<()> {
         let mut tokens = Vec::new();
         loop {
             take_while(&mut rest, |c| {
@@ -207,6 +237,17 @@ impl Parts {
                 _ => return None,
             };
             tokens.push([sign, token].concat());
+        }
+        // In the SQL standard, a leading sign that is the only one applies to all parts.
+        if style == IntervalStyle::SqlStandard
+            && let [first, others @ ..] = &mut tokens[..]
+            && first.starts_with('-')
+            && !others.iter().any(|token| token.starts_with(['+', '-']))
+        {
+            let numbers = others
+                .iter_mut()
+                .filter(|token| !token.starts_with(char::is_alphabetic));
+            numbers.for_each(|number| number.insert(0, '-'));
         }
         // Units follow their numbers, so the tokens are read backwards. A bare number before a time
         // counts days.

@@ -2,18 +2,26 @@
 //!
 //! Years are astronomical: year 0 is 1 BC.
 
+mod abbreviations;
+mod fields;
 mod interval;
 mod parse;
+mod style;
 mod unit;
 mod zone;
+mod zoned_time;
 
 use chrono::{Datelike, NaiveDate, TimeDelta};
 
+pub(crate) use fields::take_while;
 pub use interval::Interval;
-pub(crate) use parse::parse;
+pub(crate) use parse::{OFFSET_HOURS_MAX, parse};
+use style::DateOrder;
+pub use style::{DateStyle, IntervalStyle};
 pub(crate) use unit::Unit;
 pub use zone::TimeZone;
 pub(crate) use zone::format_offset;
+pub(crate) use zoned_time::{FORMAT as ZONED_TIME_FORMAT, ZonedTime};
 
 use crate::Result;
 use crate::error::ensure;
@@ -88,12 +96,17 @@ impl Civil {
         self.year + i64::from(self.in_cycle.iso_week().year() - self.in_cycle.year())
     }
 
-    fn format(&self, time: &str) -> String {
-        let (year, era) = if self.year > 0 {
+    /// The year as it is printed, and the suffix for its era.
+    fn year_of_era(&self) -> (i64, &'static str) {
+        if self.year > 0 {
             (self.year, "")
         } else {
             (1 - self.year, " BC")
-        };
+        }
+    }
+
+    fn format(&self, time: &str) -> String {
+        let (year, era) = self.year_of_era();
         format!("{year:04}-{:02}-{:02}{time}{era}", self.month, self.day)
     }
 }

@@ -52,8 +52,8 @@ impl Unit {
             "julian" => Unit::Julian,
             "epoch" => Unit::Epoch,
             "timezone" => Unit::Zone,
-            "timezone_hour" => Unit::ZoneHour,
-            "timezone_minute" => Unit::ZoneMinute,
+            "timezone_hour" | "timezone_h" => Unit::ZoneHour,
+            "timezone_minute" | "timezone_m" => Unit::ZoneMinute,
             _ => return None,
         })
     }

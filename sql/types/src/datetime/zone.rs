@@ -5,31 +5,12 @@ use std::fmt;
 use chrono::{DateTime, Datelike, NaiveDate, Offset, TimeZone as _};
 use chrono_tz::{TZ_VARIANTS, Tz, TzOffset};
 
-use super::{Civil, DAY, EPOCH, SECOND, UNIX_EPOCH, check_timestamp, is_finite, split};
+use super::{
+    Civil, DAY, EPOCH, SECOND, UNIX_EPOCH, abbreviations, check_timestamp, is_finite, split,
+};
 use crate::error::error;
 use crate::internal::{Env, Result, Type};
 
-/// Common abbreviations, by their offset in hours.
-const ABBREVIATIONS: &[(i64, &str)] = &[
-    (-10, "hst"),
-    (-9, "akst"),
-    (-8, "pst akdt"),
-    (-7, "mst pdt"),
-    (-6, "cst mdt"),
-    (-5, "est cdt"),
-    (-4, "ast edt"),
-    (-3, "adt brt"),
-    (0, "z utc gmt wet"),
-    (1, "cet met bst"),
-    (2, "cest eet sast"),
-    (3, "eest"),
-    (8, "hkt awst"),
-    (9, "jst kst"),
-    (10, "aest"),
-    (11, "aedt"),
-    (12, "nzst"),
-    (13, "nzdt"),
-];
 /// `chrono-tz` lists transitions up to this year.
 const LAST_LISTED_YEAR: i32 = 2099;
 const MAX_OFFSET_HOURS: i64 = 167;
@@ -63,16 +44,13 @@ impl TimeZone {
 
     /// Parses a zone in a value or in `AT TIME ZONE`, where abbreviations take precedence.
     pub(crate) fn lookup(text: &str) -> Result<Self> {
-        let found = ABBREVIATIONS
-            .iter()
-            .find(|(_, names)| names.split(' ').any(|name| name.eq_ignore_ascii_case(text)));
-        found.map_or_else(
-            || Self::from_name(text),
-            |(hours, _)| Ok(Self::fixed(hours * 3600)),
-        )
+        match abbreviations::fixed_offset(text) {
+            Some(offset) => Ok(Self::fixed(offset)),
+            None => Self::from_name(abbreviations::zone_name(text).unwrap_or(text)),
+        }
     }
 
-    fn from_name(text: &str) -> Result<Self> {
+    pub(super) fn from_name(text: &str) -> Result<Self> {
         let rules = text.parse().ok().or_else(|| {
             TZ_VARIANTS
                 .iter()

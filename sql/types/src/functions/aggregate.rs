@@ -291,7 +291,7 @@ fn reduce(combine: Scalar, finish: Scalar) -> Body {
     })
 }
 
-fn collect(map: Scalar, finish: Scalar) -> Body {
+pub(super) fn collect(map: Scalar, finish: Scalar) -> Body {
     Body::Aggregate(Aggregate::Collect { map, finish })
 }
 
@@ -314,7 +314,7 @@ pub(super) fn register(r: &mut Registry) {
     );
     for signature in [
         "(T) T for int2 int4 int8 float4 float8 numeric text bpchar date time timestamp \
-         timestamptz interval oid inet citext",
+         timestamptz interval oid inet citext timetz money",
         "(anyenum) anyenum",
         "(anyarray) anyarray ordered",
         // For `ctid`. PostgreSQL has this overload from version 18.
@@ -352,6 +352,19 @@ pub(super) fn register(r: &mut Registry) {
         "bit_xor(T) T for int2 int4 int8",
         reduce(|c| Ok((c.int(0)? ^ c.int(1)?).into()), first),
     );
+    r.level_6(|r| {
+        r.add(
+            "bit_and bit_or bit_xor(bit) bit",
+            reduce(super::bits::combine, first),
+        );
+        r.add(
+            "sum(money) money",
+            reduce(
+                |c| crate::money::checked(c.int(0)?.checked_add(c.int(1)?)),
+                first,
+            ),
+        );
+    });
     r.add(
         "variance var_samp var_pop stddev stddev_samp stddev_pop(T) numeric for int2 int4 int8 \
          numeric",

@@ -1,8 +1,10 @@
 //! Functions and operators on bit strings.
 
+use super::Call;
 use super::registry::Registry;
 use crate::bits;
 use crate::error::ensure;
+use crate::internal::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("length bit_length(bit) int4", |c| {
@@ -21,27 +23,7 @@ pub(super) fn register(r: &mut Registry) {
             .collect::<String>()
             .into())
     });
-    r.scalar("& | #(bit, bit) bit", |c| {
-        let left = c.text(0)?;
-        let right = c.text(1)?;
-        ensure!(
-            left.len() == right.len(),
-            STRING_DATA_LENGTH_MISMATCH,
-            "cannot combine bit strings of different sizes"
-        );
-        let combine = |(a, b): (u8, u8)| match c.function.name {
-            "&" => a & b,
-            "|" => a | b,
-            _ => b'0' | (a ^ b),
-        };
-        Ok(left
-            .bytes()
-            .zip(right.bytes())
-            .map(combine)
-            .map(char::from)
-            .collect::<String>()
-            .into())
-    });
+    r.scalar("& | #(bit, bit) bit", combine);
     r.scalar("<< >>(bit, int4) bit", |c| {
         let digits = c.text(0)?.as_bytes();
         let shift = if c.function.name == "<<" {
@@ -67,4 +49,26 @@ pub(super) fn register(r: &mut Registry) {
             c.int(1)?.clamp(1, 10 << 20) as usize,
         ))
     });
+}
+
+pub(super) fn combine(c: &Call) -> Result<Datum> {
+    let left = c.text(0)?;
+    let right = c.text(1)?;
+    ensure!(
+        left.len() == right.len(),
+        STRING_DATA_LENGTH_MISMATCH,
+        "cannot combine bit strings of different sizes"
+    );
+    let combine = |(a, b): (u8, u8)| match c.function.name {
+        "&" | "bit_and" => a & b,
+        "|" | "bit_or" => a | b,
+        _ => b'0' | (a ^ b),
+    };
+    Ok(left
+        .bytes()
+        .zip(right.bytes())
+        .map(combine)
+        .map(char::from)
+        .collect::<String>()
+        .into())
 }

@@ -14,7 +14,10 @@ const SIGNATURES: &[&str] = &[
     "(float8, T) bool for float4 float8",
     "(T, T) bool for bool numeric bpchar char bytea date time timestamp timestamptz interval uuid \
      jsonb oid record inet citext tsvector tsquery",
-    "(T, T) bool for bit varbit hstore",
+    "(T, T) bool for bit varbit hstore timetz money macaddr macaddr8",
+    "(T, T) bool in:ltree for ltree",
+    "(T, T) bool in:vector for vector",
+    "(anymultirange, anymultirange) bool",
     "(anyenum, anyenum) bool",
     "(anyrange, anyrange) bool",
     "(anyarray, anyarray) bool ordered",

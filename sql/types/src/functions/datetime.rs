@@ -3,12 +3,12 @@
 use std::iter::successors;
 
 use super::math::{divisor, series};
-use super::registry::{Body, Registry};
+use super::registry::Registry;
 use super::{Call, Rows};
 use crate::cast::float_to_int;
 use crate::datetime::{
     Civil, DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH, check_date, check_timestamp, days_from_civil,
-    is_finite, midnight, now, split, time_of_day, timestamp,
+    format_timestamp, is_finite, midnight, now, split, time_of_day, timestamp,
 };
 use crate::error::{ensure, error};
 use crate::internal::{Datum, Interval, Result, TimeZone, Type, cast};
@@ -16,6 +16,36 @@ use crate::internal::{Datum, Interval, Result, TimeZone, Type, cast};
 pub(super) fn register(r: &mut Registry) {
     register_operators(r);
     register_constructors(r);
+    r.level_6(|r| {
+        r.scalar(
+            "overlaps(T, T, T, T) bool nullable for time timetz timestamp timestamptz;
+            overlaps(T, interval, T, interval) bool nullable for time timestamp;
+            overlaps(T, T, T, interval) bool nullable for time timestamp;
+            overlaps(T, interval, T, T) bool nullable for time timestamp;
+            overlaps(T, interval, T, interval) bool nullable stable for timestamptz;
+            overlaps(T, T, T, interval) bool nullable stable for timestamptz;
+            overlaps(T, interval, T, T) bool nullable stable for timestamptz",
+            overlaps,
+        );
+        r.scalar(
+            "timestamp(date, time) timestamp; timestamptz(date, time) timestamptz stable",
+            |c| {
+                let local = shift(c, 0, Interval::from_micros(c.micros(1)?))?;
+                cast(local, Type::Timestamp, c.ret(), c.env)
+            },
+        );
+        r.scalar("timeofday() text volatile", |c| {
+            let template = "Dy Mon DD HH24:MI:SS.US YYYY TZ";
+            crate::template::format_timestamp(now(), Some(c.env.time_zone()), template)
+                .map(Datum::from)
+        });
+        r.scalar("pg_sleep_for(interval) void volatile", |c| {
+            sleep(c, c.interval(0)?.add_to(now(), c.env.time_zone())?)
+        });
+        r.scalar("pg_sleep_until(timestamptz) void volatile", |c| {
+            sleep(c, c.micros(0)?)
+        });
+    });
     r.scalar(
         "now current_timestamp transaction_timestamp() timestamptz stable; current_date() date \
          stable; localtimestamp() timestamp stable; localtime() time stable; \
@@ -48,10 +78,6 @@ pub(super) fn register(r: &mut Registry) {
                 .to_utc(named_zone(c)?.to_local(c.micros(1)?))
                 .map(Datum::Timestamp)
         },
-    );
-    r.add(
-        "timezone(T, time) time for text interval",
-        Body::Unsupported,
     );
     r.scalar(
         "isfinite(T) bool for date timestamp timestamptz interval",
@@ -172,8 +198,8 @@ fn register_constructors(r: &mut Registry) {
     r.scalar(
         "make_timestamptz(int4, int4, int4, int4, int4, float8, text?) timestamptz stable",
         |c| {
-            let local = Datum::Timestamp(timestamp(make_date(c)?, make_time(c, 3)?)?)
-                .to_text(Type::Timestamp, c.env);
+            let local = timestamp(make_date(c)?, make_time(c, 3)?)?;
+            let local = format_timestamp(local, None, false);
             let zone = c
                 .optional_text(6)
                 .map_or(Ok(""), |zone| TimeZone::lookup(zone).map(|_| zone))?;
@@ -211,11 +237,7 @@ pub(super) fn zone(c: &Call, index: usize) -> TimeZone {
     TimeZone::of(c.ty(index), c.env).unwrap_or_default()
 }
 
-pub(super) fn local(c: &Call, index: usize) -> Result<i64> {
-    Ok(zone(c, index).to_local(c.micros(index)?))
-}
-
-fn named_zone(c: &Call) -> Result<TimeZone> {
+pub(super) fn named_zone(c: &Call) -> Result<TimeZone> {
     let Datum::Interval(offset) = c.args[0] else {
         return TimeZone::lookup(c.text(0)?);
     };
@@ -244,6 +266,40 @@ fn shift(c: &Call, index: usize, by: Interval) -> Result<Datum> {
         _ => c.micros(index)?,
     };
     by.add_to(start, zone(c, index)).map(Datum::Timestamp)
+}
+
+/// A period includes its start but not its end. One with a single known end still contains that.
+fn overlaps(c: &Call) -> Result<Datum> {
+    let period = |first: usize| {
+        let start = c.args[first].clone();
+        let end = match c.args[first + 1] {
+            Datum::Interval(_) if start.is_null() => Datum::Null,
+            Datum::Interval(length) => shift(c, first, length)?,
+            ref end => end.clone(),
+        };
+        // NULL sorts last.
+        Result::Ok(if start <= end {
+            [start, end]
+        } else {
+            [end, start]
+        })
+    };
+    let mut periods = [period(0)?, period(2)?];
+    periods.sort();
+    let [[first_start, first_end], [second_start, second_end]] = periods;
+    if second_start.is_null() || first_end.is_null() {
+        return Ok(Datum::Null);
+    } else if first_start != second_start && second_start < first_end {
+        return Ok(true.into());
+    }
+    Ok((!second_end.is_null())
+        .then(|| first_start == second_start)
+        .into())
+}
+
+fn sleep(c: &Call, until: i64) -> Result<Datum> {
+    let seconds = until.saturating_sub(now()).max(0) as f64 / SECOND as f64;
+    c.env.call("pg_sleep", &[seconds.into()])
 }
 
 fn multiply(interval: Interval, factor: f64) -> Result<Datum> {

@@ -7,7 +7,7 @@ use super::Call;
 use super::datetime::zone;
 use super::registry::Registry;
 use crate::datetime::{
-    Civil, DAY, FIRST_DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH, Unit, check_timestamp,
+    Civil, DAY, FIRST_DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH, Unit, ZonedTime, check_timestamp,
     days_from_civil, is_finite, midnight, split, timestamp,
 };
 use crate::error::error;
@@ -15,13 +15,13 @@ use crate::internal::{Datum, Error, Interval, Numeric, Result, TimeZone};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(
-        "extract(text, T) numeric for date time timestamp interval; extract(text, timestamptz) \
-         numeric stable",
+        "extract(text, T) numeric for date time timetz timestamp interval; extract(text, \
+         timestamptz) numeric stable",
         |c| Ok(extract(c, &c.args[1])?.into()),
     );
     r.scalar(
-        "date_part(text, T) float8 for date time timestamp interval; date_part(text, timestamptz) \
-         float8 stable",
+        "date_part(text, T) float8 for date time timetz timestamp interval; date_part(text, \
+         timestamptz) float8 stable",
         date_part,
     );
     r.scalar(
@@ -93,6 +93,15 @@ fn extract(c: &Call, value: &Datum) -> Result<Option<Numeric>> {
         }
         Datum::Date(days) => date_field(days.into(), unit).map(Numeric::from),
         Datum::Time(micros) => time_field(micros, unit),
+        Datum::Bytea(_) => {
+            let own = ZonedTime::of(value)?;
+            let time = if unit == Unit::Epoch {
+                own.utc()
+            } else {
+                own.time
+            };
+            zone_field(own.offset, unit).or_else(|| time_field(time, unit))
+        }
         Datum::Timestamp(micros) => timestamp_field(micros, TimeZone::of(c.ty(1), c.env), unit),
         _ => interval_field(c.interval(1)?, unit),
     };
@@ -198,10 +207,17 @@ fn timestamp_field(micros: i64, zone: Option<TimeZone>, unit: Unit) -> Option<Nu
             .ok()?
             .add(&date_field(days, unit)?.into())
             .ok(),
-        Unit::Zone => Some(zone?.offset_at(micros).into()),
-        Unit::ZoneHour => Some((zone?.offset_at(micros) / 3600).into()),
-        Unit::ZoneMinute => Some((zone?.offset_at(micros) / 60 % 60).into()),
+        Unit::Zone | Unit::ZoneHour | Unit::ZoneMinute => zone_field(zone?.offset_at(micros), unit),
         _ => time_field(time, unit).or_else(|| date_field(days, unit).map(Numeric::from)),
+    }
+}
+
+fn zone_field(offset: i64, unit: Unit) -> Option<Numeric> {
+    match unit {
+        Unit::Zone => Some(offset.into()),
+        Unit::ZoneHour => Some((offset / 3600).into()),
+        Unit::ZoneMinute => Some((offset / 60 % 60).into()),
+        _ => None,
     }
 }
 

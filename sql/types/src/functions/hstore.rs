@@ -4,9 +4,10 @@ use std::collections::HashSet;
 
 use super::registry::Registry;
 use super::{Call, single_column};
-use crate::error::{ensure, error};
-use crate::hstore::{build, pairs};
-use crate::internal::{Datum, Json, Result};
+use crate::error::ensure;
+use crate::hstore::{build, of_array, of_values, pairs};
+use crate::internal::{Datum, Dimension, Field, Json, NO_TYPMOD, Result};
+use crate::json::{quote, validate};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("->(hstore, text) text in:hstore", |c| {
@@ -81,17 +82,32 @@ pub(super) fn register(r: &mut Registry) {
         ))
     });
     r.scalar("hstore_to_array(hstore) _text in:hstore", |c| {
-        Ok(Datum::Array(
-            pairs(c.jsonb(0)?)
-                .flat_map(|(key, value)| [key.into(), value.into()])
-                .collect(),
-        ))
+        keys_and_values(c).map(Datum::from)
     });
     r.scalar(
         "hstore_to_json(hstore) json in:hstore; hstore_to_jsonb(hstore) jsonb in:hstore",
         |c| c.cast(0, c.ret()),
     );
     register_constructors(r);
+    r.level_6(|r| {
+        r.scalar("%%(hstore) _text in:hstore", |c| {
+            keys_and_values(c).map(Datum::from)
+        });
+        r.scalar("%# hstore_to_matrix(hstore) _text in:hstore", |c| {
+            let items = keys_and_values(c)?;
+            let dimensions = [items.len() / 2, 2].map(|length| Dimension { lower: 1, length });
+            crate::array::build(items, &dimensions)
+        });
+        r.scalar(
+            "hstore_to_json_loose(hstore) json in:hstore; hstore_to_jsonb_loose(hstore) jsonb \
+             in:hstore",
+            to_loose_json,
+        );
+        r.scalar(
+            "#= populate_record(anyelement, hstore) anyelement nullable in:hstore",
+            populate,
+        );
+    });
 }
 
 fn register_constructors(r: &mut Registry) {
@@ -100,27 +116,18 @@ fn register_constructors(r: &mut Registry) {
             .map(|key| collect([(key, c.optional_text(1))]))
             .into())
     });
-    r.scalar("hstore(_text) hstore in:hstore", |c| {
-        let (pairs, rest) = c.array(0)?.as_chunks();
-        ensure!(
-            rest.is_empty(),
-            ARRAY_SUBSCRIPT_ERROR,
-            "array must have even number of elements"
-        );
-        from_values(pairs.iter().map(|[key, value]| (key, value)))
-    });
+    r.scalar("hstore(_text) hstore in:hstore", |c| of_array(&c.args[0]));
     r.scalar("hstore(_text, _text) hstore in:hstore", |c| {
         ensure!(
             c.array(0)?.len() == c.array(1)?.len(),
             ARRAY_SUBSCRIPT_ERROR,
             "arrays must have same bounds"
         );
-        from_values(c.array(0)?.iter().zip(c.array(1)?))
+        of_values(c.array(0)?.iter().zip(c.array(1)?))
     });
     r.scalar("hstore(record) hstore in:hstore", |c| {
-        let text = |field: &crate::internal::Field| {
-            (!field.value.is_null()).then(|| field.value.to_text(field.ty, c.env))
-        };
+        let text =
+            |field: &Field| (!field.value.is_null()).then(|| field.value.to_text(field.ty, c.env));
         Ok(build(
             c.args[0]
                 .fields()
@@ -162,14 +169,62 @@ fn collect<'a>(pairs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> D
     )
 }
 
-fn from_values<'a>(pairs: impl Iterator<Item = (&'a Datum, &'a Datum)>) -> Result<Datum> {
-    let pairs = pairs
-        .map(|(key, value)| Some((key.as_str()?, value.as_str())))
-        .collect::<Option<Vec<_>>>();
-    pairs.map(collect).ok_or_else(|| {
-        error!(
-            NULL_VALUE_NOT_ALLOWED,
-            "null value not allowed for hstore key"
-        )
-    })
+fn keys_and_values(c: &Call) -> Result<Vec<Datum>> {
+    let pairs = pairs(c.jsonb(0)?);
+    Ok(pairs
+        .flat_map(|(key, value)| [key.into(), value.into()])
+        .collect())
+}
+
+/// Values that look like numbers or booleans become those.
+fn to_loose_json(c: &Call) -> Result<Datum> {
+    let members = pairs(c.jsonb(0)?).map(|(key, value)| {
+        let is_number = |text: &str| {
+            text.starts_with(|first: char| first == '-' || first.is_ascii_digit())
+                && validate(text).is_ok_and(|bare| bare == text)
+        };
+        let value = match value {
+            None => "null".into(),
+            Some("t") => "true".into(),
+            Some("f") => "false".into(),
+            Some(text) if is_number(text) => text.into(),
+            Some(text) => quote(text),
+        };
+        format!("{}: {value}", quote(key))
+    });
+    super::json_build::document(c, &format!("{{{}}}", Vec::from_iter(members).join(", ")))
+}
+
+/// Replaces the fields of a row that have a key of their name.
+fn populate(c: &Call) -> Result<Datum> {
+    ensure!(
+        c.ret().is_row(),
+        DATATYPE_MISMATCH,
+        "first argument must be a row type"
+    );
+    let Ok(store) = c.jsonb(1) else {
+        return Ok(c.args[0].clone());
+    };
+    let declared = Vec::from_iter(c.ret().attributes().into_iter().flatten());
+    let nulls = c.ret().compose(declared.iter().map(|_| Datum::Null));
+    let old = if c.args[0].is_null() {
+        &nulls
+    } else {
+        &c.args[0]
+    };
+    let fields = old.fields().iter().enumerate().map(|(position, field)| {
+        let typmod = declared.get(position).map_or(NO_TYPMOD, |own| own.typmod);
+        let value = match get(store, &Datum::Text(field.name.clone())) {
+            None => field.value.clone(),
+            Some(None) => Datum::Null,
+            Some(Some(text)) => {
+                Datum::from_text(text, field.ty, c.env)?.apply_typmod(field.ty, typmod, false)?
+            }
+        };
+        Ok(Field {
+            value,
+            ..field.clone()
+        })
+    });
+    fields.collect::<Result<_>>().map(Datum::Record)
 }

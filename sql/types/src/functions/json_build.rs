@@ -2,13 +2,13 @@
 
 use super::Call;
 use super::json_query::position;
-use super::registry::{Body, Registry};
+use super::registry::Registry;
 use super::string::join;
 use crate::array;
-use crate::datetime::format_timestamp;
+use crate::datetime::{format_date, format_timestamp};
 use crate::error::{ensure, error};
 use crate::internal::{Datum, Env, Json, Result, TimeZone, Type};
-use crate::json::quote;
+use crate::json::{Shallow, quote};
 use crate::limits::{check_depth, check_size};
 
 pub(super) fn register(r: &mut Registry) {
@@ -17,10 +17,28 @@ pub(super) fn register(r: &mut Registry) {
          json stable; array_to_json(anyarray) json stable",
         |c| document(c, &value(c, 0)),
     );
-    r.add(
-        "row_to_json(record, bool) json; array_to_json(anyarray, bool) json",
-        Body::Unsupported,
-    );
+    r.level_6(|r| {
+        r.scalar(
+            "row_to_json(record, bool) json stable; array_to_json(anyarray, bool) json stable",
+            |c| {
+                let text = value(c, 0);
+                Ok(if c.bool(1)? {
+                    with_line_breaks(&text)?
+                } else {
+                    text
+                }
+                .into())
+            },
+        );
+        r.scalar("json_strip_nulls(json) json", |c| {
+            let keep = |text: &str| Ok(text.to_owned());
+            Ok(compacted(c.text(0)?, true, &keep, 0)?.into())
+        });
+        r.scalar(
+            "jsonb_set_lax(jsonb, _text, jsonb, bool?, text?) jsonb nullable",
+            set_lax,
+        );
+    });
     r.scalar(
         "json_build_array(any?...) json nullable stable; jsonb_build_array(any?...) jsonb nullable \
          stable",
@@ -170,6 +188,7 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
         Datum::Timestamp(micros) => {
             return quote(&format_timestamp(*micros, TimeZone::of(ty, env), true));
         }
+        Datum::Date(days) => return quote(&format_date(*days)),
         _ if let (Some(element), Some(items)) = (ty.element(), value.as_array()) => {
             return array::nest(
                 items,
@@ -200,6 +219,83 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
     } else {
         quote(&value.to_text(ty, env))
     }
+}
+
+/// Breaks the line after each item of the outermost container.
+fn with_line_breaks(text: &str) -> Result<String> {
+    Ok(match Shallow::parse(text)? {
+        Shallow::Array(items) => {
+            format!("[{}]", join(items.iter().map(|item| item.get()), ",\n ")?)
+        }
+        Shallow::Object(members) => {
+            let members = members
+                .iter()
+                .map(|(key, value)| format!("{}:{value}", quote(key)));
+            format!("{{{}}}", join(members, ",\n ")?)
+        }
+        _ => text.to_owned(),
+    })
+}
+
+/// The text of a document without white space, with its strings converted and its members in order.
+pub(super) fn compacted(
+    text: &str,
+    strips_nulls: bool,
+    convert: &dyn Fn(&str) -> Result<String>,
+    depth: usize,
+) -> Result<String> {
+    check_depth(depth)?;
+    let child = |text: &str| compacted(text, strips_nulls, convert, depth + 1);
+    Ok(match Shallow::parse(text)? {
+        Shallow::Array(items) => {
+            let items = items.iter().map(|item| child(item.get()));
+            format!("[{}]", join(items.collect::<Result<Vec<_>>>()?, ",")?)
+        }
+        Shallow::Object(members) => {
+            let members = members
+                .iter()
+                .filter(|(_, value)| !strips_nulls || value.get() != "null")
+                .map(|(key, value)| Ok(format!("{}:{}", quote(key), child(value.get())?)));
+            format!("{{{}}}", join(members.collect::<Result<Vec<_>>>()?, ",")?)
+        }
+        Shallow::String(text) => quote(&convert(&text)?),
+        Shallow::Token(token) => token.to_owned(),
+    })
+}
+
+/// Like `jsonb_set`, with a choice of what a NULL value means.
+fn set_lax(c: &Call) -> Result<Datum> {
+    if [0, 1, 3]
+        .iter()
+        .any(|index| c.args.get(*index).is_some_and(Datum::is_null))
+    {
+        return Ok(Datum::Null);
+    }
+    let create = c.optional_bool(3).unwrap_or(true);
+    let treatment = c.args.get(4).map_or(Some("use_json_null"), Datum::as_str);
+    let edit = match (c.jsonb(2).ok(), treatment) {
+        (Some(value), Some(_)) => Edit::Set { value, create },
+        (_, Some("use_json_null")) => Edit::Set {
+            value: &Json::Null,
+            create,
+        },
+        (_, Some("delete_key")) => Edit::Remove,
+        (_, Some("return_target")) => return Ok(c.args[0].clone()),
+        (_, Some("raise_exception")) => {
+            return Err(error!(
+                NULL_VALUE_NOT_ALLOWED,
+                "JSON value must not be null"
+            ));
+        }
+        _ => {
+            return Err(error!(
+                INVALID_PARAMETER_VALUE,
+                "null_value_treatment must be \"delete_key\", \"return_target\", \
+                 \"use_json_null\", or \"raise_exception\""
+            ));
+        }
+    };
+    edited(c, c.array(1)?, edit)
 }
 
 /// Rejects a document that could be stored but not parsed again.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use super::registry::{Body, Registry};
+use super::registry::Registry;
 use super::{Call, single_column};
 use crate::env::Progress;
 use crate::error::error;
@@ -46,7 +46,20 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("?&(jsonb, _text) bool", |c| {
         Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into())
     });
-    r.add("@? @@(jsonb, any) bool", Body::Unsupported);
+    r.level_6(|r| {
+        r.scalar("jsonb_exists_any(jsonb, _text) bool", |c| {
+            Ok(has_keys(c.jsonb(0)?, c.array(1)?).any(|found| found).into())
+        });
+        r.scalar("jsonb_exists_all(jsonb, _text) bool", |c| {
+            Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into())
+        });
+        r.scalar("jsonb_contains(jsonb, jsonb) bool", |c| {
+            document_contains(c, 0, 1)
+        });
+        r.scalar("jsonb_contained(jsonb, jsonb) bool", |c| {
+            document_contains(c, 1, 0)
+        });
+    });
     r.scalar("json_typeof(json) text; jsonb_typeof(jsonb) text", |c| {
         Ok(root(c)?.kind().into())
     });

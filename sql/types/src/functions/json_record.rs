@@ -24,6 +24,17 @@ pub(super) fn register(r: &mut Registry) {
          jsonb_populate_recordset(anyelement, jsonb) anyelement nullable stable",
         rows,
     );
+    // PostgreSQL ignores the last argument.
+    r.level_6(|r| {
+        r.scalar(
+            "json_populate_record(anyelement, json, bool) anyelement nullable stable",
+            |c| input(c)?.map_or(Ok(base(c).clone()), |text| row(c, &text)),
+        );
+        r.set(
+            "json_populate_recordset(anyelement, json, bool) anyelement nullable stable",
+            rows,
+        );
+    });
 }
 
 fn input(c: &Call) -> Result<Option<String>> {
@@ -39,7 +50,7 @@ fn input(c: &Call) -> Result<Option<String>> {
         "first argument of {} must be a row type",
         c.function.name
     );
-    Ok(c.output(c.args.len() - 1))
+    Ok(c.output(usize::from(c.args.len() > 1)))
 }
 
 /// Supplies the fields that an object lacks.

@@ -3,13 +3,15 @@
 //!
 //! Each constraint is compiled by itself, and is an empty group in the expression around it. The
 //! NFA of that expression is simulated here, and passes through such a group only where its
-//! constraint holds. A lookahead can make the search quadratic.
+//! constraint holds. A lookahead can make the search quadratic. `backtrack` runs the same NFA to
+//! find groups and to follow back references.
 
 use std::slice;
 
 use regex_automata::nfa::thompson::{self, NFA, State};
 use regex_automata::util::primitives::StateID;
 
+use super::backtrack::Backtracker;
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
 use crate::internal::{Env, Result};
@@ -21,14 +23,43 @@ pub(super) const OPENERS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];
 const CONSTRAINTS_MAX: usize = 100;
 
 pub(super) struct Lookaround {
-    whole: Expression,
+    pub(super) whole: Expression,
     constraints: Vec<Constraint>,
+    /// The number of capturing groups.
+    pub(super) captures: usize,
+    /// Whether the shortest match is preferred.
+    pub(super) is_lazy: bool,
+    ignores_case: bool,
 }
 
-struct Expression {
-    nfa: NFA,
-    /// For each of its groups, the position of the constraint.
-    groups: Vec<usize>,
+pub(super) struct Expression {
+    pub(super) nfa: NFA,
+    /// What each group of the NFA stands for.
+    pub(super) groups: Vec<Group>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Group {
+    Capture(usize),
+    /// Its position among the constraints.
+    Constraint(usize),
+    /// It contains a zero byte, since the library would not repeat an empty group.
+    BackReference(usize),
+}
+
+/// The number in a token for a back reference.
+pub(super) fn back_reference(token: &str) -> Option<usize> {
+    token.strip_prefix('\\')?.parse().ok()
+}
+
+/// The state after a byte, if this one takes it.
+pub(super) fn consume(state: &State, byte: Option<&u8>) -> Option<StateID> {
+    match state {
+        State::ByteRange { trans } => trans.matches_byte(*byte?).then_some(trans.next),
+        State::Sparse(transitions) => transitions.matches_byte(*byte?),
+        State::Dense(transitions) => transitions.matches_byte(*byte?),
+        _ => None,
+    }
 }
 
 struct Constraint {
@@ -38,7 +69,7 @@ struct Constraint {
 }
 
 impl Lookaround {
-    pub(super) fn new(mode: &str, tokens: &[String]) -> Result<Self> {
+    pub(super) fn new(mode: &str, tokens: &[String], ignores_case: bool) -> Result<Self> {
         if tokens
             .iter()
             .filter(|token| OPENERS.contains(&token.as_str()))
@@ -52,35 +83,32 @@ impl Lookaround {
             tokens: tokens.iter(),
             constraints: Vec::new(),
             bytes: 0,
+            captures: 0,
+            is_lazy: None,
         };
         let whole = compiler.expression(false)?;
         Ok(Self {
             whole,
             constraints: compiler.constraints,
+            captures: compiler.captures,
+            is_lazy: compiler.is_lazy == Some(true),
+            ignores_case,
         })
     }
 
     pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
-        let mut search = Search {
-            text,
-            constraints: &self.constraints,
-            ends: Vec::new(),
-            progress: Progress::new(env),
-        };
-        // A constraint comes after those inside it.
-        for constraint in &self.constraints {
-            let mut ends = Vec::new();
-            if constraint.looks_behind {
-                check_size(search.ends.iter().map(Vec::len).sum::<usize>() + text.len())?;
-                ends.resize(text.len() + 1, false);
-                search.run(&constraint.expression, None, &mut |end| {
-                    ends[end] = true;
-                    false
-                })?;
-            }
-            search.ends.push(ends);
+        let is_reference = |group: &Group| matches!(group, Group::BackReference(_));
+        if self.whole.groups.iter().any(is_reference) {
+            return Ok(Backtracker::new(self, text, env)?.find(0)?.is_some());
         }
-        search.run(&self.whole, None, &mut |_| true)
+        Search::new(self, text, env)?.run(&self.whole, None, &mut |_| true)
+    }
+
+    /// The length of the start of `rest` that repeats a captured text.
+    pub(super) fn repeats(&self, captured: &str, rest: &str) -> Option<usize> {
+        let start = rest.get(..captured.len())?;
+        (start == captured || (self.ignores_case && start.eq_ignore_ascii_case(captured)))
+            .then_some(start.len())
     }
 }
 
@@ -90,6 +118,9 @@ struct Compiler<'a> {
     constraints: Vec<Constraint>,
     /// The size of the automata so far.
     bytes: usize,
+    captures: usize,
+    /// The preference of the first quantifier, unless the whole pattern has alternatives.
+    is_lazy: Option<bool>,
 }
 
 impl Compiler<'_> {
@@ -98,25 +129,51 @@ impl Compiler<'_> {
         let unbalanced = || invalid("parentheses () not balanced");
         let mut pattern = self.mode.to_owned();
         let mut groups = Vec::new();
-        let mut open_groups = 0_usize;
+        // The number of each that captures.
+        let mut open_groups: Vec<Option<usize>> = Vec::new();
         loop {
             match self.tokens.next().map(String::as_str) {
-                None if is_constraint || open_groups > 0 => return Err(unbalanced()),
+                None if is_constraint || !open_groups.is_empty() => return Err(unbalanced()),
                 None => break,
-                Some(")") if is_constraint && open_groups == 0 => break,
+                Some(")") if is_constraint && open_groups.is_empty() => break,
                 Some(")") => {
-                    open_groups = open_groups.checked_sub(1).ok_or_else(unbalanced)?;
+                    open_groups.pop().ok_or_else(unbalanced)?;
                     pattern.push(')');
                 }
+                Some("(") if !is_constraint => {
+                    self.captures += 1;
+                    open_groups.push(Some(self.captures));
+                    groups.push(Group::Capture(self.captures));
+                    pattern.push('(');
+                }
                 Some("(" | "(?:") => {
-                    open_groups += 1;
+                    open_groups.push(None);
                     pattern.push_str("(?:");
                 }
                 Some(opener) if OPENERS.contains(&opener) => {
-                    groups.push(self.constraint(opener)?);
+                    groups.push(Group::Constraint(self.constraint(opener)?));
                     pattern.push_str("()");
                 }
-                Some(token) => pattern.push_str(token),
+                Some(token) if let Some(number) = back_reference(token) => {
+                    if is_constraint
+                        || number > self.captures
+                        || open_groups.contains(&Some(number))
+                    {
+                        return Err(invalid("invalid backreference number"));
+                    }
+                    groups.push(Group::BackReference(number));
+                    pattern.push_str("(\\x00)");
+                }
+                Some(token) => {
+                    let has_choice = token.starts_with(['*', '+', '?'])
+                        || token.starts_with('{') && token.contains(',');
+                    if !is_constraint && token == "|" && open_groups.is_empty() {
+                        self.is_lazy = Some(false);
+                    } else if !is_constraint && (has_choice || token == "|") {
+                        self.is_lazy.get_or_insert(token[1..].ends_with('?'));
+                    }
+                    pattern.push_str(token);
+                }
             }
         }
         let config = thompson::Config::new()
@@ -153,15 +210,38 @@ impl Compiler<'_> {
     }
 }
 
-struct Search<'a> {
+pub(super) struct Search<'a> {
     text: &'a str,
     constraints: &'a [Constraint],
     /// For each lookbehind, whether its expression has a match that ends at each position.
     ends: Vec<Vec<bool>>,
-    progress: Progress<'a>,
+    pub(super) progress: Progress<'a>,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    pub(super) fn new(regex: &'a Lookaround, text: &'a str, env: &'a dyn Env) -> Result<Self> {
+        let mut search = Self {
+            text,
+            constraints: &regex.constraints,
+            ends: Vec::new(),
+            progress: Progress::new(env),
+        };
+        // A constraint comes after those inside it.
+        for constraint in &regex.constraints {
+            let mut ends = Vec::new();
+            if constraint.looks_behind {
+                check_size(search.ends.iter().map(Vec::len).sum::<usize>() + text.len())?;
+                ends.resize(text.len() + 1, false);
+                search.run(&constraint.expression, None, &mut |end| {
+                    ends[end] = true;
+                    false
+                })?;
+            }
+            search.ends.push(ends);
+        }
+        Ok(search)
+    }
+
     /// Passes the ends of the matches that begin at `anchor`, or else anywhere, to `accept`.
     /// Returns whether it accepted one.
     fn run(
@@ -181,23 +261,13 @@ impl Search<'_> {
             } else if current.is_empty() && anchor.is_some() {
                 break;
             }
-            let byte = text.as_bytes().get(position).copied();
+            let byte = text.as_bytes().get(position);
             while let Some(id) = current.pop() {
                 self.progress.step()?;
                 if visited_at[id.as_usize()].replace(position) == Some(position) {
                     continue;
                 }
                 match nfa.state(id) {
-                    State::ByteRange { trans } => following.extend(
-                        byte.filter(|byte| trans.matches_byte(*byte))
-                            .map(|_| trans.next),
-                    ),
-                    State::Sparse(transitions) => {
-                        following.extend(byte.and_then(|byte| transitions.matches_byte(byte)))
-                    }
-                    State::Dense(transitions) => {
-                        following.extend(byte.and_then(|byte| transitions.matches_byte(byte)))
-                    }
                     State::Look { look, next } => current.extend(
                         nfa.look_matcher()
                             .matches(*look, text.as_bytes(), position)
@@ -216,14 +286,16 @@ impl Search<'_> {
                             .as_usize()
                             .checked_sub(1)
                             .filter(|_| slot.as_usize().is_multiple_of(2));
-                        if group.map_or(Ok(true), |group| {
-                            self.holds(expression.groups[group], position)
-                        })? {
+                        let holds = match group.map(|group| expression.groups[group]) {
+                            Some(Group::Constraint(number)) => self.holds(number, position)?,
+                            _ => true,
+                        };
+                        if holds {
                             current.push(*next);
                         }
                     }
                     State::Match { .. } if accept(position) => return Ok(true),
-                    State::Match { .. } | State::Fail => {}
+                    state => following.extend(consume(state, byte)),
                 }
             }
             std::mem::swap(&mut current, &mut following);
@@ -231,7 +303,7 @@ impl Search<'_> {
         Ok(false)
     }
 
-    fn holds(&mut self, number: usize, position: usize) -> Result<bool> {
+    pub(super) fn holds(&mut self, number: usize, position: usize) -> Result<bool> {
         let constraint = &self.constraints[number];
         let matches = if constraint.looks_behind {
             self.ends[number][position]

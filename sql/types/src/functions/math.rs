@@ -1,6 +1,7 @@
 //! Arithmetic and mathematical functions.
 
 mod geometry;
+mod special;
 
 use std::f64::consts::PI;
 use std::iter::successors;
@@ -316,10 +317,7 @@ fn register_numerics(r: &mut Registry) {
         "width_bucket(float8, float8, float8, int4) int4",
         width_bucket,
     );
-    r.add(
-        "gcd lcm(numeric, numeric) numeric; width_bucket(anycompatible, anycompatiblearray) int4",
-        Body::Unsupported,
-    );
+    r.level_6(special::register);
     r.set("generate_series(numeric, numeric, numeric?) numeric", |c| {
         let step = if c.args.len() > 2 {
             c.numeric(2)?.clone()

@@ -7,6 +7,8 @@
 mod aggregate;
 mod array;
 mod array_edit;
+mod backtrack;
+mod binary_string;
 mod bits;
 mod cbrt;
 mod citext;
@@ -15,13 +17,19 @@ mod crypto;
 mod ctid;
 mod datetime;
 mod extract;
+mod format;
 mod hstore;
 mod json_build;
 mod json_query;
 mod json_record;
+mod jsonpath;
 mod listing;
 mod lookaround;
+mod ltree;
+mod mac;
 mod math;
+mod money;
+mod multirange;
 mod network;
 mod pattern;
 mod range;
@@ -30,18 +38,22 @@ mod registry;
 mod resolve;
 mod row;
 mod search;
+mod size;
 mod string;
 mod submatch;
 mod system;
 mod template;
 mod trigram;
+mod vector;
+mod zoned_time;
 
 pub use aggregate::{Accumulator, FrameExclusion, Partial};
 pub use listing::{Signature, signatures, type_category};
+pub(crate) use regex::Regex;
 use registry::{Body, Overload};
 pub use resolve::{
     Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_procedure,
-    resolve_symbol,
+    resolve_spread, resolve_symbol,
 };
 
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
@@ -51,15 +63,17 @@ use crate::limits::check_size;
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 8] = [
+pub const EXTENSIONS: [(&str, &str); 10] = [
     ("btree_gin", "1.3"),
     ("btree_gist", "1.7"),
     ("citext", "1.6"),
     ("hstore", "1.8"),
+    ("ltree", "1.2"),
     ("pg_stat_statements", "1.10"),
     ("pg_trgm", "1.6"),
     ("pgcrypto", "1.3"),
     ("uuid-ossp", "1.1"),
+    ("vector", "0.8.0"),
 ];
 
 /// The rows of a set-returning function, produced on demand.
@@ -182,10 +196,15 @@ impl Function {
 
     /// Whether release 0.2.0 lacks this built-in function.
     pub fn needs_level_6(&self) -> bool {
+        let has_new_type = self
+            .args
+            .iter()
+            .chain([&self.ret])
+            .any(|ty| ty.needs_level_6());
         match self.name {
-            "ctid_key" | "ctid_of_row" | "pg_accept_split_transactions" => true,
-            "min" | "max" => self.ret == Type::Bytea,
-            _ => self.extension() == Some("citext"),
+            "pg_accept_split_transactions" => true,
+            "min" | "max" if self.ret == Type::Bytea => true,
+            _ => self.overload.needs_level_6 || has_new_type,
         }
     }
 

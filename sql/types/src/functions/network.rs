@@ -105,17 +105,10 @@ pub(super) fn register(r: &mut Registry) {
         }
         .into())
     });
-    r.scalar("+ -(inet, int8) inet", |c| {
-        let own = arg(c, 0)?;
-        let step = i128::from(c.int(1)?);
-        let address =
-            own.address
-                .checked_add_signed(if c.function.name == "+" { step } else { -step });
-        in_range(
-            address
-                .filter(|address| *address <= all_bits(own))
-                .map(|address| Network { address, ..own }.into()),
-        )
+    r.scalar("+ -(inet, int8) inet", |c| advance(c, 0, 1));
+    r.level_6(|r| {
+        r.scalar("+(int8, inet) inet", |c| advance(c, 1, 0));
+        r.scalar("abbrev(cidr) text", |c| Ok(abbreviated(arg(c, 0)?).into()));
     });
     r.scalar("-(inet, inet) int8", |c| {
         let (a, b) = pair(c)?;
@@ -126,6 +119,34 @@ pub(super) fn register(r: &mut Registry) {
                 .map(Datum::Int),
         )
     });
+}
+
+fn advance(c: &Call, address: usize, step: usize) -> Result<Datum> {
+    let own = arg(c, address)?;
+    let step = i128::from(c.int(step)?);
+    let address = own
+        .address
+        .checked_add_signed(if c.function.name == "+" { step } else { -step });
+    in_range(
+        address
+            .filter(|address| *address <= all_bits(own))
+            .map(|address| Network { address, ..own }.into()),
+    )
+}
+
+/// Leaves out the parts of a network's address that are after its prefix.
+fn abbreviated(network: Network) -> String {
+    let host = network.host();
+    let prefix = usize::from(network.prefix);
+    let kept = if network.width == 32 {
+        Vec::from_iter(host.split('.').take(prefix.div_ceil(8).max(1))).join(".")
+    } else {
+        let groups = host
+            .strip_suffix("::")
+            .filter(|groups| prefix > 16 && groups.split(':').count() == prefix.div_ceil(16));
+        groups.unwrap_or(&host).to_owned()
+    };
+    format!("{kept}/{prefix}")
 }
 
 fn arg(c: &Call, index: usize) -> Result<Network> {

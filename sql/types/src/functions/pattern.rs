@@ -1,10 +1,12 @@
 //! `LIKE`, `SIMILAR TO` and the regular expression functions.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::Call;
 use super::regex::Regex;
-use super::registry::{Body, Registry};
+use super::registry::Registry;
+use super::string::length;
 use super::submatch::Captures;
 use crate::env::Progress;
 use crate::error::{ensure, error};
@@ -32,7 +34,7 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("~* !~*(T, text) bool for text bpchar name", |c| {
         outcome(
             c,
-            Regex::cached(c.text(1)?, "i")?.is_match(c.text(0)?, c.env)?,
+            Regex::cached(c.text(1)?, "i", c.env)?.is_match(c.text(0)?, c.env)?,
         )
     });
     r.scalar("~~ !~~ ~~* !~~*(citext, T) bool for citext text", |c| {
@@ -43,25 +45,22 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("~ !~ ~* !~*(citext, T) bool for citext text", |c| {
         outcome(
             c,
-            Regex::cached(&c.output(1).unwrap_or_default(), "i")?
+            Regex::cached(&c.output(1).unwrap_or_default(), "i", c.env)?
                 .is_match(c.args[0].as_citext().unwrap_or_default(), c.env)?,
         )
     });
-    r.scalar("like_escape(text, text) text", like_escape);
-    r.scalar("similar_to_escape(text, text?) text", similar_to_regex);
-    r.scalar("substring(text, text) text", |c| {
-        let text = c.text(0)?;
-        Ok(single(c)?
-            .matches(text, c.env)
-            .next()
-            .transpose()?
-            .and_then(|found| groups(text, &found).next())
-            .into())
+    r.scalar("like_escape(text, text) text", |c| {
+        Ok(like_escape(c.text(0)?, escape_character(c.text(1)?)?).into())
     });
+    r.scalar("similar_to_escape(text, text?) text", |c| {
+        let escape = escape_character(c.optional_text(1).unwrap_or("\\"))?;
+        Ok(similar_to_regex(c.text(0)?, escape)?.into())
+    });
+    r.scalar("substring(text, text) text", |c| substring(c, c.text(1)?));
     r.scalar("regexp_match(text, text, text?) _text", |c| {
         let text = c.text(0)?;
         single(c)?
-            .matches(text, c.env)
+            .matches(text, 0, c.env)
             .next()
             .map_or(Ok(Datum::Null), |found| {
                 Datum::collect(groups(text, &found?).map(Ok))
@@ -69,35 +68,154 @@ pub(super) fn register(r: &mut Registry) {
     });
     r.set("regexp_matches(text, text, text?) _text", |c| {
         let text = c.text(0)?;
-        let regex = Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""))?;
+        let regex = Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""), c.env)?;
         Ok(super::array::unnest(Datum::collect(
             regex
-                .matches(text, c.env)
+                .matches(text, 0, c.env)
                 .map(|found| Datum::collect(groups(text, &found?).map(Ok))),
         )?))
     });
-    r.scalar("regexp_count(text, text) int4", |c| {
-        Ok(global(c)?
-            .matches(c.text(0)?, c.env)
-            .map(|found| found.map(|_| 1))
-            .sum::<Result<i64>>()?
-            .into())
+    r.scalar("regexp_count(text, text) int4", count);
+    r.scalar("regexp_replace(text, text, text, text?) text", |c| {
+        replace(c, c.optional_text(3).unwrap_or(""), 0, None)
     });
-    r.scalar("regexp_replace(text, text, text, text?) text", replace);
     r.scalar("regexp_split_to_array(text, text, text?) _text", split);
     r.set("regexp_split_to_table(text, text, text?) text", |c| {
         split(c).map(super::array::unnest)
     });
-    r.add(
-        "~~ !~~(bytea, bytea) bool; substring(text, text, text) text; regexp_count(text, text, \
-         int4, text?) int4",
-        Body::Unsupported,
+    r.level_6(register_positional);
+    r.level_6(|r| {
+        r.scalar("~~ !~~(bytea, bytea) bool", |c| {
+            outcome(c, like(c, &widened(c.bytes(0)?), &widened(c.bytes(1)?))?)
+        });
+        r.scalar("like_escape(bytea, bytea) bytea", |c| {
+            let escape = escape_character(&widened(c.bytes(1)?))?;
+            let pattern = like_escape(&widened(c.bytes(0)?), escape);
+            Ok(Datum::Bytea(
+                pattern.chars().map(|next| next as u8).collect(),
+            ))
+        });
+        r.scalar("substring(text, text, text) text", |c| {
+            let pattern = similar_to_regex(c.text(1)?, escape_character(c.text(2)?)?)?;
+            substring(c, &pattern)
+        });
+    });
+}
+
+/// The functions that take the character at which to start, and which match to use.
+fn register_positional(r: &mut Registry) {
+    r.scalar("regexp_count(text, text, int4, text?) int4", count);
+    let replacing = "regexp_replace(text, text, text, int4) text;
+        regexp_replace(text, text, text, int4, int4, text?) text";
+    r.scalar(replacing, |c| {
+        let occurrence = parameter(c, 4, "n", 0, 1)?;
+        let flags = format!("g{}", c.optional_text(5).unwrap_or(""));
+        match start_position(c, 3)? {
+            Some(from) => replace(c, &flags, from, occurrence.checked_sub(1)),
+            None => Ok(c.args[0].clone()),
+        }
+    });
+    r.scalar(
+        "regexp_substr(text, text, int4?, int4?, text?, int4?) text",
+        |c| {
+            let text = c.text(0)?;
+            Ok(chosen_span(c, 4)?.map(|span| &text[span]).into())
+        },
     );
-    r.add(
-        "regexp_replace(text, text, text, int4, int4?, text?) text; like_escape(bytea, bytea) \
-         bytea",
-        Body::Unsupported,
+    r.scalar(
+        "regexp_instr(text, text, int4?, int4?, int4?, text?, int4?) int4",
+        |c| {
+            let end_option = parameter(c, 4, "endoption", 0, 0)?;
+            ensure!(
+                end_option <= 1,
+                INVALID_PARAMETER_VALUE,
+                "invalid value for parameter \"endoption\": {end_option}"
+            );
+            let text = c.text(0)?;
+            let offset = chosen_span(c, 5)?.map(|span| {
+                if end_option == 0 {
+                    span.start
+                } else {
+                    span.end
+                }
+            });
+            Ok(offset
+                .map_or(0, |offset| length(&text[..offset]) + 1)
+                .into())
+        },
     );
+}
+
+/// An optional number that has a lower bound.
+fn parameter(c: &Call, index: usize, name: &str, least: i64, default: i64) -> Result<usize> {
+    let value = c.optional_int(index).unwrap_or(default);
+    ensure!(
+        value >= least,
+        INVALID_PARAMETER_VALUE,
+        "invalid value for parameter \"{name}\": {value}"
+    );
+    Ok(value as usize)
+}
+
+/// The byte at which the search starts, unless that is beyond the end.
+fn start_position(c: &Call, index: usize) -> Result<Option<usize>> {
+    let text = c.text(0)?;
+    let mut offsets = text
+        .char_indices()
+        .map(|(offset, _)| offset)
+        .chain([text.len()]);
+    Ok(offsets.nth(parameter(c, index, "start", 1, 1)? - 1))
+}
+
+fn count(c: &Call) -> Result<Datum> {
+    let start = start_position(c, 2)?;
+    let regex = global(c, 3)?;
+    let Some(from) = start else {
+        return Ok(0.into());
+    };
+    let ones = regex
+        .matches(c.text(0)?, from, c.env)
+        .map(|found| found.map(|_| 1));
+    Ok(ones.sum::<Result<i64>>()?.into())
+}
+
+/// The match or group that the arguments of `regexp_substr` or `regexp_instr` ask for. The number
+/// of the group follows the flags.
+fn chosen_span(c: &Call, flags_index: usize) -> Result<Option<Range<usize>>> {
+    let occurrence = parameter(c, 3, "n", 1, 1)?;
+    let group = parameter(c, flags_index + 1, "subexpr", 0, 0)?;
+    let start = start_position(c, 2)?;
+    let regex = global(c, flags_index)?;
+    let Some(from) = start else {
+        return Ok(None);
+    };
+    for (number, found) in (1..).zip(regex.matches(c.text(0)?, from, c.env)) {
+        let found = found?;
+        if number == occurrence {
+            // Without groups, the whole match counts as the first.
+            let group = if found.len() == 1 && group == 1 {
+                0
+            } else {
+                group
+            };
+            return Ok(found.get(group).cloned().flatten());
+        }
+    }
+    Ok(None)
+}
+
+fn substring(c: &Call, pattern: &str) -> Result<Datum> {
+    let text = c.text(0)?;
+    let found = Regex::cached(pattern, "", c.env)?
+        .matches(text, 0, c.env)
+        .next()
+        .transpose()?;
+    Ok(found.and_then(|found| groups(text, &found).next()).into())
+}
+
+/// Each byte as one character.
+fn widened(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
 }
 
 /// Negates the result for operators that start with `!`.
@@ -142,8 +260,7 @@ fn like(c: &Call, text: &str, pattern: &str) -> Result<bool> {
     }
 }
 
-fn escape_character(c: &Call) -> Result<Option<char>> {
-    let escape = c.optional_text(1).unwrap_or("\\");
+fn escape_character(escape: &str) -> Result<Option<char>> {
     ensure!(
         escape.chars().count() <= 1,
         INVALID_ESCAPE_SEQUENCE,
@@ -153,9 +270,8 @@ fn escape_character(c: &Call) -> Result<Option<char>> {
 }
 
 /// Rewrites a pattern to use the backslash as its escape character.
-fn like_escape(c: &Call) -> Result<Datum> {
-    let escape = escape_character(c)?;
-    let mut chars = c.text(0)?.chars();
+fn like_escape(pattern: &str, escape: Option<char>) -> String {
+    let mut chars = pattern.chars();
     let mut out = String::new();
     while let Some(next) = chars.next() {
         match next {
@@ -164,22 +280,30 @@ fn like_escape(c: &Call) -> Result<Datum> {
             _ => out.push(next),
         }
     }
-    Ok(out.into())
+    out
 }
 
-fn similar_to_regex(c: &Call) -> Result<Datum> {
-    let escape = escape_character(c)?;
-    let mut chars = c.text(0)?.chars();
+/// Two escaped double quotes enclose the part that `substring` returns. The part before them is as
+/// short as possible, and that between them as long.
+fn similar_to_regex(pattern: &str, escape: Option<char>) -> Result<String> {
+    let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
+    let mut chars = pattern.chars();
     let mut out = String::new();
     let mut open_brackets = 0;
     while let Some(next) = chars.next() {
         match next {
-            _ if Some(next) == escape => {
-                if chars.as_str().starts_with('"') {
-                    return Err(crate::Error::unsupported("a capture marker in SIMILAR TO"));
+            _ if Some(next) == escape => match chars.next() {
+                Some('"') if open_brackets == 0 => {
+                    out.push_str(separators.next().ok_or_else(|| {
+                        error!(
+                            INVALID_USE_OF_ESCAPE_CHARACTER,
+                            "SQL regular expression may not contain more than two \
+                             escape-double-quote separators"
+                        )
+                    })?)
                 }
-                out.extend(chars.next().into_iter().flat_map(|escaped| ['\\', escaped]));
-            }
+                escaped => out.extend(escaped.into_iter().flat_map(|escaped| ['\\', escaped])),
+            },
             '\\' => out.push_str("\\\\"),
             _ if open_brackets > 0 || next == '[' => {
                 open_brackets += i32::from(next == '[') - i32::from(next == ']');
@@ -192,12 +316,12 @@ fn similar_to_regex(c: &Call) -> Result<Datum> {
             _ => out.push(next),
         }
     }
-    Ok(format!("^(?:{out})$").into())
+    Ok(format!("^(?:{out})$"))
 }
 
 /// The flags of a function that decides by itself how many matches it uses.
-fn flags<'a>(c: &Call<'a>) -> Result<&'a str> {
-    let flags = c.optional_text(2).unwrap_or("");
+fn flags<'a>(c: &Call<'a>, index: usize) -> Result<&'a str> {
+    let flags = c.optional_text(index).unwrap_or("");
     ensure!(
         !flags.contains('g'),
         INVALID_PARAMETER_VALUE,
@@ -208,11 +332,11 @@ fn flags<'a>(c: &Call<'a>) -> Result<&'a str> {
 }
 
 fn single(c: &Call) -> Result<Rc<Regex>> {
-    Regex::cached(c.text(1)?, flags(c)?)
+    Regex::cached(c.text(1)?, flags(c, 2)?, c.env)
 }
 
-fn global(c: &Call) -> Result<Rc<Regex>> {
-    Regex::cached(c.text(1)?, &format!("g{}", flags(c)?))
+fn global(c: &Call, flags_index: usize) -> Result<Rc<Regex>> {
+    Regex::cached(c.text(1)?, &format!("g{}", flags(c, flags_index)?), c.env)
 }
 
 /// The captured groups, or the whole match if the pattern has none.
@@ -223,13 +347,21 @@ fn groups(text: &str, found: &Captures) -> impl Iterator<Item = Datum> {
         .map(|span| span.clone().map(|span| &text[span]).into())
 }
 
-fn replace(c: &Call) -> Result<Datum> {
+/// Replaces the matches from a byte position on, or only the one with this number, from 0.
+fn replace(c: &Call, flags: &str, from: usize, only: Option<usize>) -> Result<Datum> {
     let text = c.text(0)?;
     let mut out = String::new();
     let mut copied = 0;
-    for found in Regex::cached(c.text(1)?, c.optional_text(3).unwrap_or(""))?.matches(text, c.env) {
+    let regex = Regex::cached(c.text(1)?, flags, c.env)?;
+    let needed = only.map_or(usize::MAX, |number| number + 1);
+    for (number, found) in regex.matches(text, from, c.env).take(needed).enumerate() {
         let found = found?;
-        let Some(whole) = &found[0] else { continue };
+        let Some(whole) = found[0]
+            .as_ref()
+            .filter(|_| only.is_none_or(|only| only == number))
+        else {
+            continue;
+        };
         out.push_str(&text[copied..whole.start]);
         copied = whole.end;
         let mut chars = c.text(2)?.chars().peekable();
@@ -256,7 +388,7 @@ fn split(c: &Call) -> Result<Datum> {
     let text = c.text(0)?;
     let mut parts = Vec::<Datum>::new();
     let mut start = 0;
-    for found in global(c)?.matches(text, c.env) {
+    for found in global(c, 2)?.matches(text, 0, c.env) {
         if let Some(span) = found?[0]
             .take()
             .filter(|span| span.start < text.len() && span.end > start)

@@ -37,20 +37,11 @@ pub(super) fn register(r: &mut Registry) {
             c.ty(0),
         )
     });
-    r.scalar("lower upper(anyrange) anyelement", |c| {
-        Ok(named_bound(c).map(|bound| bound.value).into())
-    });
-    r.scalar("lower_inc upper_inc(anyrange) bool", |c| {
-        Ok(named_bound(c).is_some_and(|bound| bound.offset == 0).into())
-    });
-    r.scalar("lower_inf upper_inf(anyrange) bool", |c| {
-        Ok(named_bound(c)
-            .is_some_and(|bound| bound.infinity != 0)
-            .into())
-    });
-    r.scalar("isempty(anyrange) bool", |c| {
-        Ok(bounds(&c.args[0]).is_none().into())
-    });
+    r.scalar(
+        "lower upper(anyrange) anyelement; lower_inc upper_inc lower_inf upper_inf \
+         isempty(anyrange) bool",
+        |c| Ok(bound_property(c.function.name, bounds(&c.args[0]))),
+    );
     r.scalar(
         "@>(anyrange, anyrange) bool; @>(anyrange, anyelement) bool",
         |c| Ok(contains(c, 0, 1).into()),
@@ -60,17 +51,9 @@ pub(super) fn register(r: &mut Registry) {
         |c| Ok(contains(c, 1, 0).into()),
     );
     r.scalar("&& << >> &< &> -|-(anyrange, anyrange) bool", |c| {
-        let Some((a, b)) = both(c) else {
-            return Ok(false.into());
-        };
-        Ok(Datum::Bool(match c.function.name {
-            "&&" => overlap(&a, &b),
-            "<<" => a[1] < b[0],
-            ">>" => a[0] > b[1],
-            "&<" => a[1] <= b[1],
-            "&>" => a[0] >= b[0],
-            _ => touch(&a, &b),
-        }))
+        Ok(both(c)
+            .is_some_and(|(a, b)| relation(c.function.name, &a, &b))
+            .into())
     });
     r.scalar("*(anyrange, anyrange) anyrange", |c| {
         Ok(pack(both(c).map(|([a, b], [x, y])| [a.max(x), b.min(y)])))
@@ -92,14 +75,32 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("-(anyrange, anyrange) anyrange", difference);
 }
 
-fn named_bound(c: &Call) -> Option<Bound> {
-    bounds(&c.args[0]).map(|[lower, upper]| {
-        if c.function.name.starts_with("lower") {
+/// The result of `lower`, `upper_inc`, `isempty` or a function like them.
+pub(super) fn bound_property(name: &str, range: Option<[Bound; 2]>) -> Datum {
+    let bound = range.map(|[lower, upper]| {
+        if name.starts_with("lower") {
             lower
         } else {
             upper
         }
-    })
+    });
+    match name {
+        "isempty" => bound.is_none().into(),
+        "lower_inc" | "upper_inc" => bound.is_some_and(|bound| bound.offset == 0).into(),
+        "lower_inf" | "upper_inf" => bound.is_some_and(|bound| bound.infinity != 0).into(),
+        _ => bound.map(|bound| bound.value).into(),
+    }
+}
+
+pub(super) fn relation(operator: &str, a: &[Bound; 2], b: &[Bound; 2]) -> bool {
+    match operator {
+        "&&" => overlap(a, b),
+        "<<" => a[1] < b[0],
+        ">>" => a[0] > b[1],
+        "&<" => a[1] <= b[1],
+        "&>" => a[0] >= b[0],
+        _ => touch(a, b),
+    }
 }
 
 fn both(c: &Call) -> Option<([Bound; 2], [Bound; 2])> {

@@ -3,7 +3,7 @@
 //!
 //! PostgreSQL picks the longest match, while the library picks the first alternative that matches.
 //! So the library only finds where a match starts, and `submatch` does the rest. A pattern with
-//! lookahead or lookbehind goes to `lookaround` instead.
+//! lookahead, lookbehind or back references goes to `lookaround` and `backtrack` instead.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -13,7 +13,8 @@ use std::str::Chars;
 
 use regex_automata::{Input, meta};
 
-use super::lookaround::{Lookaround, OPENERS};
+use super::backtrack::Backtracker;
+use super::lookaround::{Lookaround, OPENERS, back_reference};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
 use crate::internal::{Env, Error, Result};
@@ -27,7 +28,7 @@ thread_local! {
     static CACHE: RefCell<VecDeque<Rc<Regex>>> = RefCell::default();
 }
 
-pub(super) struct Regex {
+pub(crate) struct Regex {
     pattern: String,
     flags: String,
     translation: Translation,
@@ -37,26 +38,24 @@ pub(super) struct Regex {
 
 enum Matcher {
     Library(meta::Regex),
-    /// Only tests whether there is a match.
     Lookaround(Lookaround),
 }
 
 impl Matcher {
     fn new(translation: &Translation) -> Result<Self> {
-        if translation
-            .tokens
-            .iter()
-            .any(|token| OPENERS.contains(&token.as_str()))
-        {
-            return Lookaround::new(translation.mode(), &translation.tokens).map(Self::Lookaround);
-        }
-        let regex = translation.compile()?;
+        let tokens = &translation.tokens;
         ensure!(
-            regex.captures_len() <= MAX_GROUPS + 1,
+            translation.groups <= MAX_GROUPS,
             PROGRAM_LIMIT_EXCEEDED,
             "regular expression has more than {MAX_GROUPS} groups"
         );
-        Ok(Self::Library(regex))
+        let is_irregular =
+            |token: &String| OPENERS.contains(&token.as_str()) || back_reference(token).is_some();
+        if tokens.iter().any(is_irregular) {
+            return Lookaround::new(translation.mode(), tokens, translation.ignore_case)
+                .map(Self::Lookaround);
+        }
+        translation.compile().map(Self::Library)
     }
 }
 
@@ -76,7 +75,7 @@ pub(super) fn unsupported(feature: impl Display) -> Error {
 }
 
 impl Regex {
-    pub(super) fn cached(pattern: &str, flags: &str) -> Result<Rc<Regex>> {
+    pub(crate) fn cached(pattern: &str, flags: &str, _env: &dyn Env) -> Result<Rc<Regex>> {
         CACHE.with_borrow_mut(|cache| {
             if let Some(regex) = cache
                 .iter()
@@ -98,37 +97,44 @@ impl Regex {
         })
     }
 
-    pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
+    pub(crate) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
         match &self.matcher {
             Matcher::Library(regex) => Ok(regex.is_match(text)),
             Matcher::Lookaround(regex) => regex.is_match(text, env),
         }
     }
 
-    /// The first match, or all of them with the `g` flag.
-    pub(super) fn matches(
-        &self,
-        text: &str,
-        env: &dyn Env,
+    /// The first match from a byte position on, or all of them with the `g` flag.
+    pub(super) fn matches<'a>(
+        &'a self,
+        text: &'a str,
+        from: usize,
+        env: &'a dyn Env,
     ) -> impl Iterator<Item = Result<Captures>> {
-        let mut next = Some(0);
+        let mut next = Some(from);
+        let mut backtracker = None;
         std::iter::from_fn(move || {
             let from = next.take()?;
-            let Matcher::Library(regex) = &self.matcher else {
-                return Some(Err(Error::unsupported(
-                    "extracting, counting or replacing the matches of a pattern with lookaround",
-                )));
+            let found = match &self.matcher {
+                Matcher::Library(regex) => {
+                    let start = regex.search(&Input::new(text).range(from..))?.start();
+                    self.captures(text, start, env)
+                }
+                Matcher::Lookaround(regex) => {
+                    match backtracker.get_or_insert_with(|| Backtracker::new(regex, text, env)) {
+                        Ok(backtracker) => backtracker.find(from).transpose()?,
+                        Err(error) => Err(error.clone()),
+                    }
+                }
             };
-            let start = regex.search(&Input::new(text).range(from..))?.start();
-            let found = self.captures(text, start, env);
             if let Ok([Some(span), ..]) = found.as_deref()
                 && self.flags.contains('g')
             {
                 next = if span.is_empty() {
-                    text[start..]
+                    text[span.end..]
                         .chars()
                         .next()
-                        .map(|skipped| start + skipped.len_utf8())
+                        .map(|skipped| span.end + skipped.len_utf8())
                 } else {
                     Some(span.end)
                 };
@@ -154,7 +160,15 @@ struct Translation {
     /// Atoms, quantifiers, parentheses and bars in the library's syntax.
     tokens: Vec<String>,
     ignore_case: bool,
-    multiline: bool,
+    /// `^` and `$` also match at line breaks.
+    has_line_anchors: bool,
+    /// `.` and negated brackets do not match a line break.
+    stops_at_lines: bool,
+    /// White space and comments are ignored.
+    is_expanded: bool,
+    /// No character is special.
+    is_literal: bool,
+    groups: usize,
 }
 
 impl Translation {
@@ -164,39 +178,73 @@ impl Translation {
             PROGRAM_LIMIT_EXCEEDED,
             "regular expression is longer than {MAX_PATTERN_BYTES} bytes"
         );
-        let embedded = pattern
-            .strip_prefix("(?")
-            .and_then(|rest| rest.split_once(')'));
-        let (embedded, pattern) = embedded
-            .filter(|(flags, _)| flags.bytes().all(|byte| byte.is_ascii_lowercase()))
-            .unwrap_or(("", pattern));
         let mut this = Self::default();
-        for flag in flags.chars().chain(embedded.chars()) {
-            match flag {
-                'g' => {}
-                'i' | 'c' => this.ignore_case = flag == 'i',
-                'n' | 'm' | 's' => this.multiline = flag != 's',
-                'b' | 'e' | 'p' | 'q' | 't' | 'w' | 'x' => {
-                    return Err(unsupported(format_args!("option {flag}")));
-                }
-                _ => {
-                    return Err(error!(
-                        INVALID_PARAMETER_VALUE,
-                        "invalid regular expression option: \"{flag}\""
-                    ));
-                }
-            }
+        for flag in flags.chars().filter(|flag| *flag != 'g') {
+            this.set_option(flag)?.ok_or_else(|| {
+                error!(
+                    INVALID_PARAMETER_VALUE,
+                    "invalid regular expression option: \"{flag}\""
+                )
+            })?;
         }
         let mut chars = pattern.chars();
+        this.is_literal = this.is_literal || eat(&mut chars, "***=");
+        if !this.is_literal {
+            eat(&mut chars, "***:");
+            this.embedded_options(&mut chars)?;
+        }
         while let Some(next) = chars.next() {
-            let piece = this.piece(next, &mut chars)?;
-            this.tokens.push(piece);
+            match next {
+                _ if this.is_literal => this.tokens.push(this.range(next, next)),
+                ' ' | '\t'..='\r' if this.is_expanded => {}
+                '#' if this.is_expanded => _ = chars.find(|skipped| *skipped == '\n'),
+                '(' if eat(&mut chars, "?#") => _ = chars.find(|skipped| *skipped == ')'),
+                _ => {
+                    let piece = this.piece(next, &mut chars)?;
+                    this.groups += usize::from(piece == "(");
+                    this.tokens.push(piece);
+                }
+            }
         }
         Ok(this)
     }
 
+    fn embedded_options(&mut self, chars: &mut Chars) -> Result<()> {
+        let options = chars.as_str().strip_prefix("(?");
+        let Some(options) = options.filter(|rest| rest.starts_with(char::is_alphabetic)) else {
+            return Ok(());
+        };
+        let unknown = || invalid("invalid embedded option");
+        let (flags, rest) = options.split_once(')').ok_or_else(unknown)?;
+        *chars = rest.chars();
+        flags
+            .chars()
+            .try_for_each(|flag| self.set_option(flag)?.ok_or_else(unknown))
+    }
+
+    /// `None` if there is no such option.
+    fn set_option(&mut self, flag: char) -> Result<Option<()>> {
+        match flag {
+            'i' | 'c' => self.ignore_case = flag == 'i',
+            'n' | 'm' | 's' | 'p' | 'w' => {
+                self.has_line_anchors = !matches!(flag, 's' | 'p');
+                self.stops_at_lines = !matches!(flag, 's' | 'w');
+            }
+            'x' | 't' => self.is_expanded = flag == 'x',
+            'q' => self.is_literal = true,
+            'b' | 'e' => return Err(unsupported(format_args!("option {flag}"))),
+            _ => return Ok(None),
+        }
+        Ok(Some(()))
+    }
+
     fn mode(&self) -> &'static str {
-        if self.multiline { "(?m)" } else { "(?s)" }
+        match (self.has_line_anchors, self.stops_at_lines) {
+            (true, true) => "(?m)",
+            (true, false) => "(?ms)",
+            (false, true) => "",
+            (false, false) => "(?s)",
+        }
     }
 
     fn compile(&self) -> Result<meta::Regex> {
@@ -223,12 +271,14 @@ impl Translation {
     fn piece(&self, next: char, chars: &mut Chars) -> Result<String> {
         Ok(match next {
             '\\' => self.escape(chars)?,
+            '[' if eat(chars, "[:<:]]") => self.escape(&mut "m".chars())?,
+            '[' if eat(chars, "[:>:]]") => self.escape(&mut "M".chars())?,
             '[' => self.bracket(chars)?,
             '(' if eat(chars, "?:") => "(?:".into(),
             '(' if let Some(opener) = OPENERS.iter().find(|opener| eat(chars, &opener[1..])) => {
                 (*opener).into()
             }
-            '(' if eat(chars, "?") => return Err(unsupported("this use of (?")),
+            '(' if eat(chars, "?") => return Err(invalid("quantifier operand invalid")),
             '*' | '+' | '?' => self.quantifier(next.into(), chars)?,
             '{' if chars.as_str().starts_with(|c: char| c.is_ascii_digit()) => {
                 let (bounds, rest) = chars
@@ -281,6 +331,17 @@ impl Translation {
         if let Some((_, constraint)) = CONSTRAINTS.iter().find(|(letter, _)| eat(chars, letter)) {
             return Ok(format!("(?-u:{constraint})"));
         }
+        // Several digits are octal, unless there are that many groups.
+        let rest = chars.as_str();
+        let (digits, tail) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+        if !digits.starts_with('0')
+            && digits
+                .parse()
+                .is_ok_and(|number: usize| number <= self.groups.max(9))
+        {
+            *chars = tail.chars();
+            return Ok(format!("\\{digits}"));
+        }
         class_escape(chars).map_or_else(
             || character_escape(chars).map(|literal| self.range(literal, literal)),
             Ok,
@@ -288,7 +349,7 @@ impl Translation {
     }
 
     fn bracket(&self, chars: &mut Chars) -> Result<String> {
-        let negation = match (eat(chars, "^"), self.multiline) {
+        let negation = match (eat(chars, "^"), self.stops_at_lines) {
             (false, _) => "",
             (true, false) => "^",
             (true, true) => "^\n",
@@ -321,8 +382,15 @@ impl Translation {
                     name
                 }
             ));
-        } else if eat(chars, "[.") || eat(chars, "[=") {
-            return Err(unsupported("a collating element"));
+        } else if let Some(closer) = [".", "="]
+            .iter()
+            .find(|mark| eat(chars, &format!("[{mark}")))
+        {
+            let element = plain(chars)?;
+            if !eat(chars, &format!("{closer}]")) {
+                return Err(unsupported("a named collating element"));
+            }
+            return Ok(self.range(element, element));
         }
         let is_escaped = eat(chars, "\\");
         if is_escaped && let Some(class) = class_escape(chars) {
@@ -372,25 +440,38 @@ fn class_escape(chars: &mut Chars) -> Option<String> {
 
 fn character_escape(chars: &mut Chars) -> Result<char> {
     let character = match chars.next() {
+        Some('a') => Some('\x07'),
         Some('b') => Some('\x08'),
+        Some('B') => Some('\\'),
+        Some('c') => chars.next().map(|letter| char::from(letter as u8 & 0x1f)),
+        Some('e') => Some('\x1b'),
         Some('f') => Some('\x0c'),
         Some('n') => Some('\n'),
         Some('r') => Some('\r'),
         Some('t') => Some('\t'),
         Some('v') => Some('\x0b'),
-        Some(kind @ ('x' | 'u')) => {
-            let count = if kind == 'u' {
-                4
-            } else {
-                chars.clone().take_while(char::is_ascii_hexdigit).count()
+        Some(kind @ ('x' | 'u' | 'U')) => {
+            let available = chars.clone().take_while(char::is_ascii_hexdigit).count();
+            let count = match kind {
+                'u' => 4,
+                'U' => 8,
+                _ => available,
             };
             u32::from_str_radix(&chars.take(count).collect::<String>(), 16)
                 .ok()
+                .filter(|_| count <= available)
                 .and_then(char::from_u32)
         }
-        Some(other @ ('0'..='9' | 'a' | 'B' | 'c' | 'e' | 'U')) => {
-            return Err(unsupported(format_args!("\\{other}")));
-        }
+        Some(first @ '0'..='9') => first.to_digit(8).and_then(|mut code| {
+            for _ in 0..2 {
+                let digit = chars.clone().next().and_then(|next| next.to_digit(8));
+                if let Some(longer @ ..=0xff) = digit.map(|digit| code * 8 + digit) {
+                    code = longer;
+                    chars.next();
+                }
+            }
+            char::from_u32(code)
+        }),
         other => other.filter(|literal| !literal.is_ascii_alphabetic()),
     };
     character.ok_or_else(|| invalid("invalid escape \\ sequence"))

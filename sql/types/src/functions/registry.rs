@@ -39,11 +39,12 @@ pub(super) enum Parameter {
     Exact(Type),
     Any,
     NonArray,
-    /// This and the next three must have the same element type.
+    /// This and the next four must have the same element type.
     Element,
     Array,
     Enum,
     Range,
+    Multirange,
     /// `Compatible` and `CompatibleArray` parameters are converted to a common element type.
     Compatible,
     CompatibleArray,
@@ -57,6 +58,7 @@ impl From<Type> for Parameter {
             Type::AnyArray => Self::Array,
             Type::AnyEnum => Self::Enum,
             Type::AnyRange => Self::Range,
+            Type::AnyMultirange => Self::Multirange,
             Type::AnyCompatible => Self::Compatible,
             Type::AnyCompatibleArray => Self::CompatibleArray,
             _ => Self::Exact(ty.base()),
@@ -77,6 +79,8 @@ pub(super) struct Overload {
     pub(super) ordered: bool,
     pub(super) volatility: Volatility,
     pub(super) extension: Option<&'static str>,
+    /// Release 0.2.0 lacks it.
+    pub(super) needs_level_6: bool,
     pub(super) body: Body,
 }
 
@@ -88,6 +92,10 @@ impl Overload {
             required: types.len(),
             ..parse("routine", "() void", "", Body::Unsupported)
         }
+    }
+
+    pub(super) fn is_variadic(&self) -> bool {
+        self.variadic
     }
 
     pub(super) fn accepts_count(&self, count: usize) -> bool {
@@ -145,7 +153,10 @@ pub(super) static ROUTINES: LazyLock<[Overload; 3]> = LazyLock::new(|| {
 });
 
 #[derive(Default)]
-pub(super) struct Registry(HashMap<&'static str, Vec<Overload>>);
+pub(super) struct Registry {
+    by_name: HashMap<&'static str, Vec<Overload>>,
+    is_adding_level_6: bool,
+}
 
 pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     let mut registry = Registry::default();
@@ -171,18 +182,37 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::string::register(&mut registry);
     super::system::register(&mut registry);
     super::template::register(&mut registry);
-    super::citext::register(&mut registry);
-    super::ctid::register(&mut registry);
+    registry.level_6(|r| {
+        super::citext::register(r);
+        super::ctid::register(r);
+        super::binary_string::register(r);
+        super::jsonpath::register(r);
+        super::ltree::register(r);
+        super::mac::register(r);
+        super::money::register(r);
+        super::multirange::register(r);
+        super::resolve::register(r);
+        super::vector::register(r);
+        super::zoned_time::register(r);
+    });
     registry
 });
 
 impl Registry {
+    /// Registers functions that release 0.2.0 lacks. A stored definition can call them only once
+    /// every node is upgraded.
+    pub(super) fn level_6(&mut self, register: fn(&mut Self)) {
+        let outer = std::mem::replace(&mut self.is_adding_level_6, true);
+        register(self);
+        self.is_adding_level_6 = outer;
+    }
+
     pub(super) fn overloads(&self, name: &str) -> &[Overload] {
-        self.0.get(name).map_or(&[], Vec::as_slice)
+        self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Overload> {
-        self.0.values().flatten()
+        self.by_name.values().flatten()
     }
 
     pub(super) fn scalar(&mut self, declarations: &'static str, body: Scalar) {
@@ -208,11 +238,11 @@ impl Registry {
 
     pub(super) fn add_named(&mut self, name: &'static str, signature: &'static str, body: Body) {
         let (signature, types) = signature.split_once(" for ").unwrap_or((signature, "T"));
-        self.0.entry(name).or_default().extend(
-            types
-                .split_whitespace()
-                .map(|variable| parse(name, signature, variable, body)),
-        );
+        let overloads = types.split_whitespace().map(|variable| Overload {
+            needs_level_6: self.is_adding_level_6,
+            ..parse(name, signature, variable, body)
+        });
+        self.by_name.entry(name).or_default().extend(overloads);
     }
 }
 
@@ -258,6 +288,7 @@ fn parse(name: &'static str, signature: &'static str, variable: &str, body: Body
         ordered: flags.contains("ordered"),
         extension: flags.split(' ').find_map(|flag| flag.strip_prefix("in:")),
         volatility: volatility.map_or(Volatility::Immutable, |(_, volatility)| volatility),
+        needs_level_6: false,
         body,
     }
 }

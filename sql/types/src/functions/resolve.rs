@@ -1,8 +1,9 @@
 //! Overload resolution, by PostgreSQL's type conversion rules.
 
-use super::registry::{Body, Overload, Parameter, REGISTRY};
+use super::registry::{Body, Overload, Parameter, REGISTRY, Registry};
 use super::{Function, FunctionKind, system};
 use crate::error::{ensure, error};
+use crate::internal::Datum;
 use crate::types::Category;
 use crate::{CastContext, Error, Result, Type, can_cast, common_type};
 
@@ -105,6 +106,63 @@ fn resolve_overload(
         }
         _ => Err(Error::unsupported(call())),
     }
+}
+
+/// Resolves a call whose last argument is marked `VARIADIC`, if the function is variadic. The
+/// result takes the function's name before the arguments.
+pub fn resolve_spread(name: &str, args: &[Type]) -> Result<Option<Function>> {
+    let (Some((array, fixed)), true) = (
+        args.split_last(),
+        REGISTRY.overloads(name).iter().any(Overload::is_variadic),
+    ) else {
+        return Ok(None);
+    };
+    let element = array
+        .element()
+        .or((*array == Type::Unknown).then_some(*array));
+    let element =
+        element.ok_or_else(|| error!(DATATYPE_MISMATCH, "VARIADIC argument must be an array"))?;
+    let mut callee = resolve_function(name, &[fixed, &[element]].concat())?;
+    callee.args[fixed.len()] = callee.args[fixed.len()].array()?;
+    callee.args.insert(0, Type::Text);
+    Ok(Some(Function {
+        ret: callee.ret,
+        volatility: callee.volatility,
+        ..resolve_function(SPREAD_CALL, &callee.args)?
+    }))
+}
+
+const SPREAD_CALL: &str = "variadic_call";
+
+pub(super) fn register(r: &mut Registry) {
+    r.add_named(
+        SPREAD_CALL,
+        "(text, any...) text nullable",
+        Body::Scalar(|c| {
+            let name = c.text(0)?;
+            let last = c.args.len() - 1;
+            // Only `format` takes a NULL array for an empty one.
+            let (Some(element), Some(items)) = (
+                c.ty(last).element(),
+                c.args[last]
+                    .as_array()
+                    .or((name == "format").then_some(&[])),
+            ) else {
+                return Ok(Datum::Null);
+            };
+            let fixed = &c.function.args[1..last];
+            let mut callee = resolve_function(name, &[fixed, &[element]].concat())?;
+            if !callee.overload.is_variadic()
+                || callee.ret != c.ret()
+                || callee.args[..last - 1] != *fixed
+                || callee.args[last - 1] != element
+            {
+                return Err(c.function.misused());
+            }
+            callee.args.resize(fixed.len() + items.len(), element);
+            callee.call(&[&c.args[1..last], items].concat(), c.env)
+        }),
+    );
 }
 
 /// Picks the overload of a prefix or infix operator.
@@ -248,6 +306,7 @@ fn accepts(overload: &Overload, args: &[Type]) -> bool {
         Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
         Parameter::Enum => ty == Type::Unknown || ty.is_enum(),
         Parameter::Range => ty == Type::Unknown || ty.subtype().is_some(),
+        Parameter::Multirange => ty == Type::Unknown || ty.member_range().is_some(),
         Parameter::Array | Parameter::CompatibleArray => {
             ty == Type::Unknown || ty.element().is_some()
         }
@@ -270,6 +329,7 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
                 identical.push(ty)
             }
             Parameter::Range => identical.extend(ty.subtype()),
+            Parameter::Multirange => identical.extend(ty.member_range().and_then(Type::subtype)),
             Parameter::Array => identical.extend(ty.element()),
             Parameter::Compatible => compatible.push(ty),
             Parameter::CompatibleArray => compatible.push(ty.element().unwrap_or(ty)),
@@ -345,6 +405,10 @@ impl Parameter {
                     "could not determine the polymorphic range type"
                 )
             }),
+            Self::Multirange => {
+                let range = Self::Range.concrete(element)?;
+                Ok(range.multirange().expect("each range type has one"))
+            }
             _ => known,
         }
     }

@@ -1,11 +1,16 @@
 //! Text search functions and operators.
 
-use super::Call;
+use std::collections::HashSet;
+
 use super::registry::Registry;
+use super::{Call, json_build};
 use crate::error::{ensure, error};
 use crate::internal::{Datum, Json, Result, Type};
+use crate::json::Shallow;
+use crate::limits::check_depth;
 use crate::search::{
-    Configuration, DEFAULT_WEIGHTS, Query, Vector, headline, parse_weight, rank, rank_by_cover,
+    Configuration, DEFAULT_WEIGHTS, Query, Vector, WEIGHT_LETTERS, headline, parse_weight, rank,
+    rank_by_cover,
 };
 
 pub(super) fn register(r: &mut Registry) {
@@ -71,6 +76,106 @@ pub(super) fn register(r: &mut Registry) {
         },
     );
     register_vectors(r);
+    r.level_6(register_documents);
+    r.level_6(register_queries);
+}
+
+fn register_documents(r: &mut Registry) {
+    r.scalar(
+        "to_tsvector(regconfig, json) tsvector; to_tsvector(json) tsvector stable",
+        |c| document(c, c.args.len() - 1)?.into_datum(),
+    );
+    r.scalar(
+        "json_to_tsvector(regconfig, json, jsonb) tsvector; json_to_tsvector(json, jsonb) tsvector \
+         stable; jsonb_to_tsvector(regconfig, jsonb, jsonb) tsvector; jsonb_to_tsvector(jsonb, \
+         jsonb) tsvector stable",
+        |c| {
+            let last = c.args.len() - 1;
+            json_document(c, last - 1, &json_kinds(c.jsonb(last)?)?)?.into_datum()
+        },
+    );
+    r.scalar(
+        "ts_headline(regconfig, T, tsquery, text?) T for json jsonb; ts_headline(T, tsquery, \
+         text?) T stable for json jsonb",
+        |c| {
+            let first = usize::from(c.ty(0) == Type::RegConfig);
+            let query = query(c, first + 1)?;
+            let options = c.optional_text(first + 2).unwrap_or("");
+            let mark = |text: &str| headline(text, &query, configuration(c)?, options, c.env);
+            // Invalid options are an error even if the document has no strings.
+            mark("")?;
+            let text = c.output(first).unwrap_or_default();
+            json_build::document(c, &json_build::compacted(&text, false, &mark, 0)?)
+        },
+    );
+    r.scalar("ts_filter(tsvector, _char) tsvector", |c| {
+        let weights = c.array(1)?.iter().map(|weight| match weight.as_str() {
+            None => Err(error!(
+                NULL_VALUE_NOT_ALLOWED,
+                "weight array may not contain nulls"
+            )),
+            Some(text) => weight_of(text),
+        });
+        let weights = weights.collect::<Result<Vec<_>>>()?;
+        edited(c, |vector| {
+            vector.0.retain(|_, found| {
+                found.retain(|_, weight| weights.contains(weight));
+                !found.is_empty()
+            })
+        })
+    });
+    r.set(
+        "unnest(tsvector) lexeme:text,positions:_int2,weights:_text",
+        |c| {
+            let rows = document(c, 0)?.0.into_iter().map(|(word, found)| {
+                let list = |items: Vec<Datum>| Datum::from((!items.is_empty()).then_some(items));
+                let letter = |weight: &u8| WEIGHT_LETTERS[usize::from(*weight)].to_string().into();
+                let positions = found.keys().map(|position| (*position).into()).collect();
+                Ok(vec![
+                    word.into(),
+                    list(positions),
+                    list(found.values().map(letter).collect()),
+                ])
+            });
+            Ok(Box::new(rows))
+        },
+    );
+}
+
+fn register_queries(r: &mut Registry) {
+    r.scalar(
+        "@@@(tsvector, tsquery) bool; @@@(tsquery, tsvector) bool",
+        |c| {
+            let position = usize::from(c.ty(1) == Type::TsQuery);
+            Ok(query(c, position)?
+                .matches(&document(c, 1 - position)?, &|_| true)
+                .into())
+        },
+    );
+    r.scalar("@> <@(tsquery, tsquery) bool", |c| {
+        let inner = usize::from(c.function.name == "@>");
+        let words = |index| {
+            let query = query(c, index)?;
+            Result::Ok(HashSet::<String>::from_iter(
+                query.terms().iter().map(|term| term.word.clone()),
+            ))
+        };
+        Ok(words(inner)?.is_subset(&words(1 - inner)?).into())
+    });
+    r.scalar("querytree(tsquery) text", |c| {
+        let indexable = query(c, 0)?.indexable();
+        Ok(indexable
+            .map_or("T".into(), |query| query.to_string())
+            .into())
+    });
+    r.scalar("ts_rewrite(tsquery, tsquery, tsquery) tsquery", |c| {
+        stored(query(c, 0)?.rewritten(query(c, 1)?, query(c, 2)?))
+    });
+}
+
+fn weight_of(text: &str) -> Result<u8> {
+    let weight = text.chars().next().and_then(parse_weight);
+    weight.ok_or_else(|| error!(INVALID_PARAMETER_VALUE, "unrecognized weight"))
 }
 
 fn register_vectors(r: &mut Registry) {
@@ -86,12 +191,7 @@ fn register_vectors(r: &mut Registry) {
         })
     });
     r.scalar("setweight(tsvector, char, _text?) tsvector", |c| {
-        let weight = c
-            .text(1)?
-            .chars()
-            .next()
-            .and_then(parse_weight)
-            .ok_or_else(|| error!(INVALID_PARAMETER_VALUE, "unrecognized weight"))?;
+        let weight = weight_of(c.text(1)?)?;
         let is_listed = |word: &str| {
             c.array(2)
                 .ok()
@@ -153,30 +253,80 @@ fn configuration(c: &Call) -> Result<Configuration> {
 
 /// A `tsvector`, or the words of a text or of the strings in a JSON document.
 fn document(c: &Call, index: usize) -> Result<Vector> {
-    let mut vector = Vector::default();
-    let mut offset = 0;
-    let mut pending = match c.ty(index) {
-        Type::TsVector => return Vector::parse(c.text(index)?),
-        Type::Jsonb => vec![c.jsonb(index)?],
+    match c.ty(index) {
+        Type::TsVector => Vector::parse(c.text(index)?),
+        Type::Json | Type::Jsonb => json_document(c, index, &["string"]),
         _ => {
-            return vector
-                .add_text(c.text(index)?, configuration(c)?, 0, c.env)
-                .map(|_| vector);
-        }
-    };
-    while let Some(json) = pending.pop() {
-        match json {
-            // A phrase cannot span two strings.
-            Json::String(text) => {
-                offset = vector.add_text(text, configuration(c)?, offset, c.env)?
-                    + u32::from(!vector.0.is_empty())
-            }
-            Json::Array(items) => pending.extend(items.iter().rev()),
-            Json::Object(members) => pending.extend(members.iter().rev().map(|(_, value)| value)),
-            _ => {}
+            let mut vector = Vector::default();
+            vector.add_text(c.text(index)?, configuration(c)?, 0, c.env)?;
+            Ok(vector)
         }
     }
+}
+
+/// The parts of a document that the filter of `json_to_tsvector` names.
+fn json_kinds(filter: &Json) -> Result<Vec<&'static str>> {
+    const KINDS: [&str; 4] = ["string", "numeric", "boolean", "key"];
+    let names = match filter {
+        Json::Array(items) => &items[..],
+        _ => std::slice::from_ref(filter),
+    };
+    let mut kinds = Vec::new();
+    for name in names {
+        match name {
+            Json::String(name) if name.eq_ignore_ascii_case("all") => kinds.extend(KINDS),
+            Json::String(name)
+                if let Some(kind) = KINDS.iter().find(|kind| name.eq_ignore_ascii_case(kind)) =>
+            {
+                kinds.push(kind)
+            }
+            _ => {
+                return Err(
+                    error!(INVALID_PARAMETER_VALUE, "wrong flag in flag array: {name}")
+                        .with_hint("Possible values are string, numeric, boolean, key and all."),
+                );
+            }
+        }
+    }
+    Ok(kinds)
+}
+
+fn json_document(c: &Call, index: usize, kinds: &[&str]) -> Result<Vector> {
+    let configuration = configuration(c)?;
+    let mut vector = Vector::default();
+    let mut offset = 0;
+    let text = c.output(index).unwrap_or_default();
+    visit_json(&text, 0, &mut |kind, text| {
+        if kinds.contains(&kind) {
+            let (last, has_lexemes) = vector.add_text(text, configuration, offset, c.env)?;
+            // A phrase cannot span two strings.
+            offset = last + u32::from(has_lexemes);
+        }
+        Ok(())
+    })?;
     Ok(vector)
+}
+
+/// Passes the kind and the text of each key and scalar, in order.
+fn visit_json(
+    text: &str,
+    depth: usize,
+    visit: &mut dyn FnMut(&str, &str) -> Result<()>,
+) -> Result<()> {
+    check_depth(depth)?;
+    match Shallow::parse(text)? {
+        Shallow::Array(items) => items
+            .iter()
+            .try_for_each(|item| visit_json(item.get(), depth + 1, visit)),
+        Shallow::Object(members) => members.iter().try_for_each(|(key, value)| {
+            visit("key", key)?;
+            visit_json(value.get(), depth + 1, visit)
+        }),
+        Shallow::String(text) => visit("string", &text),
+        Shallow::Token("null") => Ok(()),
+        Shallow::Token(word @ ("true" | "false")) => visit("boolean", word),
+        Shallow::Token(number) => visit("numeric", number),
+    }
 }
 
 fn query(c: &Call, index: usize) -> Result<Query> {

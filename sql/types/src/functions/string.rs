@@ -11,7 +11,7 @@ use super::Call;
 use super::registry::{Body, Registry};
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
-use crate::internal::{Datum, Error, Result, Type, quote_ident, quote_literal, utf8};
+use crate::internal::{Error, Result, Type, quote_ident, quote_literal, utf8};
 use crate::limits::check_size;
 use crate::text::{decode_hex, escape_byte, unescape_bytes};
 
@@ -22,6 +22,10 @@ pub(super) fn register(r: &mut Registry) {
     register_inspection(r);
     register_editing(r);
     register_bytes(r);
+    r.level_6(|r| {
+        r.scalar("parse_ident(text, bool?) _text", super::format::parse_ident);
+        r.scalar("unistr(text) text", super::format::unistr);
+    });
     r.scalar("||(text, text) text", |c| {
         Ok([c.text(0)?, c.text(1)?].concat().into())
     });
@@ -43,7 +47,10 @@ pub(super) fn register(r: &mut Registry) {
             .transpose()?
             .into())
     });
-    r.scalar("format(text, any?...) text nullable stable", format);
+    r.scalar(
+        "format(text, any?...) text nullable stable",
+        super::format::format,
+    );
     r.scalar("quote_ident(text) text", |c| {
         Ok(quote_ident(c.text(0)?).into())
     });
@@ -220,10 +227,7 @@ fn register_bytes(r: &mut Registry) {
         Ok([c.bytes(0)?, c.bytes(1)?].concat()[..].into())
     });
     r.scalar("substr substring(bytea, int4, int4?) bytea", |c| {
-        let bytes = c.bytes(0)?;
-        let range = range(c.int(1)?, c.optional_int(2))?;
-        let clamp = |index: i64| index.clamp(0, bytes.len() as i64) as usize;
-        Ok(bytes[clamp(range.start)..clamp(range.end)].into())
+        Ok(super::binary_string::slice(c.bytes(0)?, c.int(1)?, c.optional_int(2))?.into())
     });
     r.scalar("get_byte(bytea, int4) int4", |c| {
         let index = c.int(1)?;
@@ -269,11 +273,6 @@ fn register_bytes(r: &mut Registry) {
         Ok(require_utf8(c.text(1)?).and(utf8(c.bytes(0)?))?.into())
     });
     r.add("length(bytea, name) int4", Body::Unsupported);
-    r.add(
-        "position(bytea, bytea) int4; btrim ltrim rtrim(bytea, bytea) bytea; overlay(bytea, bytea, \
-         int4, int4?) bytea",
-        Body::Unsupported,
-    );
 }
 
 fn as_text(c: &Call, index: usize) -> Result<String> {
@@ -285,12 +284,12 @@ pub(super) fn octets<'a>(c: &Call<'a>) -> Result<&'a [u8]> {
         .map_or_else(|| c.bytes(0), |text| Ok(text.as_bytes()))
 }
 
-fn length(text: &str) -> i64 {
+pub(super) fn length(text: &str) -> i64 {
     text.chars().count() as i64
 }
 
 /// Converts a 1-based start and a length to a 0-based range.
-fn range(start: i64, length: Option<i64>) -> Result<Range<i64>> {
+pub(super) fn range(start: i64, length: Option<i64>) -> Result<Range<i64>> {
     ensure!(
         length.is_none_or(|length| length >= 0),
         SUBSTRING_ERROR,
@@ -327,7 +326,7 @@ pub(super) fn join(parts: impl IntoIterator<Item: AsRef<str>>, separator: &str) 
     Ok(out)
 }
 
-fn repeat(text: &str, count: i64) -> Result<String> {
+pub(super) fn repeat(text: &str, count: i64) -> Result<String> {
     let count = count.max(0) as usize;
     check_size(text.len().saturating_mul(count)).map(|()| text.repeat(count))
 }
@@ -345,66 +344,8 @@ fn padding(c: &Call) -> Result<String> {
     Ok(repeat(fill, count / period)? + slice(fill, 0..count % period))
 }
 
-fn quote_nullable(text: Option<&str>) -> String {
+pub(super) fn quote_nullable(text: Option<&str>) -> String {
     text.map_or_else(|| "NULL".into(), quote_literal)
-}
-
-/// Expands specifiers of the form `%[position$][-][width]type`.
-fn format(c: &Call) -> Result<Datum> {
-    let Some(mut rest) = c.optional_text(0) else {
-        return Ok(Datum::Null);
-    };
-    let invalid = || error!(INVALID_PARAMETER_VALUE, "invalid format() type specifier");
-    let mut out = String::new();
-    let mut index = 0;
-    while let Some((literal, tail)) = rest.split_once('%') {
-        out.push_str(literal);
-        let (options, tail) = tail.split_at(
-            tail.find(|c| !matches!(c, '0'..='9' | '$' | '-'))
-                .ok_or_else(invalid)?,
-        );
-        let (kind, tail) = tail.split_at_checked(1).ok_or_else(invalid)?;
-        rest = tail;
-        if (options, kind) == ("", "%") {
-            out.push('%');
-            continue;
-        }
-        let (position, width) = options.split_once('$').unwrap_or(("", options));
-        index = if position.is_empty() {
-            index + 1
-        } else {
-            position.parse().map_err(|_| invalid())?
-        };
-        ensure!(
-            (1..c.args.len()).contains(&index),
-            INVALID_PARAMETER_VALUE,
-            "too few arguments for format()"
-        );
-        let text = match (kind, c.output(index)) {
-            ("s", value) => value.unwrap_or_default(),
-            ("L", value) => quote_nullable(value.as_deref()),
-            ("I", Some(name)) => quote_ident(&name),
-            ("I", None) => {
-                return Err(error!(
-                    NULL_VALUE_NOT_ALLOWED,
-                    "null values cannot be formatted as an SQL identifier"
-                ));
-            }
-            ("*", _) => return Err(Error::unsupported("a width argument in format()")),
-            _ => return Err(invalid()),
-        };
-        let columns: i64 = format!("0{}", width.trim_start_matches('-'))
-            .parse()
-            .map_err(|_| invalid())?;
-        let spaces = repeat(" ", columns - length(&text))?;
-        out.extend(if width.starts_with('-') {
-            [text, spaces]
-        } else {
-            [spaces, text]
-        });
-        check_size(out.len())?;
-    }
-    Ok((out + rest).into())
 }
 
 fn require_utf8(encoding: &str) -> Result<()> {

@@ -73,10 +73,8 @@ const PRIVILEGE_FUNCTIONS: &str =
 
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands
 /// for a family.
-const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh convert cosd cotd \
-    current_time factorial get_bit has_ inet_ json_ jsonb_ lo_ min_scale normalize overlaps \
-    parse_ident pg_ point range_ regexp_ set_bit set_byte setseed sind tand timeofday to_ ts_ \
-    txid_ unistr xmlagg xpath xml_ is_normalized similar_escape";
+const UNSUPPORTED: &str = "array_ convert has_ inet_ json_ jsonb_ lo_ normalize pg_ point range_ \
+    setseed to_ ts_ txid_ xmlagg xpath xml_ is_normalized similar_escape";
 
 /// PostgreSQL's number for UTF-8, the only encoding of a database.
 const UTF8: i64 = 6;
@@ -199,9 +197,7 @@ pub(super) fn register(r: &mut Registry) {
         UTF8 => Ok("UTF8".into()),
         other => Err(crate::Error::unsupported(format_args!("encoding {other}"))),
     });
-    r.scalar("pg_size_pretty(int8) text", |c| {
-        Ok(pretty_size(c.int(0)?).into())
-    });
+    super::size::register(r);
     r.scalar("gen_random_uuid() uuid volatile", |_| {
         Ok(Datum::Uuid(uuid::Uuid::new_v4().into_bytes()))
     });
@@ -223,19 +219,14 @@ fn format_type(c: &Call) -> Result<Datum> {
                 .env
                 .call("regtypeout", &c.args[..1])
                 .ok()
-                .filter(|name| !name.is_null())
-                .unwrap_or("???".into()),
+                .as_ref()
+                .and_then(Datum::as_str)
+                .map_or("???".into(), |name| {
+                    let ty = Type::from_oid(oid as u32).unwrap_or(Type::Unknown);
+                    let typmod = c.optional_int(1).unwrap_or(NO_TYPMOD.into());
+                    ty.add_modifier(name, typmod as i32)
+                })
+                .into(),
         },
-    )
-}
-
-/// Uses the first unit in which the rounded size is below 10240.
-fn pretty_size(bytes: i64) -> String {
-    let in_unit = |power: usize| (bytes.unsigned_abs() + (1 << (10 * power)) / 2) >> (10 * power);
-    let power = (0..5).find(|&power| in_unit(power) < 10_240).unwrap_or(5);
-    format!(
-        "{} {}",
-        in_unit(power) as i64 * bytes.signum(),
-        ["bytes", "kB", "MB", "GB", "TB", "PB"][power]
     )
 }

@@ -6,6 +6,7 @@
 
 mod cells;
 mod documents;
+mod paths;
 mod text;
 
 use std::collections::BTreeSet;
@@ -88,6 +89,12 @@ pub enum OperatorClass {
     Interval,
     /// The size and corner of a box or point.
     Plane,
+    /// The path of an `ltree`.
+    Path,
+    /// Each path in an array of them.
+    Paths,
+    /// No terms. A search for the nearest vectors reads the table, and so is exact.
+    Vector,
 }
 
 impl OperatorClass {
@@ -101,10 +108,14 @@ impl OperatorClass {
         let ty = ty.base();
         let is_spatial = matches!(method, "gist" | "spgist");
         let default = match (method, ty) {
+            ("hnsw" | "ivfflat", _) if ty != Type::Vector => None,
             ("hash", _) if ty.is_ordered() => Some((Self::Hash, None)),
             ("gin", Type::Array(_)) if ty.is_ordered() => Some((Self::Array, None)),
             ("gin", Type::Jsonb) => Some((Self::Json, None)),
             ("gin" | "gist", Type::Hstore) => Some((Self::Json, Some("hstore"))),
+            ("ivfflat", Type::Vector) => Some((Self::Vector, Some("vector"))),
+            ("gist", Type::Ltree) => Some((Self::Path, Some("ltree"))),
+            ("gist", Type::Array(Type::Ltree)) => Some((Self::Paths, Some("ltree"))),
             ("gin" | "gist", Type::TsVector) => Some((Self::Lexemes, None)),
             ("gist", Type::Inet | Type::Cidr) if declared != Some("inet_ops") => {
                 Some((Self::Interval, Some("btree_gist")))
@@ -136,9 +147,12 @@ impl OperatorClass {
                 ty.is_string() || ty == Type::Citext,
             ),
             ("gin", "jsonb_path_ops") => (Some((Self::JsonPath, None)), ty == Type::Jsonb),
-            _ => (default, true),
+            ("hnsw" | "ivfflat", "vector_l2_ops" | "vector_ip_ops" | "vector_cosine_ops")
+            | ("hnsw", "vector_l1_ops") => {
+                (Some((Self::Vector, Some("vector"))), ty == Type::Vector)
+            }
+            _ => (default.filter(|_| names_default_class(name, ty)), true),
         };
-        let found = found.filter(|_| found != default || names_default_class(name, ty));
         let found = found.ok_or_else(|| {
             error!(
                 UNDEFINED_OBJECT,
@@ -169,11 +183,17 @@ impl OperatorClass {
         let operators = match self {
             Self::Hash => "=",
             Self::Ordered => "= < <= > >=",
+            Self::Array if operand.element().is_none() => "",
             Self::Array => "= @> <@ &&",
+            Self::Path | Self::Paths => match operand {
+                Type::Ltree => "= @> <@",
+                Type::Lquery => "~",
+                _ => "",
+            },
             Self::Json => "@> ? ?| ?&",
             Self::JsonPath => "@>",
             Self::Lexemes if operand == Type::TsQuery => "@@",
-            Self::Lexemes => "",
+            Self::Lexemes | Self::Vector => "",
             Self::Trigrams => "= ~~ ~~* % %> %>>",
             Self::Interval => "= && @> <@ << >> <<= >>= &< &> -|-",
             Self::Plane => "~= && @> <@ << >> <<| |>> &< &> &<| |&>",
@@ -193,6 +213,8 @@ impl OperatorClass {
             Self::Trigrams => text::trigram_terms(value)?,
             Self::Interval => [cells::interval_term(value, ty)?].into(),
             Self::Plane => [cells::plane_term(value)].into(),
+            Self::Path | Self::Paths => paths::terms(value),
+            Self::Vector => BTreeSet::new(),
         })
     }
 
@@ -221,6 +243,8 @@ impl OperatorClass {
             Self::Trigrams => text::trigram_search(operator, operand, env)?,
             Self::Interval => cells::interval_search(operator, operand, types)?,
             Self::Plane => cells::plane_search(operator, operand, types[0]),
+            Self::Path | Self::Paths => paths::search(operator, operand)?,
+            Self::Vector => Search::Everything,
         })
     }
 }

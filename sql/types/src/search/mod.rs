@@ -3,13 +3,14 @@
 mod headline;
 mod query;
 mod rank;
+mod rewrite;
 mod vector;
 mod words;
 
 pub(crate) use self::headline::headline;
 pub(crate) use self::query::{Operator, Query, Term};
 pub(crate) use self::rank::{DEFAULT_WEIGHTS, rank, rank_by_cover};
-pub(crate) use self::vector::{Vector, parse_weight};
+pub(crate) use self::vector::{Vector, WEIGHT_LETTERS, parse_weight};
 pub(crate) use self::words::Configuration;
 
 /// Unescapes a word that is quoted, or else ends before one of `stops` or a space. Returns the text

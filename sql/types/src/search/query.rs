@@ -9,7 +9,7 @@ use crate::error::{ensure, error};
 use crate::{Error, Result};
 
 /// Operators and operands together. It also bounds the depth of the tree.
-const NODES_MAX: usize = 4096;
+pub(super) const NODES_MAX: usize = 4096;
 const DISTANCE_MAX: u32 = 16_384;
 
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -242,7 +242,7 @@ impl Query {
         }
     }
 
-    pub(super) fn terms(&self) -> Vec<&Term> {
+    pub(crate) fn terms(&self) -> Vec<&Term> {
         match self {
             Self::Empty => Vec::new(),
             Self::Term(term) => vec![term],
@@ -426,7 +426,7 @@ impl fmt::Display for Query {
     }
 }
 
-fn check_nodes(count: usize) -> Result<()> {
+pub(super) fn check_nodes(count: usize) -> Result<()> {
     ensure!(
         count <= NODES_MAX,
         PROGRAM_LIMIT_EXCEEDED,

@@ -12,7 +12,7 @@ use crate::internal::{Datum, Env, Result};
 pub(super) const POSITION_MAX: u32 = 16_383;
 const POSITIONS_PER_LEXEME_MAX: usize = 255;
 const TEXT_BYTES_MAX: usize = 1 << 20;
-pub(super) const WEIGHT_LETTERS: [char; 4] = ['D', 'C', 'B', 'A'];
+pub(crate) const WEIGHT_LETTERS: [char; 4] = ['D', 'C', 'B', 'A'];
 
 /// By position, the weight of each occurrence: 0 for `D` to 3 for `A`.
 pub(crate) type Occurrences = BTreeMap<u32, u8>;
@@ -61,18 +61,21 @@ impl Vector {
         Ok(vector)
     }
 
-    /// Adds the words of a text after `offset` others. Returns the position of the last.
+    /// Adds the words of a text after `offset` others. Returns the position of the last, and
+    /// whether any was not a stop word.
     pub(crate) fn add_text(
         &mut self,
         text: &str,
         configuration: Configuration,
         mut offset: u32,
         env: &dyn Env,
-    ) -> Result<u32> {
+    ) -> Result<(u32, bool)> {
+        let mut has_lexemes = false;
         let mut progress = Progress::new(env);
         for lexeme in configuration.lexemes(text) {
             progress.step()?;
             offset += 1;
+            has_lexemes |= lexeme.is_some();
             lexeme
                 .into_iter()
                 .for_each(|lexeme| self.add(lexeme, offset, 0));
@@ -82,7 +85,7 @@ impl Vector {
                 "string is too long for tsvector"
             );
         }
-        Ok(offset)
+        Ok((offset, has_lexemes))
     }
 
     fn add(&mut self, word: String, position: u32, weight: u8) {

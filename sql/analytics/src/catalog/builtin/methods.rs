@@ -12,6 +12,8 @@ const GIST: Oid = 783;
 const GIN: Oid = 2742;
 const BRIN: Oid = 3580;
 const SPGIST: Oid = 4000;
+const HNSW: Oid = 13_512;
+const IVFFLAT: Oid = 13_513;
 
 /// The classes other than the defaults of ordered types: the methods, the name, the indexed type,
 /// and whether it is that type's default.
@@ -28,6 +30,13 @@ const CLASSES: &[(&[Oid], &str, &str, bool)] = &[
     (&[GIN, GIST], "tsvector_ops", "tsvector", true),
     (&[GIN], "gin_hstore_ops", "hstore", true),
     (&[GIST], "gist_hstore_ops", "hstore", true),
+    (&[GIST], "gist_ltree_ops", "ltree", true),
+    (&[GIST], "gist__ltree_ops", "_ltree", true),
+    (&[HNSW], "vector_l1_ops", "vector", false),
+    (&[HNSW], "vector_l2_ops", "vector", false),
+    (&[IVFFLAT], "vector_l2_ops", "vector", true),
+    (&[HNSW, IVFFLAT], "vector_ip_ops", "vector", false),
+    (&[HNSW, IVFFLAT], "vector_cosine_ops", "vector", false),
     (&[GIST, SPGIST], "box_ops", "box", true),
     (&[BRIN], "box_inclusion_ops", "box", true),
     (&[GIST], "gist_trgm_ops", "text", false),
@@ -48,6 +57,8 @@ pub(super) fn rows() -> Vec<Row> {
         (GIN, "gin"),
         (BRIN, "brin"),
         (SPGIST, "spgist"),
+        (HNSW, "hnsw"),
+        (IVFFLAT, "ivfflat"),
     ];
     indexes
         .into_iter()
@@ -60,7 +71,13 @@ pub(super) fn classes() -> Vec<Row> {
     let stored = types::scalars()
         .filter(|ty| !ty.is_pseudo() && ty.is_ordered() && indexed_type(*ty) == *ty);
     let ordered = stored
-        .chain([Type::AnyArray, Type::AnyEnum, Type::AnyRange, Type::Record])
+        .chain([
+            Type::AnyArray,
+            Type::AnyEnum,
+            Type::AnyRange,
+            Type::AnyMultirange,
+            Type::Record,
+        ])
         .flat_map(|ty| {
             let name = ty.catalog_name();
             let name = name.trim_start_matches("any");
@@ -105,6 +122,7 @@ pub(super) fn indexed_type(ty: Type) -> Type {
         ty if ty.is_oid() => Type::Oid,
         ty if ty.is_enum() => Type::AnyEnum,
         ty if ty.subtype().is_some() => Type::AnyRange,
+        ty if ty.member_range().is_some() => Type::AnyMultirange,
         ty if ty.is_row() => Type::Record,
         ty => ty,
     }

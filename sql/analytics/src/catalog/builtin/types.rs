@@ -27,9 +27,11 @@ fn describe(ty: Type) -> Row {
         ty.oid(),
         ty.catalog_name(),
         ty.size(),
-        matches!(ty.size(), 1 | 2 | 4 | 8),
+        matches!(ty.size(), 1 | 2 | 4 | 8) && ty != Type::MacAddr8,
         if ty.is_pseudo() {
             "p"
+        } else if ty.member_range().is_some() {
+            "m"
         } else {
             ty.subtype().map_or("b", |_| "r")
         },
@@ -66,6 +68,8 @@ pub(super) fn conversion_prefix(ty: Type) -> String {
         | Unknown => ty.catalog_name().into(),
         _ if ty.is_integer() || ty.is_string() || ty.is_oid() => ty.catalog_name().into(),
         _ if ty.subtype().is_some() => "range_".into(),
+        _ if ty.member_range().is_some() => "multirange_".into(),
+        Type::Money => "cash_".into(),
         _ => format!("{}_", ty.catalog_name()),
     }
 }
@@ -74,12 +78,20 @@ fn alignment(ty: Type) -> &'static str {
     let part = if let Type::Array(element) = ty {
         Some(*element)
     } else {
-        ty.subtype()
+        ty.member_range().unwrap_or(ty).subtype()
     };
     match (ty, ty.size()) {
         (Type::Name | Type::Uuid | Type::Unknown, _) | (_, 1) => "c",
         (_, 2) => "s",
-        (Type::Record | Type::AnyArray | Type::AnyRange | Type::AnyCompatibleArray, _)
+        (Type::MacAddr8, _) => "i",
+        (
+            Type::Record
+            | Type::AnyArray
+            | Type::AnyRange
+            | Type::AnyMultirange
+            | Type::AnyCompatibleArray,
+            _,
+        )
         | (_, 8..) => "d",
         _ if part.is_some_and(|part| alignment(part) == "d") => "d",
         _ => "i",
@@ -106,8 +118,9 @@ fn collation(ty: Type) -> Oid {
 pub(super) fn ranges() -> Vec<Row> {
     all()
         .filter_map(|ty| {
-            ty.subtype()
-                .map(|bound| row![ty.oid(), bound.oid(), operator_class(BTREE, None, bound)])
+            let bound = ty.subtype()?;
+            let class = operator_class(BTREE, None, bound);
+            Some(row![ty.oid(), bound.oid(), ty.multirange()?.oid(), class])
         })
         .collect()
 }

@@ -1,6 +1,6 @@
 //! Raises the storage format of a database, when DDL first stores something that needs it.
 
-use sql_types::Result;
+use sql_types::{Result, Type};
 
 use super::Editor;
 use crate::foundation::layout::{self, FORMAT_VERSION, FOURTH_FORMAT, record};
@@ -23,6 +23,14 @@ impl Editor {
             layout::catalog_key(record::FORMAT, 1),
             layout::encode_record(&FORMAT_VERSION)?,
         )
+    }
+
+    /// Release 0.2.0 cannot read a record that names a type which it lacks.
+    pub(super) async fn allow_types(&self, types: Vec<Type>) -> Result<()> {
+        match types.into_iter().find(|ty| ty.needs_level_6()) {
+            Some(ty) => self.use_fourth_format(&format!("type {ty}")).await,
+            None => Ok(()),
+        }
     }
 
     /// Release 0.2.0 would ignore the fields of this format, and drop them when it rewrites a

@@ -203,6 +203,8 @@ impl Editor {
         {
             self.use_second_format().await?;
         }
+        self.allow_types(table.columns.iter().map(|column| column.ty).collect())
+            .await?;
 
         self.transaction().put(
             layout::catalog_key(record::TABLE, table.oid),
@@ -248,6 +250,7 @@ impl Editor {
 
     async fn save_object(&mut self, object: Object) -> Result<()> {
         self.use_second_format().await?;
+        self.allow_types(object.types()).await?;
         if !object.revoked_from_owner.is_empty() {
             self.use_fourth_format("revoking a privilege from an owner")
                 .await?;

@@ -361,6 +361,9 @@ impl Editor {
         };
         self.context
             .require_database_privilege(sql_planner::metadata::Privilege::Create)?;
+        if ["ltree", "unaccent", "vector"].contains(&name) {
+            self.use_fourth_format(&format!("extension {name}")).await?;
+        }
         let mut schema = None;
         for option in &create.options {
             match option.defname.as_str() {

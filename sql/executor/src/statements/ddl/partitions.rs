@@ -7,6 +7,7 @@ use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_co
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_syntax::ast::{self, Node};
+use sql_types::internal::is_hashed_as_released;
 use sql_types::{NO_TYPMOD, Result};
 
 use super::{Editor, proofs};
@@ -64,6 +65,7 @@ impl Editor {
             "cannot use \"list\" partition strategy with more than one column"
         );
         let mut keys = Vec::new();
+        let mut has_postgres_hash = false;
         for part in &spec.part_params {
             check_collation(&part.collation)?;
             let expr = if part.name.is_empty() {
@@ -99,10 +101,27 @@ impl Editor {
                 INVALID_OBJECT_DEFINITION,
                 "a partition key cannot be a constant or use a generated column"
             );
+            has_postgres_hash |= strategy == Strategy::Hash && !is_hashed_as_released(bound.ty);
             keys.push(key);
         }
-        self.update_options(oid, |options| options.partitioning = Some((strategy, keys)))
-            .await
+        // Until every node is upgraded, some would place rows by the old hash.
+        Box::pin(
+            self.context
+                .session()
+                .instance
+                .storage
+                .check_feature_level(),
+        )
+        .await?;
+        has_postgres_hash &= self.context.session().database.store.is_level_6();
+        if has_postgres_hash {
+            self.use_fourth_format("this partition key").await?;
+        }
+        self.update_options(oid, |options| {
+            options.partitioning = Some((strategy, keys));
+            options.has_postgres_hash = has_postgres_hash;
+        })
+        .await
     }
 
     pub(super) fn require_outside_partition_key(
