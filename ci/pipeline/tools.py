@@ -47,7 +47,7 @@ MEMCACHED = tool(
 SQL_PYTHON = python("sql", "-r ci/sql/requirements.txt")
 SQL_CLIENTS = tool(
     "sql-clients",
-    "apt_install sysbench",
+    "apt_install sysbench postgresql-doc-15",
     'npm install --silent --no-audit --no-fund --prefix "$TOOLS/sql" pg@8',
     needs=(NODE, POSTGRES, SQL_PYTHON, WASM),
     provides='export NODE_PATH="$TOOLS/sql/node_modules"',
