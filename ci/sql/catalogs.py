@@ -96,7 +96,7 @@ BUILTINS = [
     ),
     ("SELECT oprname, oprkind, oprleft, oprright, oprresult FROM pg_operator WHERE oprright IN (23, 1700) AND oprname IN ('=', '-')", 10),
     ("SELECT castsource, casttarget, castcontext FROM pg_cast WHERE castsource IN (20, 23, 1082, 1700, 3802)", 30),
-    ("SELECT oid, amname, amtype FROM pg_am", 7),
+    ("SELECT oid, amname, amtype FROM pg_am WHERE oid < 10000", 7),
     (# GIN's classes for scalars belong to an extension.
     """SELECT opcmethod, opcname, opcintype, opcdefault FROM pg_opclass WHERE opcname ~ '^(int4|text|jsonb|array|range)_(p.*)?ops'
         AND NOT (opcmethod = 2742 AND opcname IN ('int4_ops', 'text_ops'))""", 15),

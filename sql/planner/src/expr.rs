@@ -492,5 +492,8 @@ impl Expr {
 /// Whether a function is evaluated by [`crate::internal::Runtime::call`].
 pub(crate) fn performs_io(function: &Function) -> bool {
     function.volatility == Volatility::Volatile
-        && matches!(function.name, "nextval" | "setval" | "pg_sleep")
+        && matches!(
+            function.name,
+            "nextval" | "setval" | "pg_sleep" | "pg_sleep_for" | "pg_sleep_until"
+        )
 }

@@ -62,6 +62,15 @@ const SAMPLES: &[(&str, &str)] = &[
         "hstore",
         r#"b=>NULL, "a a" => "x \"y\""|k=>v,k=>w|""=>"null""#,
     ),
+    ("timetz", "12:34:56.789-08:30|24:00+15|J2451187 04:05 MSK"),
+    ("money", "-$1,234.56|(0.005)|92233720368547758.07"),
+    ("macaddr", "08:00:2b:01:02:03|0800.2b01.0204"),
+    ("macaddr8", "08002b0102030405|08-00-2b-01-02-03"),
+    ("int4multirange", "{}|{[1,3), empty, (7,)}|{(,2]}"),
+    ("ltree", "a.b_1.é||a.b|ab"),
+    ("lquery", "!a*@.*{1,2}.b%{,3}|*"),
+    ("ltxtquery", "!(a & b*) & c@%|é"),
+    ("vector", "[1,-2.5e3,0]|[-1]|[1]"),
     ("citext", "Né|nÉ|A|"),
     ("tsvector", r"dog:1A,3 'big cat':2|a\'b c:16383D|"),
     ("tsquery", "dog:*AB & !(cat <2> 'a b')|a <-> b|!!a"),
@@ -241,6 +250,24 @@ fn malformed_patterns_and_names_are_user_errors() {
             "ts_headline",
             &[english, text(words), (Type::TsQuery, query), options],
         ));
+        let template =
+            fuzz(r#"FMDDth "é" Mon Y,YYY HH12:MI:SS.FF2 am TZH:TZM|IYYY IW ID|CC J RM W DDD"#);
+        let date = fuzz("1st é Feb 2,024 01:02:03.45 pm -05:30|2147483647 -2147483648 99");
+        accepted(call("to_timestamp", &[text(date), text(&*template)]));
+        let extreme = Datum::Timestamp(9_223_371_331_199_999_999);
+        accepted(call(
+            "to_char",
+            &[(Type::Timestamp, extreme), text(template)],
+        ));
+        let template = fuzz(r#"FMS9G990.09"é"th|99V9PR|9.9EEEE|RN|L.0MI"#);
+        let number = (Type::Float8, Datum::Float(-0.05));
+        accepted(call("to_char", &[number, text(&*template)]));
+        accepted(call(
+            "to_number",
+            &[text(fuzz("-1,234.5é|<12>")), text(template)],
+        ));
+        let irregular = fuzz(r"(?x)(.)+?(?<!é)\1{0,2}(?=b)(a*)*\2");
+        accepted(call("regexp_match", &[text("aañbb"), text(irregular)]));
         accepted(call("similar_to_escape", &[text(fuzz(r"(a[b%]\_)"))]));
         accepted(call(
             "regexp_replace",

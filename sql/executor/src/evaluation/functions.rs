@@ -255,7 +255,14 @@ impl Runtime for Context {
                 .await?;
                 Ok(Datum::Int(*value))
             }
-            ("pg_sleep", [Datum::Float(seconds)]) => {
+            ("pg_sleep" | "pg_sleep_for" | "pg_sleep_until", [length]) => {
+                let micros = match length {
+                    Datum::Float(seconds) => seconds * 1e6,
+                    Datum::Interval(interval) => interval.span() as f64,
+                    Datum::Timestamp(end) => end.saturating_sub(sql_types::now()) as f64,
+                    _ => 0.0,
+                };
+                let seconds = micros / 1e6;
                 // A restart would sleep again.
                 self.transaction().finish_statement().await?;
                 tokio::time::sleep(

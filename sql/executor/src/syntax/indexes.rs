@@ -179,6 +179,9 @@ pub(super) fn parameters(method: &str, options: &[DefElem]) -> Result<Vec<(Strin
         };
         let is_valid = match name.as_str() {
             "fillfactor" => is_within(10.0, 100.0),
+            "m" => is_within(2.0, 100.0),
+            "ef_construction" => is_within(4.0, 1000.0),
+            "lists" => is_within(1.0, 32_768.0),
             "pages_per_range" => is_within(1.0, 131_072.0),
             "gin_pending_list_limit" => is_within(64.0, i32::MAX.into()),
             "vacuum_cleanup_index_scale_factor" => is_within(0.0, 1e10),

@@ -39,12 +39,10 @@ pub(super) fn register(r: &mut Registry) {
             crate::template::format_timestamp(now(), Some(c.env.time_zone()), template)
                 .map(Datum::from)
         });
-        r.scalar("pg_sleep_for(interval) void volatile", |c| {
-            sleep(c, c.interval(0)?.add_to(now(), c.env.time_zone())?)
-        });
-        r.scalar("pg_sleep_until(timestamptz) void volatile", |c| {
-            sleep(c, c.micros(0)?)
-        });
+        r.scalar(
+            "pg_sleep_for(interval) void volatile; pg_sleep_until(timestamptz) void volatile",
+            |c| c.env.call(c.function.name, c.args),
+        );
     });
     r.scalar(
         "now current_timestamp transaction_timestamp() timestamptz stable; current_date() date \
@@ -295,11 +293,6 @@ fn overlaps(c: &Call) -> Result<Datum> {
     Ok((!second_end.is_null())
         .then(|| first_start == second_start)
         .into())
-}
-
-fn sleep(c: &Call, until: i64) -> Result<Datum> {
-    let seconds = until.saturating_sub(now()).max(0) as f64 / SECOND as f64;
-    c.env.call("pg_sleep", &[seconds.into()])
 }
 
 fn multiply(interval: Interval, factor: f64) -> Result<Datum> {
