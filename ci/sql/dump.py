@@ -15,7 +15,12 @@ CONTENTS = Path(__file__).resolve().parents[1] / "fixtures/sql/contents_v2.sql"
 LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMARY KEY, name text); INSERT INTO late.author VALUES (1, 'a');
     CREATE VIEW late.totals AS SELECT id, name, count(*) FROM late.author GROUP BY id; CREATE VIEW late.above AS TABLE late.totals;
     CREATE MATERIALIZED VIEW late.stored AS SELECT id, name FROM late.author GROUP BY id;
-    REVOKE INSERT, DELETE ON late.author FROM CURRENT_USER; REVOKE CREATE ON SCHEMA late FROM CURRENT_USER;"""
+    REVOKE INSERT, DELETE ON late.author FROM CURRENT_USER; REVOKE CREATE ON SCHEMA late FROM CURRENT_USER;
+    CREATE UNLOGGED TABLE late.cache (id serial, note text CHECK (note <> ''), CHECK (id > 0) NO INHERIT);
+    CREATE TABLE late.heir (note text, extra int) INHERITS (late.cache); INSERT INTO late.heir (note) VALUES ('a');
+    CREATE TYPE late.mood AS ENUM (); REVOKE USAGE ON TYPE late.mood FROM PUBLIC; GRANT USAGE ON SCHEMA late TO pg_monitor;
+    GRANT SELECT, UPDATE (note) ON late.cache TO pg_monitor WITH GRANT OPTION;
+    SET ROLE pg_monitor; GRANT SELECT ON late.cache TO PUBLIC; RESET ROLE;"""
 
 
 def create(endpoint: Endpoint, database: str, script: str = "") -> None:
@@ -26,10 +31,10 @@ def create(endpoint: Endpoint, database: str, script: str = "") -> None:
 def copy(source: tuple[Endpoint, str], target: tuple[Endpoint, str], is_plain: bool) -> None:
     if is_plain:
         return create(*target, source[0].tool("pg_dump", source[1]))
-    with tempfile.NamedTemporaryFile() as archive:
-        source[0].tool("pg_dump", "--format=custom", "--file", archive.name, source[1])
+    with tempfile.TemporaryDirectory() as archive:
+        source[0].tool("pg_dump", "--format=directory", "--jobs=2", "--file", archive, source[1])
         create(*target)
-        target[0].tool("pg_restore", "--exit-on-error", "--jobs=2", "--dbname", target[1], archive.name)
+        target[0].tool("pg_restore", "--exit-on-error", "--jobs=2", "--dbname", target[1], archive)
 
 
 def contents(endpoint: Endpoint, database: str) -> list[str]:
@@ -48,14 +53,14 @@ def main() -> None:
         create(reference, "original", script)
         create(ours, "original", script)
         sources = ["original"]
-        for name, is_plain in (("plain", True), ("custom", False)):
+        for name, is_plain in (("plain", True), ("parallel", False)):
             copy((reference, "original"), (ours, name), is_plain)
             sources.append(name)
         # PostgreSQL prints some expressions differently after it has read its own dump.
         copy((reference, "original"), (reference, "expected"), is_plain=True)
         expected = contents(reference, "expected")
         for name in sources:
-            copy((ours, name), (reference, f"from_{name}"), is_plain=name != "custom")
+            copy((ours, name), (reference, f"from_{name}"), is_plain=name != "parallel")
             actual = contents(reference, f"from_{name}")
             assert actual == expected, "\n".join(difflib.unified_diff(expected, actual, "PostgreSQL", name, n=0, lineterm=""))
         copy((ours, "original"), (ours, "again"), is_plain=False)

@@ -11,11 +11,10 @@ from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome, part
 from sql._query_generator import Generator
 
 UNSUPPORTED = {
-    "select * from a tablesample system (10)": "TABLESAMPLE",
     "select * from a order by i fetch first 1 row with ties": "WITH TIES",
     'select t collate "en_US" from a': "en_US",
     "select (select max(a.i)) from a": "enclosing query",
-    "select xmin from a": "xmin",
+    "select cmin from a": "cmin",
     "select * from w for update": "row locking",
 }
 PARAMETERS = [

@@ -38,12 +38,12 @@ INDEXES = [
     "CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (c) WHERE a > 0; CREATE INDEX ON r (b)",
 ]
 UNSUPPORTED = {
-    "CREATE TABLE x (a int) INHERITS (y)": "INHERITS",
+    "CREATE TABLE x OF y": "typed table",
     'CREATE TABLE x (a text COLLATE "en_US")': "collation",
     "CREATE RULE x AS ON INSERT TO x DO NOTHING": "CREATE RULE",
     "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",
     "CREATE EXTENSION postgis": "postgis",
-    "GRANT SELECT (a) ON x TO ann": "column privilege",
+    "GRANT SET ON PARAMETER work_mem TO ann": "privilege on a parameter",
     "SET logical_decoding_work_mem = 1000": "work_mem",
     "COPY x FROM 'rows.csv'": "server file",
 }
@@ -53,7 +53,7 @@ def script(path: Path) -> Iterator[tuple[str, str]]:
     """Each message of a script, with its user."""
     for line in path.read_text().replace("\n ", " ").splitlines():
         for sql in [] if line.startswith("--") else re.split(r"(?<!\\);", line.removeprefix("ann:"))[:-1]:
-            yield "ann" if line.startswith("ann:") else "admin", sql.replace("\\;", ";").strip()
+            yield ("ann" if line.startswith("ann:") else "admin", sql.replace("\\;", ";").strip())
 
 
 def observe(connection: Connection, sql: str) -> tuple[object, str]:
@@ -107,7 +107,7 @@ class Tables(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.ours, cls.reference = cls.enterClassContext(SqlServer()), cls.enterClassContext(Postgres())
+        cls.ours, cls.reference = (cls.enterClassContext(SqlServer()), cls.enterClassContext(Postgres()))
         add_user(cls.ours)
         with cls.reference.connect() as connection:
             connection.execute("CREATE USER ann")
@@ -182,7 +182,7 @@ class Tables(unittest.TestCase):
         self.compare(sessions, [("admin", f"RESET ALL; SHOW {name}") for name in ("search_path", "lock_timeout", "app.name")])
 
     def test_an_old_snapshot_reads_but_cannot_write_past_ddl(self) -> None:
-        old, new = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        old, new = (self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect()))
         for level, change in [
             ("REPEATABLE READ", "CREATE INDEX ON written (k)"),
             ("REPEATABLE READ", "ALTER TABLE seen ADD FOREIGN KEY (k) REFERENCES written"),
@@ -198,7 +198,7 @@ class Tables(unittest.TestCase):
             self.assertIn("40001", [outcome(old, "DELETE FROM written"), outcome(old, "COMMIT")], change)
 
     def test_ddl_on_rows_newer_than_the_snapshot(self) -> None:
-        old, new = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        old, new = (self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect()))
         new.execute("CREATE TABLE newer (a text); INSERT INTO newer VALUES ('1')")
         old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         new.execute("UPDATE newer SET a = '2'")
@@ -209,7 +209,7 @@ class Tables(unittest.TestCase):
         self.assertEqual(outcome(old, "SELECT a + 1 FROM newer"), [])
 
     def test_a_child_cannot_move_in_an_index_while_its_parent_is_being_removed(self) -> None:
-        holder, mover = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        holder, mover = (self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect()))
         holder.execute("""CREATE TABLE list (id int PRIMARY KEY); CREATE TABLE entry (list int REFERENCES list, place int);
             CREATE INDEX ON entry (list, place); INSERT INTO list VALUES (1); INSERT INTO entry VALUES (1, 1)""")
         holder.execute("BEGIN; SELECT * FROM list FOR UPDATE")
@@ -222,11 +222,11 @@ class Tables(unittest.TestCase):
 
     def test_a_handler_for_all_errors_does_not_hide_a_missing_feature(self) -> None:
         connection = self.enterContext(self.ours.connect())
-        back_reference = r"PERFORM 'aa' ~ '(a)\1'"
+        basic_syntax = "PERFORM 'a' ~ '(?b)a'"
         for statement, condition, expected in [
-            (back_reference, "OTHERS", "0A000"),
+            (basic_syntax, "OTHERS", "0A000"),
             ("PERFORM to_tsvector('french', 'a')", "OTHERS", "0A000"),
-            (back_reference, "feature_not_supported", "DO"),
+            (basic_syntax, "feature_not_supported", "DO"),
             ("RAISE feature_not_supported", "OTHERS", "DO"),
             ("PERFORM 'NaN'::numeric::int", "OTHERS", "DO"),
         ]:

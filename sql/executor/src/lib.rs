@@ -64,24 +64,29 @@ pub mod internal {
     pub use crate::catalog::{Catalog, Property};
     pub use crate::evaluation::Rows;
     pub use crate::evaluation::context::Context;
+    pub use crate::evaluation::defaults::Defaults;
     pub use crate::evaluation::delegation::{Delegation, Scheme};
     pub use crate::evaluation::explain::{
         Estimate, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,
     };
-    pub use crate::evaluation::instance::{Instance, Limits};
+    pub use crate::evaluation::instance::{DatabaseCounters, Instance, Limits};
     pub use crate::evaluation::locks::rows::LockedVersion;
     pub use crate::evaluation::notifications::Notification;
     pub use crate::evaluation::query::engine::QueryEngine;
     pub use crate::evaluation::query::stored_rows::StoredRows;
     pub use crate::evaluation::query::table_scan::{Extent, REQUEST_COST, Scan, row_width};
-    pub use crate::evaluation::session_state::activity::{Activity, Events, HeldLock};
+    pub use crate::evaluation::session_state::activity::{
+        Activity, Events, HeldLock, NamedStatement,
+    };
     pub use crate::evaluation::session_state::{Notice, Status};
     pub use crate::evaluation::statistics::{ColumnSummary, TableStatistics, selectivity};
     pub use crate::evaluation::usage::{
         IndexAdvice, StatementFilter, StatementKey, StatementTotals,
     };
     pub use crate::foundation::interrupt::Canceller;
+    pub use crate::foundation::names::PREDEFINED_ROLES;
     pub use crate::foundation::offload::{leave_io_thread, return_to_io_thread, with_offloading};
+    pub use crate::foundation::parameters::Description;
     pub use crate::foundation::short::is_plain_parameter;
     pub use crate::foundation::{Field, Row, RowStream};
     pub use crate::sessions::{Login, Parsed, Prepared, Session};

@@ -18,6 +18,8 @@ pub struct Program {
     pub merge: Option<Merge>,
     /// Set for `CALL`: the procedure, and the positions of its output arguments in the statement.
     pub call: Option<(Function, Vec<usize>)>,
+    /// For `UPDATE` and `DELETE`, the same statement on each table that inherits from the target.
+    pub heirs: Vec<crate::internal::BoundStatement>,
 }
 
 /// A policy or a view's check option.

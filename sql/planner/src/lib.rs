@@ -8,6 +8,8 @@
 //! modules, and `compat` converts between the two.
 
 #[doc(hidden)]
+pub mod acl;
+#[doc(hidden)]
 pub mod binder;
 mod compat;
 #[doc(hidden)]

@@ -9,8 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sql_types::internal::{Datum, NO_TYPMOD, Type};
 
-/// An object identifier. User objects start at 16384.
+/// An object identifier.
 pub type Oid = u32;
+
+/// Lower identifiers belong to the system.
+pub const FIRST_USER_OID: Oid = 16384;
 
 /// Privileges by user name. The name `public` stands for every user.
 pub type Grants = BTreeMap<String, BTreeSet<Privilege>>;

@@ -30,6 +30,13 @@ pub struct Object {
     /// of its owner.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked_from_owner: BTreeSet<Privilege>,
+    /// Column privileges, those with a grant option, and those that the owner did not give. The
+    /// options of a relation or schema hold these too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub detailed_grants: Vec<crate::acl::Entry>,
+    /// Everyone may use a type unless this is set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_private_type: bool,
     pub comment: Option<String>,
     /// The relation with which it is dropped. Options can belong to a schema instead.
     pub relation: Option<Oid>,
@@ -198,6 +205,13 @@ pub struct Role {
     /// entries for the name belong to this one.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
+    /// The members who may grant the role to others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub admins: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub creates_databases: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub creates_roles: bool,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -226,6 +240,30 @@ pub struct RelationOptions {
     pub view: BTreeMap<String, String>,
     pub indexes: BTreeMap<Oid, IndexOptions>,
     pub constraint_comments: BTreeMap<Oid, String>,
+    /// Recorded for dumps. The relation is logged like any other.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unlogged: bool,
+    #[serde(skip_serializing_if = "Inheritance::is_empty")]
+    pub inheritance: Inheritance,
+}
+
+/// What a table has from `INHERITS`. Its columns and checks match its parents' by name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inheritance {
+    pub parents: Vec<Oid>,
+    /// The positions of the columns that the table did not declare itself.
+    pub columns: BTreeSet<usize>,
+    /// The same for check constraints.
+    pub checks: BTreeSet<Oid>,
+    /// Its checks with `NO INHERIT`.
+    pub private_checks: BTreeSet<Oid>,
+}
+
+impl Inheritance {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -319,6 +357,59 @@ impl Object {
         domain: Domain -> Table,
         composite: Composite -> Table
     );
+
+    /// Whether it has anything that only the fourth storage format can hold, and what that is.
+    pub fn fourth_format_feature(&self) -> Option<&'static str> {
+        let role = self.role();
+        let options = self.options();
+        let features = [
+            (
+                !self.revoked_from_owner.is_empty(),
+                "revoking a privilege from an owner",
+            ),
+            (
+                !self.detailed_grants.is_empty(),
+                "a column privilege or grant option",
+            ),
+            (self.is_private_type, "revoking the use of a type"),
+            (
+                options.is_some_and(|own| own.attachments.is_some()),
+                "this partition",
+            ),
+            (options.is_some_and(|own| own.is_unlogged), "UNLOGGED"),
+            (
+                options.is_some_and(|own| !own.inheritance.is_empty()),
+                "inheritance",
+            ),
+            (
+                role.is_some_and(|own| own.generation > 0),
+                "using the name of a deleted user",
+            ),
+            (
+                role.is_some_and(|own| {
+                    own.creates_databases || own.creates_roles || !own.admins.is_empty()
+                }),
+                "this option of a role",
+            ),
+        ];
+        features
+            .into_iter()
+            .find_map(|(is_used, name)| is_used.then_some(name))
+    }
+
+    /// The roles that it names as its owner, in its privileges or in a policy.
+    pub fn dependent_roles(&self) -> impl Iterator<Item = &String> {
+        let detailed = self
+            .detailed_grants
+            .iter()
+            .flat_map(crate::acl::Entry::roles);
+        let restricted = self.policy().into_iter().flat_map(|policy| &policy.roles);
+        self.grants
+            .keys()
+            .chain([&self.owner])
+            .chain(detailed)
+            .chain(restricted)
+    }
 
     pub fn is_type(&self) -> bool {
         matches!(

@@ -62,7 +62,7 @@ pub struct Access {
     /// The OID of the view whose definition makes this access. Its owner needs the privilege, not
     /// the session's user.
     pub through_view: Option<u32>,
-    /// Positions of the columns that are read.
+    /// Positions of the columns that are read or assigned.
     pub columns: Vec<usize>,
 }
 

@@ -6,6 +6,7 @@ mod results;
 pub(crate) use results::row_tag;
 
 use crate::server::Client;
+use crate::transcode;
 use crate::wire::{Body, MESSAGE_BYTES_MAX, Wire, violation};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -63,6 +64,12 @@ impl Connection {
                 Some(message) => message,
                 None => self.next_request().await?,
             };
+            let message = match self.wire.charset {
+                Some(charset) => message.and_then(|(bytes, budget)| {
+                    Ok((transcode::request(charset, kind, &bytes)?.into(), budget))
+                }),
+                None => message,
+            };
             let body = Body(message.as_ref().map_or(&[], |(bytes, _)| bytes));
             let result = match kind {
                 b'X' => return Ok(()),
@@ -100,10 +107,21 @@ impl Connection {
         let Some(limit) = self.client.session.idle_timeout() else {
             return self.wait_for_request().await;
         };
-        let message = "terminating connection due to idle-in-transaction timeout";
+        let (code, cause) = match self.client.session.status() {
+            Status::Idle => ("57P05", "idle-session"),
+            _ => (
+                sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "idle-in-transaction",
+            ),
+        };
         Box::pin(tokio::time::timeout(limit, self.wait_for_request()))
             .await
-            .map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
+            .map_err(|_| {
+                Error::new(
+                    code,
+                    format!("terminating connection due to {cause} timeout"),
+                )
+            })?
     }
 
     /// Passes on notifications until the client sends something.
@@ -202,6 +220,14 @@ impl Connection {
 
     fn complete(&mut self, tag: Option<String>) -> Result<()> {
         self.send_notices()?;
+        // The rest of a batch already uses a new encoding.
+        if matches!(tag.as_deref(), Some("SET" | "RESET")) {
+            self.wire.charset = self
+                .client
+                .session
+                .setting("client_encoding")
+                .and_then(|name| transcode::charset(&name));
+        }
         match tag {
             Some(tag) => self.wire.send(&CommandComplete::new(tag)),
             None => self.wire.send(&EmptyQueryResponse::new()),
@@ -230,6 +256,9 @@ impl Connection {
         self.send_notices()?;
         self.send_notifications()?;
         for (name, value) in self.client.session.take_parameter_changes() {
+            if name == "client_encoding" {
+                self.wire.charset = transcode::charset(&value);
+            }
             self.wire
                 .send(&ParameterStatus::new(name.to_owned(), value))?;
         }

@@ -243,14 +243,7 @@ impl Layout {
                     "cannot specify {name} in BINARY mode"
                 )));
             }
-            "encoding"
-                if !values
-                    .concat()
-                    .replace(['-', '_'], "")
-                    .eq_ignore_ascii_case("utf8") =>
-            {
-                return Err(Error::unsupported("a COPY encoding other than UTF8"));
-            }
+
             "format" | "freeze" | "delimiter" | "null" | "encoding" => true,
             "header" if self.is_binary() => self.header == Header::Absent,
             "header" => self.header != Header::Match || direction == Direction::From,

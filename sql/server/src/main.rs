@@ -13,6 +13,7 @@ mod server;
 mod shares;
 mod startup;
 mod tls;
+mod transcode;
 mod wire;
 
 use serde::Deserialize;

@@ -73,6 +73,24 @@ impl Server {
             limits,
             MemoryPool::new(setup.memory_mib << 20),
         );
+        let hosts = Vec::from_iter(
+            setup
+                .addresses
+                .iter()
+                .map(|address| address.ip().to_string()),
+        );
+        instance.describe_server(vec![
+            ("listen_addresses", hosts.join(",")),
+            ("max_connections", setup.connections_max.to_string()),
+            (
+                "port",
+                setup
+                    .addresses
+                    .first()
+                    .map_or(0, |address| address.port())
+                    .to_string(),
+            ),
+        ]);
         analytics.start_worker(&instance)?;
         let server = Arc::new(Server {
             setup,

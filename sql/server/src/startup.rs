@@ -10,7 +10,7 @@ use sql_storage::Identity;
 use sql_storage::scram::{Exchange, MECHANISM};
 use sql_types::{Error, Result, sqlstate, utf8};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -32,6 +32,7 @@ struct Handshake<'a> {
     server: &'a Arc<Server>,
     wire: Wire,
     peer: SocketAddr,
+    local: Option<IpAddr>,
     is_tls: bool,
     certificate_user: Option<String>,
     /// The password, if it may be a token.
@@ -46,6 +47,7 @@ pub(crate) async fn handshake(
 ) -> Option<(Wire, Client)> {
     let mut handshake = Handshake {
         server,
+        local: stream.local_addr().ok().map(|address| address.ip()),
         wire: Wire::new(stream),
         peer,
         is_tls: false,
@@ -161,6 +163,7 @@ impl Handshake<'_> {
         )
         .await?;
         client.set_token(self.token.take());
+        client.session.set_transport(self.local, self.is_tls);
         self.wire.send(&BackendKeyData::new(
             client.process_id,
             SecretKey::I32(client.cancel_key),

@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use sql_executor::internal::Session;
-use sql_types::internal::{Datum, DefaultEnv, Env, Error, Result, Type, sqlstate, utf8};
+use sql_types::internal::{Charset, Datum, DefaultEnv, Env, Error, Result, Type, sqlstate, utf8};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -37,6 +37,8 @@ pub(crate) struct Wire {
     stream: Box<dyn Transport>,
     input: BytesMut,
     output: BytesMut,
+    /// The client's encoding, unless it is UTF-8.
+    pub(crate) charset: Option<Charset>,
 }
 
 impl Wire {
@@ -45,6 +47,7 @@ impl Wire {
             stream: Box::new(stream),
             input: BytesMut::new(),
             output: BytesMut::new(),
+            charset: None,
         }
     }
 
@@ -151,7 +154,16 @@ impl Wire {
         message.encode(&mut self.output).map_err(|error| {
             self.output.truncate(start);
             Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
-        })
+        })?;
+        let Some(charset) = self.charset else {
+            return Ok(());
+        };
+        let kind = self.output[start];
+        if let Some(body) = crate::transcode::reply(charset, kind, &self.output[start + 5..])? {
+            self.output.truncate(start);
+            self.send_raw(kind, &body)?;
+        }
+        Ok(())
     }
 
     /// Sends a body that is already encoded, which saves an allocation per row.

@@ -141,7 +141,7 @@ impl Node {
         };
         Error::unsupported(match kind {
             "CurrentOfExpr" => "WHERE CURRENT OF",
-            "RangeTableSample" => "TABLESAMPLE",
+
             "RangeTableFunc" | "XmlExpr" | "XmlSerialize" => "XML",
             _ if kind.starts_with("Json") => "SQL/JSON syntax",
             "" => "this syntax in this position",
@@ -304,7 +304,19 @@ nodes! {
         aliascolnames: Names,
         ctematerialized: CteMaterialize,
         ctequery: Node,
+        search_clause: Option<CteSearchClause>,
+        cycle_clause: Option<CteCycleClause>,
         location: Location,
+    }
+    CteSearchClause {
+        search_col_list: Names, search_breadth_first: bool, search_seq_column: String
+    }
+    CteCycleClause {
+        cycle_col_list: Names,
+        cycle_mark_column: String,
+        cycle_mark_value: Node,
+        cycle_mark_default: Node,
+        cycle_path_column: String,
     }
     InferClause { index_elems: Vec<IndexElem>, where_clause: Node, conname: String }
     IntoClause {
@@ -448,6 +460,9 @@ nodes! {
         functions: Vec<Node>,
         alias: Option<Alias>,
         coldeflist: Vec<Node>,
+    }
+    RangeTableSample {
+        relation: Node, method: Names, args: Vec<Node>, repeatable: Node, location: Location
     }
     RangeSubselect { lateral: bool, subquery: SelectStmt, alias: Option<Alias> }
 
@@ -629,8 +644,16 @@ nodes! {
         granted_roles: Vec<AccessPriv>,
         grantee_roles: Vec<RoleSpec>,
         is_grant: bool,
-        behavior: DropBehavior
+        opt: Vec<DefElem>,
+        grantor: Option<RoleSpec>,
+        behavior: DropBehavior,
     }
+    AlterRoleSetStmt { role: Option<RoleSpec>, database: String, setstmt: VariableSetStmt }
+    AlterDatabaseSetStmt { dbname: String, setstmt: VariableSetStmt }
+    AlterDatabaseStmt { dbname: String, options: Vec<DefElem> }
+    AlterExtensionStmt { extname: String, options: Vec<DefElem> }
+    DropOwnedStmt { roles: Vec<RoleSpec>, behavior: DropBehavior }
+    ReassignOwnedStmt { roles: Vec<RoleSpec>, newrole: RoleSpec }
     ObjectWithArgs {
         objname: Names,
         objargs: Vec<Node>,
@@ -726,6 +749,8 @@ nodes! {
         objects: Vec<Node>,
         privileges: Vec<AccessPriv>,
         grantees: Vec<RoleSpec>,
+        grant_option: bool,
+        grantor: Option<RoleSpec>,
         behavior: DropBehavior,
     }
     IndexElem {

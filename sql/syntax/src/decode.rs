@@ -11,6 +11,7 @@ use serde::de::{
 use sql_types::{Error, Result, sqlstate};
 
 use crate::ast::{Location, Names, Node, Value};
+use crate::database;
 
 /// The deepest nesting of nodes. Everything that walks a tree recurses.
 const MAX_DEPTH: usize = 4000;
@@ -19,6 +20,7 @@ const IGNORED: &[&str] = &[
     "location",
     "arg_location",
     "payload_location",
+    "compression",
     "defaction",
     "initially_valid",
     "is_local",
@@ -32,19 +34,12 @@ const IGNORED: &[&str] = &[
 ];
 /// The names under which fields that are not declared are refused.
 const CLAUSES: &[(&str, &str)] = &[
-    ("catalogname", "a name qualified with a database"),
-    ("compression", "COMPRESSION"),
     ("constrrel", "FROM in a constraint trigger"),
-    ("cycle_clause", "the CYCLE clause"),
     ("fk_del_set_cols", "a referential action with a column list"),
-    ("grant_option", "a grant option"),
-    ("grantor", "GRANTED BY"),
     ("of_typename", "a typed table"),
     ("opclassopts", "a parameter of an operator class"),
-    ("opt", "an option of a role's membership"),
     ("returning_clause", "RETURNING in MERGE"),
     ("schema_elts", "CREATE SCHEMA with objects"),
-    ("search_clause", "the SEARCH clause"),
 ];
 
 thread_local! {
@@ -88,7 +83,7 @@ pub(crate) fn is_named(key: &str, name: &str) -> bool {
 }
 
 /// A type that is read from an object, key by key.
-pub(crate) trait Fields: Default {
+pub(crate) trait Fields: Default + 'static {
     /// Returns false if the key is unknown.
     fn read<'de, A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<bool, A::Error>;
 }
@@ -116,11 +111,15 @@ impl<'de, T: Fields> Visitor<'de> for Object<T> {
         while let Some(key) = map.next_key::<&str>()? {
             if value.read(key, &mut map)? {
                 continue;
+            } else if key == "catalogname" {
+                database::require_current(&map.next_value::<String>()?).or_else(fail)?;
+                continue;
             } else if !IGNORED.contains(&key) {
                 return fail(unsupported_clause(key));
             }
             map.next_value::<IgnoredAny>()?;
         }
+        database::remove_qualifiers(&mut value).or_else(fail)?;
         Ok(value)
     }
 }

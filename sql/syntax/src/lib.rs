@@ -7,6 +7,7 @@
 #![doc(hidden)]
 
 pub mod ast;
+mod database;
 mod decode;
 mod keywords;
 mod library;
@@ -17,6 +18,7 @@ use std::ops::Range;
 use sql_types::{Error, Result};
 
 use self::ast::{Node, ParseResult, SelectStmt, TypeName};
+pub use self::database::in_database;
 pub use self::keywords::{KeywordKind, keywords};
 use self::library::Mode;
 pub use self::tokens::{count_tokens, tokens};

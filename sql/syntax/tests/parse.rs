@@ -76,12 +76,8 @@ fn positions_count_characters() {
 #[test]
 fn a_clause_that_is_not_declared_is_refused_by_name() {
     assert_eq!(
-        failure("select from a.b.c"),
-        (
-            "0A000",
-            None,
-            "a name qualified with a database is not supported".into()
-        )
+        failure("create table a of b"),
+        ("0A000", None, "a typed table is not supported".into())
     );
 }
 

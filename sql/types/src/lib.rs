@@ -11,6 +11,7 @@ mod array;
 mod binary;
 mod bits;
 mod cast;
+mod charset;
 #[doc(hidden)]
 pub mod codec;
 #[doc(hidden)]
@@ -73,6 +74,7 @@ pub mod internal {
     pub use crate::cast::{
         CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
     };
+    pub use crate::charset::Charset;
     pub use crate::datetime::{DateStyle, Interval, IntervalStyle, TimeZone, now};
     pub use crate::datum::{Datum, Field};
     pub use crate::env::{DefaultEnv, Env, OutputStyle, sort_interruptibly};

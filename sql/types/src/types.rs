@@ -30,7 +30,7 @@ const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
 const UNSUPPORTED: &str = "aclitem cid circle line lseg path pg_lsn pg_snapshot polygon \
-    regcollation regdictionary regoper regoperator tid txid_snapshot xid xid8 xml event_trigger \
+    regcollation regdictionary regoper tid txid_snapshot xid xid8 xml event_trigger \
     internal cstring anycompatiblerange anycompatiblemultirange";
 /// Each range type, the type of its bounds, and its multirange type.
 const RANGES: [(Type, Type, Type); 6] = [
@@ -215,6 +215,7 @@ types! {
     TimeTz: "timetz", "time with time zone", 1266, 1270, 12, DateTime;
     JsonPath: "jsonpath", "jsonpath", 4072, 4073, -1, Other;
     Money: "money", "money", 790, 791, 8, Number;
+    RegOperator: "regoperator", "regoperator", 2204, 2209, 4, Number;
     MacAddr: "macaddr", "macaddr", 829, 1040, 6, Other;
     MacAddr8: "macaddr8", "macaddr8", 774, 775, 8, Other;
     Int4Multirange: "int4multirange", "int4multirange", 4451, 6150, -1, Range;
@@ -417,6 +418,7 @@ impl Type {
                 | Type::RegProc
                 | Type::RegRole
                 | Type::RegProcedure
+                | Type::RegOperator
                 | Type::RegConfig
         )
     }

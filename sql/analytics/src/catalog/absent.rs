@@ -9,7 +9,7 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         2602,
         "pg_amop",
         "oid oid, amopfamily oid, amoplefttype oid, amoprighttype oid, amopstrategy int2, amopopr \
-         oid, amopmethod oid",
+         oid, amopmethod oid, amoppurpose char, amopsortfamily oid",
     ),
     (
         2603,
@@ -20,12 +20,8 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
     (
         2607,
         "pg_conversion",
-        "oid oid, conname name, connamespace oid, conowner oid",
-    ),
-    (
-        2964,
-        "pg_db_role_setting",
-        "setdatabase oid, setrole oid, setconfig _text",
+        "oid oid, conname name, connamespace oid, conowner oid, conforencoding int4, contoencoding \
+         int4, conproc regproc, condefault bool",
     ),
     (
         3466,
@@ -61,11 +57,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         "oid oid, lomowner oid, lomacl _text",
     ),
     (
-        2753,
-        "pg_opfamily",
-        "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid",
-    ),
-    (
         6104,
         "pg_publication",
         "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, \
@@ -96,14 +87,14 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         3381,
         "pg_statistic_ext",
         "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, \
-         stxkeys int2vector, stxkind _char",
+         stxkeys int2vector, stxkind _char, stxexprs text",
     ),
     (
         6100,
         "pg_subscription",
         "oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subbinary bool, \
          substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, \
-         subslotname name, subsynccommit text, subpublications _text",
+         subslotname name, subsynccommit text, subpublications _text, subskiplsn text",
     ),
     (
         3576,
@@ -131,5 +122,160 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         3764,
         "pg_ts_template",
         "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc",
+    ),
+    (2613, "pg_largeobject", "loid oid, pageno int4, data bytea"),
+    (
+        6243,
+        "pg_parameter_acl",
+        "oid oid, parname text, paracl _text",
+    ),
+    (
+        12490,
+        "pg_prepared_xacts",
+        "transaction int8, gid text, prepared timestamptz, owner name, database name",
+    ),
+    (
+        12468,
+        "pg_publication_tables",
+        "pubname name, schemaname name, tablename name, attnames _name, rowfilter text",
+    ),
+    (6000, "pg_replication_origin", "roident oid, roname text"),
+    (
+        12257,
+        "pg_replication_slots",
+        "slot_name name, plugin name, slot_type text, datoid oid, database name, temporary bool, \
+         active bool, active_pid int4, xmin int8, catalog_xmin int8, restart_lsn text, \
+         confirmed_flush_lsn text, wal_status text, safe_wal_size int8, two_phase bool",
+    ),
+    (
+        12423,
+        "pg_rules",
+        "schemaname name, tablename name, rulename name, definition text",
+    ),
+    (
+        3596,
+        "pg_seclabel",
+        "objoid oid, classoid oid, objsubid int4, provider text, label text",
+    ),
+    (
+        12463,
+        "pg_stats_ext_exprs",
+        "schemaname name, tablename name, statistics_schemaname name, statistics_name name, \
+         statistics_owner name, expr text, inherited bool, null_frac float4, avg_width int4, \
+         n_distinct float4, most_common_vals _text, most_common_freqs _float4, histogram_bounds \
+         _text, correlation float4, most_common_elems _text, most_common_elem_freqs _float4, \
+         elem_count_histogram _float4",
+    ),
+    (
+        6102,
+        "pg_subscription_rel",
+        "srsubid oid, srrelid oid, srsubstate char, srsublsn text",
+    ),
+    (
+        3603,
+        "pg_ts_config_map",
+        "mapcfg oid, maptokentype int4, mapseqno int4, mapdict oid",
+    ),
+    (
+        1418,
+        "pg_user_mapping",
+        "oid oid, umuser oid, umserver oid, umoptions _text",
+    ),
+    (
+        12327,
+        "pg_user_mappings",
+        "umid oid, srvid oid, srvname name, umuser oid, usename name, umoptions _text",
+    ),
+];
+
+/// The same in `information_schema`.
+pub(super) const STANDARD_TABLES: &[(Oid, &str, &str)] = &[
+    (
+        13703,
+        "column_options",
+        "table_catalog name, table_schema name, table_name name, column_name name, option_name \
+         name, option_value varchar",
+    ),
+    (
+        13711,
+        "foreign_data_wrapper_options",
+        "foreign_data_wrapper_catalog name, foreign_data_wrapper_name name, option_name name, \
+         option_value varchar",
+    ),
+    (
+        13715,
+        "foreign_data_wrappers",
+        "foreign_data_wrapper_catalog name, foreign_data_wrapper_name name, \
+         authorization_identifier name, library_name varchar, foreign_data_wrapper_language \
+         varchar",
+    ),
+    (
+        13724,
+        "foreign_server_options",
+        "foreign_server_catalog name, foreign_server_name name, option_name name, option_value \
+         varchar",
+    ),
+    (
+        13728,
+        "foreign_servers",
+        "foreign_server_catalog name, foreign_server_name name, foreign_data_wrapper_catalog \
+         name, foreign_data_wrapper_name name, foreign_server_type varchar, \
+         foreign_server_version varchar, authorization_identifier name",
+    ),
+    (
+        13737,
+        "foreign_table_options",
+        "foreign_table_catalog name, foreign_table_schema name, foreign_table_name name, \
+         option_name name, option_value varchar",
+    ),
+    (
+        13741,
+        "foreign_tables",
+        "foreign_table_catalog name, foreign_table_schema name, foreign_table_name name, \
+         foreign_server_catalog name, foreign_server_name name",
+    ),
+    (
+        13348,
+        "routine_column_usage",
+        "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, \
+         routine_schema name, routine_name name, table_catalog name, table_schema name, \
+         table_name name, column_name name",
+    ),
+    (
+        13362,
+        "routine_routine_usage",
+        "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, \
+         routine_schema name, routine_name name",
+    ),
+    (
+        13367,
+        "routine_sequence_usage",
+        "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, \
+         routine_schema name, routine_name name, sequence_catalog name, sequence_schema name, \
+         sequence_name name",
+    ),
+    (
+        13372,
+        "routine_table_usage",
+        "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, \
+         routine_schema name, routine_name name, table_catalog name, table_schema name, \
+         table_name name",
+    ),
+    (
+        13430,
+        "transforms",
+        "udt_catalog name, udt_schema name, udt_name name, specific_catalog name, specific_schema \
+         name, specific_name name, group_name name, transform_type varchar",
+    ),
+    (
+        13750,
+        "user_mapping_options",
+        "authorization_identifier name, foreign_server_catalog name, foreign_server_name name, \
+         option_name name, option_value varchar",
+    ),
+    (
+        13755,
+        "user_mappings",
+        "authorization_identifier name, foreign_server_catalog name, foreign_server_name name",
     ),
 ];

@@ -1,6 +1,6 @@
 //! The views of this node's sessions and their locks.
 
-use sql_executor::internal::{Activity, Context, HeldLock, Row, Status};
+use sql_executor::internal::{Activity, Context, HeldLock, NamedStatement, Row, Status};
 use sql_types::internal::{Datum, Type};
 
 use super::names::user_oid;
@@ -27,6 +27,54 @@ pub(super) const TABLES: &[Declaration] = &[
         }),
     },
     Declaration {
+        oid: 12_249,
+        name: "pg_stat_ssl",
+        columns: "pid int4, ssl bool, version text=null, cipher text=null, bits int4=null, \
+                  client_dn text=null, client_serial numeric=null, issuer_dn text=null",
+        source: Source::Catalog(|context| {
+            context
+                .activity()
+                .iter()
+                .map(|own| row![own.process_id, own.is_tls])
+                .collect()
+        }),
+    },
+    Declaration {
+        oid: 12_477,
+        name: "pg_cursors",
+        columns: "name text, statement text=null, is_holdable bool, is_binary bool=f, \
+                  is_scrollable bool=null, creation_time timestamptz=null",
+        source: Source::Catalog(|context| {
+            context
+                .open_cursors()
+                .into_iter()
+                .map(|(name, is_held)| row![name, is_held])
+                .collect()
+        }),
+    },
+    Declaration {
+        oid: 12_495,
+        name: "pg_prepared_statements",
+        columns: "name text, statement text, prepare_time timestamptz, parameter_types _regtype, \
+                  from_sql bool, generic_plans int8=null, custom_plans int8=null",
+        source: Source::Catalog(|context| {
+            let describe = |own: NamedStatement| {
+                row![
+                    own.name,
+                    &*own.sql,
+                    Datum::Timestamp(own.prepared_at),
+                    super::array(own.parameter_types),
+                    own.is_from_sql
+                ]
+            };
+            context
+                .prepared_statements()
+                .into_iter()
+                .map(describe)
+                .collect()
+        }),
+    },
+    Declaration {
         oid: 12_021,
         name: "pg_locks",
         columns: "locktype text, database oid, relation oid, page int4=null, tuple int2=null, \
@@ -34,7 +82,13 @@ pub(super) const TABLES: &[Declaration] = &[
                   classid oid, objid oid, objsubid int2, virtualtransaction text=null, pid int4, \
             mode text, granted bool, fastpath bool=f,
                   waitstart timestamptz=null",
-        source: Source::Catalog(|context| context.activity().iter().flat_map(locks).collect()),
+        source: Source::Catalog(|context| {
+            context
+                .activity()
+                .iter()
+                .flat_map(|session| locks(session).chain(row_lock_wait(session)))
+                .collect()
+        }),
     },
 ];
 
@@ -90,6 +144,28 @@ fn describe(context: &Context, session: Activity) -> Row {
         session.query,
         "client backend",
     ]
+}
+
+/// PostgreSQL shows the wait for a row as one for the transaction that has locked it.
+fn row_lock_wait(session: &Activity) -> Option<Row> {
+    let waits_for_advisory = session
+        .locks
+        .iter()
+        .any(|lock| matches!(lock, HeldLock::Advisory(.., false)));
+    let none = None::<u32>;
+    (session.is_waiting_for_lock && !waits_for_advisory).then(|| {
+        row![
+            "transactionid",
+            none,
+            none,
+            none,
+            none,
+            none,
+            session.process_id,
+            "ShareLock",
+            false
+        ]
+    })
 }
 
 fn locks(session: &Activity) -> impl Iterator<Item = Row> {

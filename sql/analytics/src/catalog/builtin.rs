@@ -22,7 +22,7 @@ pub(super) const PG_TYPE: Oid = 1247;
 pub(super) const PG_PROC: Oid = 1255;
 pub(super) const PG_COLLATION: Oid = 3456;
 pub(super) const PG_OPCLASS: Oid = 2616;
-const PG_AM: Oid = 2601;
+pub(super) const PG_AM: Oid = 2601;
 pub(super) const HEAP: Oid = 2;
 pub(super) const BTREE: Oid = 403;
 const DEFAULT_COLLATION: Oid = 100;
@@ -72,7 +72,8 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_operator",
         columns: "oid oid, oprname name, oprnamespace oid=11, oprowner oid=10, oprkind char, \
             oprleft oid, oprright oid, oprresult oid,
-            oprcode regproc=0",
+            oprcode regproc=0, oprcanmerge bool=null, oprcanhash bool=null, oprcom oid=0, \
+            oprnegate oid=0, oprrest regproc=0, oprjoin regproc=0",
         source: Source::Builtin(functions::operators, None),
     },
     Declaration {
@@ -87,16 +88,23 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_collation",
         columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider \
             char, collisdeterministic bool=t,
-            collencoding int4=-1, collcollate text, collctype text, collversion text=null",
+            collencoding int4=-1, collcollate text, collctype text, collversion text=null, \
+            colliculocale text=null",
         source: Source::Builtin(collations, None),
     },
     Declaration {
         oid: PG_OPCLASS,
         name: "pg_opclass",
         columns: "oid oid, opcmethod oid, opcname name, opcnamespace oid=11, opcowner oid=10, \
-            opcfamily oid=0, opcintype oid,
+            opcfamily oid, opcintype oid,
             opcdefault bool, opckeytype oid=0",
         source: Source::Builtin(methods::classes, None),
+    },
+    Declaration {
+        oid: 2753,
+        name: "pg_opfamily",
+        columns: "oid oid, opfmethod oid, opfname name, opfnamespace oid=11, opfowner oid=10",
+        source: Source::Builtin(methods::families, None),
     },
     Declaration {
         oid: PG_AM,
@@ -114,7 +122,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 3541,
         name: "pg_range",
         columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid=0, rngsubopc \
-            oid",
+                  oid, rngcanonical regproc=0, rngsubdiff regproc=0",
         source: Source::Builtin(types::ranges, None),
     },
 ];

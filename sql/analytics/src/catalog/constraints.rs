@@ -18,7 +18,8 @@ pub(super) const TABLES: &[Declaration] = &[Declaration {
         confdeltype char, confmatchtype char,
               conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, \
         confdelsetcols _int2=null,
-              conexclop _oid=null, conbin text",
+              conexclop _oid=null, conbin text, conpfeqop _oid=null, conppeqop _oid=null, \
+              conffeqop _oid=null",
     source: Source::Selected(|selection| {
         all(selection)
             .map(|(domain, table, constraint)| {
@@ -72,6 +73,20 @@ fn describe(
     };
     let deferral = definitions::deferral(context, table, constraint);
     let parent = partitions::parent_constraint(context, table, constraint);
+    let catalog = context.catalog();
+    let inheritance = &catalog.objects().options(table.oid).inheritance;
+    let passes_on = |parent: &&Oid| {
+        let private = &catalog
+            .objects()
+            .options(**parent)
+            .inheritance
+            .private_checks;
+        let mut own = catalog
+            .table(**parent)
+            .into_iter()
+            .flat_map(|parent| &parent.constraints);
+        check.is_some() && own.any(|own| own.name == constraint.name && !private.contains(&own.oid))
+    };
     row![
         constraint.oid,
         &*constraint.name,
@@ -91,9 +106,10 @@ fn describe(
         key.map_or(" ", |key| definitions::action(key.on_update).0),
         key.map_or(" ", |key| definitions::action(key.on_delete).0),
         key.map_or(" ", |key| if key.match_full { "f" } else { "s" }),
-        parent.is_none(),
-        i64::from(parent.is_some()),
-        check.is_none() && parent.is_none(),
+        parent.is_none() && !inheritance.checks.contains(&constraint.oid),
+        i64::from(parent.is_some()) + inheritance.parents.iter().filter(passes_on).count() as i64,
+        (check.is_none() && parent.is_none())
+            || inheritance.private_checks.contains(&constraint.oid),
         numbers(&constraint.columns),
         key.map(|key| numbers(&key.columns)),
         check,

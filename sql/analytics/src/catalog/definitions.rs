@@ -251,6 +251,17 @@ pub(super) fn constraint(
             reference(context, key)?
         ),
     };
+    let private_checks = &context
+        .catalog()
+        .objects()
+        .options(table.oid)
+        .inheritance
+        .private_checks;
+    text.extend(
+        private_checks
+            .contains(&constraint.oid)
+            .then_some(" NO INHERIT"),
+    );
     let deferral = deferral(context, table, constraint);
     text.extend(deferral.deferrable.then_some(" DEFERRABLE"));
     text.extend(deferral.initially_deferred.then_some(" INITIALLY DEFERRED"));

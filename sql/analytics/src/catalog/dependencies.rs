@@ -17,8 +17,8 @@ use super::server::{PG_DATABASE, PG_EXTENSION, PG_NAMESPACE, PLPGSQL_EXTENSION};
 use super::triggers::{PG_POLICY, PG_TRIGGER};
 use super::{Declaration, Selection, Source, object, ordinal, partitions, types};
 
-const PG_AUTHID: Oid = 1260;
-const PG_REWRITE: Oid = 2618;
+pub(super) const PG_AUTHID: Oid = 1260;
+pub(super) const PG_REWRITE: Oid = 2618;
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
@@ -39,9 +39,13 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: PG_REWRITE,
         name: "pg_rewrite",
         columns: "oid oid, rulename name=_RETURN, ev_class oid, ev_type char=1, ev_enabled char=O, \
-            is_instead bool=t",
-        source: Source::PerRelation(|_, table| {
-            Vec::from_iter(table.view().map(|_| row![table.oid, table.oid]))
+            is_instead bool=t, ev_qual text=<>, ev_action text",
+        source: Source::PerRelation(|context, table| {
+            Vec::from_iter(
+                table
+                    .view()
+                    .map(|_| row![table.oid, table.oid, column_origins(context, table.oid)]),
+            )
         }),
     },
     Declaration {
@@ -66,10 +70,27 @@ pub(super) const TABLES: &[Declaration] = &[
     },
 ];
 
+/// The part of PostgreSQL's query tree from which PostgREST learns the table column behind each
+/// column of a view.
+fn column_origins(context: &Context, view: Oid) -> Option<String> {
+    let bound = sql_planner::binder::bind_view(context.catalog().table(view)?, context).ok()?;
+    let entries = bound.columns.iter().zip(1..).map(|(column, number)| {
+        let (table, source) = column.origin.unwrap_or_default();
+        format!(
+            "{{TARGETENTRY :resno {number} :ressortgroupref 0 :resorigtbl {table} :resorigcol \
+                 {source} :resjunk false}}"
+        )
+    });
+    Some(format!(
+        "({{QUERY :commandType 1 :targetList ({}) :override 0}})",
+        Vec::from_iter(entries).join(" ")
+    ))
+}
+
 /// The catalog that lists an object, its OID, and a column number or zero.
 type Address = (Oid, Oid, i64);
 
-fn address(object: &Object) -> Option<Address> {
+pub(super) fn address(object: &Object) -> Option<Address> {
     let class = match object.definition {
         Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => PG_TYPE,
         Definition::Routine(_) => PG_PROC,
@@ -166,6 +187,13 @@ impl Dependencies<'_> {
                 "a",
             );
             self.needs_all_in((PG_ATTRDEF, oid, 0), stored);
+            for input in definition::own_columns(stored) {
+                self.add(
+                    (PG_ATTRDEF, oid, 0),
+                    (PG_CLASS, table.oid, ordinal(input)),
+                    "n",
+                );
+            }
         }
         for (domain, table, constraint) in constraints::all(selection) {
             let own = (PG_CONSTRAINT, constraint.oid, 0);
@@ -222,6 +250,16 @@ impl Dependencies<'_> {
         partitions::parent(self.context, table)
             .into_iter()
             .for_each(|parent| self.add(own, (PG_CLASS, parent.oid, 0), "a"));
+        for parent in &self
+            .context
+            .catalog()
+            .objects()
+            .options(table.oid)
+            .inheritance
+            .parents
+        {
+            self.add(own, (PG_CLASS, *parent, 0), "n");
+        }
         for (position, column) in table.visible_columns() {
             self.needs(
                 (PG_CLASS, table.oid, ordinal(position)),

@@ -10,9 +10,12 @@ use sql_types::internal::{Datum, Error, Result, parse_qualified_name, quote_iden
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
 use super::{
-    Selection, array, constraints, definitions, dependencies, names, object, partitions,
-    privileges, relation, routines, triggers, types, usage,
+    Selection, acl_functions, array, constraints, definitions, dependencies, identification, names,
+    object, partitions, privileges, relation, routines, triggers, types, usage,
 };
+
+const PG_OPERATOR: Oid = 2617;
+const DEFAULT_TABLESPACE: Oid = 1663;
 
 /// Evaluates a catalog function. No argument is NULL.
 pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
@@ -43,7 +46,13 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             definitions::sql(context, &table, stored, pretty == [true.into()]).into()
         }
         ("pg_get_viewdef", [view, pretty @ ..]) => relation_argument(context, view)?
-            .and_then(|view| definitions::view(context, view, pretty == [true.into()]))
+            .and_then(|view| {
+                definitions::view(
+                    context,
+                    view,
+                    matches!(pretty, [Datum::Bool(true) | Datum::Int(_)]),
+                )
+            })
             .into(),
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => {
             serial_sequence(context, table, column)?.into()
@@ -57,22 +66,39 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
         ("aclexplode", [items]) => {
             privileges::explode(context, items.as_array().unwrap_or_default())?
         }
-        ("pg_database_size", [database]) => {
-            let own = context.catalog().database();
-            let sizes = context
-                .catalog()
-                .tables()
-                .filter_map(|table| Some(table.statistics.as_ref()?.bytes as i64));
-            (*database == own.oid.into() || database.as_str() == Some(&own.name))
-                .then(|| sizes.sum::<i64>())
-                .into()
+        (
+            "makeaclitem",
+            [
+                Datum::Int(grantee),
+                Datum::Int(grantor),
+                Datum::Text(privilege),
+                Datum::Bool(is_grantable),
+            ],
+        ) => privileges::make_item(*grantee as Oid, *grantor as Oid, privilege, *is_grantable)?
+            .into(),
+        (
+            "pg_describe_object" | "pg_identify_object",
+            [Datum::Int(class), Datum::Int(oid), Datum::Int(part)],
+        ) => {
+            let found = identification::identify(context, *class as Oid, *oid as Oid, *part);
+            if name == "pg_describe_object" {
+                found.map(|own| own.description).into()
+            } else {
+                array([identification::to_row(found)])
+            }
         }
+        ("pg_available_extensions", []) => array(
+            sql_types::internal::EXTENSIONS
+                .into_iter()
+                .chain([("plpgsql", "1.0")])
+                .map(|(name, version)| array(row![name, version, Datum::Null])),
+        ),
         ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => privileges::default_list(
             kind,
             &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()),
         )?,
         _ if name.ends_with("_privilege") || name == "pg_has_role" => {
-            privileges::inquire(context, name, args)?.into()
+            acl_functions::inquire(context, name, args)?.into()
         }
         (_, [Datum::Int(oid), options @ ..]) => describe(context, name, *oid as Oid, options)?,
         _ => return Err(unsupported(name)),
@@ -90,6 +116,7 @@ fn parse(context: &Context, ty: &str, text: &str) -> Result<Oid> {
         "regnamespace" => names::parse_schema(context, text),
         "regtype" => names::parse_type(context, text),
         "regproc" | "regprocedure" => names::parse_routine(context, text, ty == "regprocedure"),
+        "regoperator" => Err(Error::unsupported("looking up an operator by its name")),
         "regrole" => names::parse_role(context, &parse_qualified_name(text)?.join(".")),
         _ => Err(Error::new(
             sqlstate::INVALID_TEXT_REPRESENTATION,
@@ -122,6 +149,18 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "regtypeout" => types::format_oid(context, oid).into(),
         "regprocout" if routine.is_some() => names::format_object(context, oid).into(),
         "regprocout" => builtin::field(PG_PROC, oid, "proname"),
+        "regoperatorout" => {
+            let operand = |side| {
+                builtin::field(PG_OPERATOR, oid, side)
+                    .as_int()
+                    .and_then(|ty| types::format_oid(context, ty as Oid))
+                    .unwrap_or("NONE".to_owned())
+            };
+            builtin::field(PG_OPERATOR, oid, "oprname")
+                .as_str()
+                .map(|symbol| format!("{symbol}({},{})", operand("oprleft"), operand("oprright")))
+                .into()
+        }
         "regprocedureout" => routines::signature(context, oid).into(),
         "pg_get_userbyid" => names::user_name(oid)
             .unwrap_or_else(|| format!("unknown (OID={oid})"))
@@ -130,7 +169,9 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_type_is_visible" => is_visible(PG_TYPE),
         "pg_function_is_visible" => is_visible(PG_PROC),
         "pg_collation_is_visible" => builtin::is_visible(PG_COLLATION, oid).into(),
-        "pg_opclass_is_visible" => builtin::is_visible(PG_OPCLASS, oid).into(),
+        "pg_opclass_is_visible" | "pg_opfamily_is_visible" => {
+            builtin::is_visible(PG_OPCLASS, oid).into()
+        }
         "pg_get_indexdef" => index_definition(context, oid, position, pretty).into(),
         "pg_get_constraintdef" => {
             let found = constraints::all(&Selection::of(context, oid))
@@ -205,13 +246,45 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_relation_is_publishable" => table
             .map(|table| matches!(table.kind, TableKind::Table))
             .into(),
-        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" => table
-            .and_then(|table| Some(table.statistics.as_ref()?.bytes as i64))
+        "pg_partition_tree" => partitions::tree(context, oid),
+        "pg_operator_is_visible" => builtin::is_visible(PG_OPERATOR, oid).into(),
+        "pg_tablespace_location" => (oid == DEFAULT_TABLESPACE).then_some("").into(),
+        "pg_column_is_updatable" => table
+            .map(|table| {
+                let is_column = position
+                    .and_then(|position| table.columns.get(position))
+                    .is_some_and(|column| !column.dropped);
+                is_column && writable_events(context, table, pretty) & 20 == 20
+            })
             .into(),
-        // Sizes come from `ANALYZE`, which does not measure indexes.
-        "pg_indexes_size" => Datum::Null,
+        "pg_index_has_property" | "pg_indexam_has_property" => {
+            let method = match context.catalog().index(oid) {
+                Some((table, _)) => Some(
+                    objects
+                        .index_options(table.oid, oid)
+                        .method
+                        .unwrap_or("btree".to_owned()),
+                ),
+                None => builtin::field(builtin::PG_AM, oid, "amname")
+                    .as_str()
+                    .filter(|name| *name != "heap")
+                    .map(str::to_owned),
+            };
+            method
+                .zip(options[0].as_str())
+                .and_then(|(method, property)| {
+                    method_property(&method, property, name == "pg_index_has_property")
+                })
+                .into()
+        }
         // These describe objects that cannot be created, so every OID is unknown.
         "pg_get_ruledef"
+        | "pg_conversion_is_visible"
+        | "pg_statistics_obj_is_visible"
+        | "pg_ts_config_is_visible"
+        | "pg_ts_dict_is_visible"
+        | "pg_ts_parser_is_visible"
+        | "pg_ts_template_is_visible"
         | "pg_get_statisticsobjdef"
         | "pg_get_statisticsobjdef_columns"
         | "pg_get_function_sqlbody" => Datum::Null,
@@ -269,6 +342,21 @@ fn writable_events(context: &Context, table: &Arc<Table>, counts_triggers: bool)
             }
         }),
     }
+}
+
+/// A property of an index, or else of its access method.
+fn method_property(method: &str, property: &str, is_of_index: bool) -> Option<bool> {
+    let methods: &[&str] = match (&*property.to_ascii_lowercase(), is_of_index) {
+        ("can_order" | "can_unique", false) => &["btree"],
+        ("can_multi_col", false) => &["btree", "gist", "gin", "brin"],
+        ("can_exclude", false) => &["btree", "hash", "gist", "spgist"],
+        ("can_include", false) => &["btree", "gist", "spgist"],
+        ("clusterable", true) => &[],
+        ("index_scan" | "backward_scan", true) => &["btree"],
+        ("bitmap_scan", true) => return Some(true),
+        _ => return None,
+    };
+    Some(methods.contains(&method))
 }
 
 fn key_property(key: &IndexKey, name: &str) -> Option<bool> {

@@ -1,15 +1,16 @@
 //! The standard views. They list the relations on which the user has some privilege.
 
 use sql_executor::internal::{Context, Property, Row};
+use sql_planner::acl::Entry;
 use sql_planner::binder::is_updatable;
 use sql_planner::metadata::{
-    Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind,
+    Column, Constraint, ConstraintKind, FIRST_USER_OID, Identity, Privilege, Table, TableKind,
 };
-use sql_planner::objects::{Event, Language, Object, RoutineKind};
+use sql_planner::objects::{Event, Language, Object, RoutineKind, Trigger};
 use sql_types::internal::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
-use super::privileges::{AccessList, PUBLIC, TABLE_PRIVILEGES};
+use super::privileges::{self, PUBLIC, TABLE_PRIVILEGES};
 use super::relations::{is_identity_sequence, is_temporary};
 use super::{
     Declaration, PG_CATALOG, Selection, Source, definitions, names, ordinal, relation, triggers,
@@ -23,7 +24,9 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 13_001,
         name: "schemata",
-        columns: "catalog_name name, schema_name name, schema_owner name",
+        columns: "catalog_name name, schema_name name, schema_owner name, \
+                  default_character_set_catalog name=null, default_character_set_schema name=null, \
+                  default_character_set_name name=null, sql_path varchar=null",
         source: Source::Selected(schemata),
     },
     Declaration {
@@ -31,7 +34,9 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "tables",
         columns: "table_catalog name, table_schema name, table_name name, table_type varchar, \
             is_insertable_into varchar,
-            is_typed varchar=NO",
+            is_typed varchar=NO, self_referencing_column_name name=null, reference_generation \
+            varchar=null, user_defined_type_catalog name=null, user_defined_type_schema name=null, \
+            user_defined_type_name name=null, commit_action varchar=null",
         source: Source::Selected(tables),
     },
     Declaration {
@@ -40,7 +45,9 @@ pub(super) const TABLES: &[Declaration] = &[
         columns:
             "table_catalog name, table_schema name, table_name name, view_definition varchar, \
              check_option varchar,
-                  is_updatable varchar, is_insertable_into varchar",
+                  is_updatable varchar, is_insertable_into varchar, is_trigger_updatable varchar, \
+                  is_trigger_deletable varchar, is_trigger_insertable_into \
+                  varchar",
         source: Source::Selected(views),
     },
     Declaration {
@@ -59,8 +66,10 @@ pub(super) const TABLES: &[Declaration] = &[
                   interval_type varchar=null, interval_precision int4=null, collation_schema \
             name=null, identity_start varchar,
                   identity_increment varchar, identity_maximum varchar, identity_minimum varchar, \
-            identity_cycle varchar,
-                  is_updatable varchar",
+            identity_cycle varchar, is_updatable varchar, character_set_catalog name=null, \
+            character_set_schema name=null, collation_catalog name=null, domain_catalog name, \
+            scope_catalog name=null, scope_schema name=null, scope_name name=null, \
+            maximum_cardinality int4=null, dtd_identifier name, is_self_referencing varchar=NO",
         source: Source::PerColumn(columns),
     },
     Declaration {
@@ -79,7 +88,7 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "constraint_catalog name, constraint_schema name, constraint_name name, \
             table_catalog name, table_schema name,
             table_name name, constraint_type varchar, is_deferrable varchar, initially_deferred \
-            varchar, enforced varchar=YES",
+            varchar, enforced varchar=YES, nulls_distinct varchar",
         source: Source::Selected(table_constraints),
     },
     Declaration {
@@ -124,7 +133,37 @@ pub(super) const TABLES: &[Declaration] = &[
              name, routine_schema name,
                   routine_name name, routine_type varchar, data_type varchar, routine_body \
              varchar, routine_definition varchar,
-                  external_language varchar, is_deterministic varchar, security_type varchar",
+                  external_language varchar, is_deterministic varchar, security_type varchar, \
+                  type_udt_catalog name, type_udt_schema name, type_udt_name name, dtd_identifier \
+                  name, is_null_call varchar, parameter_style varchar=GENERAL, sql_data_access \
+                  varchar=MODIFIES, schema_level_routine varchar=YES, max_dynamic_result_sets \
+                  int4=0, is_udt_dependent varchar=NO, as_locator varchar=NO, module_catalog \
+                  name=null, module_schema name=null, module_name name=null, udt_catalog \
+                  name=null, udt_schema name=null, udt_name name=null, character_maximum_length \
+                  int4=null, character_octet_length int4=null, character_set_catalog name=null, \
+                  character_set_schema name=null, character_set_name name=null, collation_catalog \
+                  name=null, collation_schema name=null, collation_name name=null, \
+                  numeric_precision int4=null, numeric_precision_radix int4=null, numeric_scale \
+                  int4=null, datetime_precision int4=null, interval_type varchar=null, \
+                  interval_precision int4=null, scope_catalog name=null, scope_schema name=null, \
+                  scope_name name=null, maximum_cardinality int4=null, external_name varchar=null, \
+                  sql_path varchar=null, is_user_defined_cast varchar=null, \
+                  is_implicitly_invocable varchar=null, to_sql_specific_catalog name=null, \
+                  to_sql_specific_schema name=null, to_sql_specific_name name=null, created \
+                  timestamptz=null, last_altered timestamptz=null, new_savepoint_level \
+                  varchar=null, result_cast_from_data_type varchar=null, result_cast_as_locator \
+                  varchar=null, result_cast_char_max_length int4=null, \
+                  result_cast_char_octet_length int4=null, result_cast_char_set_catalog name=null, \
+                  result_cast_char_set_schema name=null, result_cast_char_set_name name=null, \
+                  result_cast_collation_catalog name=null, result_cast_collation_schema name=null, \
+                  result_cast_collation_name name=null, result_cast_numeric_precision int4=null, \
+                  result_cast_numeric_precision_radix int4=null, result_cast_numeric_scale \
+                  int4=null, result_cast_datetime_precision int4=null, result_cast_interval_type \
+                  varchar=null, result_cast_interval_precision int4=null, \
+                  result_cast_type_udt_catalog name=null, result_cast_type_udt_schema name=null, \
+                  result_cast_type_udt_name name=null, result_cast_scope_catalog name=null, \
+                  result_cast_scope_schema name=null, result_cast_scope_name name=null, \
+                  result_cast_maximum_cardinality int4=null, result_cast_dtd_identifier name=null",
         source: Source::PerObject(routine),
     },
     Declaration {
@@ -140,11 +179,27 @@ pub(super) const TABLES: &[Declaration] = &[
         source: Source::Selected(|selection| grants(selection, false)),
     },
     Declaration {
+        oid: 13_285,
+        name: "column_privileges",
+        columns: "grantor name, grantee name, table_catalog name, table_schema name, \
+              table_name name, column_name name, privilege_type varchar, is_grantable varchar",
+        source: Source::PerColumn(column_grants),
+    },
+    Declaration {
         oid: 13_015,
         name: "parameters",
         columns: "specific_catalog name, specific_schema name, specific_name name, \
             ordinal_position int4, parameter_mode varchar,
-                  parameter_name name, data_type varchar, udt_name name, parameter_default varchar",
+                  parameter_name name, data_type varchar, udt_name name, parameter_default \
+                  varchar, udt_catalog name, udt_schema name, dtd_identifier name, is_result \
+                  varchar=NO, as_locator varchar=NO, character_maximum_length int4=null, \
+                  character_octet_length int4=null, character_set_catalog name=null, \
+                  character_set_schema name=null, character_set_name name=null, collation_catalog \
+                  name=null, collation_schema name=null, collation_name name=null, \
+                  numeric_precision int4=null, numeric_precision_radix int4=null, numeric_scale \
+                  int4=null, datetime_precision int4=null, interval_type varchar=null, \
+                  interval_precision int4=null, scope_catalog name=null, scope_schema name=null, \
+                  scope_name name=null, maximum_cardinality int4=null",
         source: Source::Selected(|selection| {
             selection
                 .objects()
@@ -160,7 +215,10 @@ pub(super) const TABLES: &[Declaration] = &[
              varchar, event_object_catalog name,
                   event_object_schema name, event_object_table name, action_condition varchar, \
              action_statement varchar,
-                  action_orientation varchar, action_timing varchar",
+                  action_orientation varchar, action_timing varchar, action_reference_old_table \
+                  name, action_reference_new_table name, action_order int4, \
+                  action_reference_old_row name=null, action_reference_new_row name=null, created \
+                  timestamptz=null",
         source: Source::Selected(|selection| {
             selection
                 .objects()
@@ -177,7 +235,8 @@ fn accessible<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a Table> 
     let is_own =
         |table: &&Table| !is_temporary(table) || context.search_path().contains(&table.schema);
     selection.relations().filter(is_own).filter(move |table| {
-        privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege))
+        privileges()
+            .any(|&privilege| context.has_column_privilege(context.user(), table, privilege, &[]))
     })
 }
 
@@ -246,7 +305,8 @@ fn is_writable(context: &Context, table: &Table) -> &'static str {
     let is_simple = || {
         table
             .view()
-            .and(relation(context, table.oid))
+            .filter(|_| table.oid >= FIRST_USER_OID)
+            .and_then(|_| relation(context, table.oid))
             .is_some_and(|view| is_updatable(view, context))
     };
     yes_or_no(matches!(table.kind, TableKind::Table) || is_simple())
@@ -264,13 +324,37 @@ fn views(selection: &Selection) -> Vec<Row> {
             .view
             .get("check_option")
             .map_or("none", String::as_str);
+        let triggers = || {
+            context
+                .catalog()
+                .objects()
+                .of_relation(table.oid)
+                .filter_map(|object| object.trigger())
+        };
+        let [updates, deletes, inserts] =
+            [Event::Update, Event::Delete, Event::Insert].map(|event| {
+                yes_or_no(triggers().any(|own| own.is_per_row && own.events.contains(&event)))
+            });
         Some(named(
             context,
             table,
-            row![query, check.to_uppercase(), is_writable, is_writable],
+            row![
+                query,
+                check.to_uppercase(),
+                is_writable,
+                is_writable,
+                updates,
+                deletes,
+                inserts
+            ],
         ))
     };
     tables_and_views(selection).filter_map(describe).collect()
+}
+
+fn type_schema(context: &Context, ty: Type) -> &str {
+    names::location(context, ty.element().unwrap_or(ty).oid())
+        .map_or(PG_CATALOG, |(schema, _)| schema)
 }
 
 fn data_type(ty: Type) -> String {
@@ -304,6 +388,7 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
     };
     let language = routine.language.name().to_uppercase();
     let database = &*context.catalog().database().name;
+    let result = Some(routine.result).filter(|_| routine.kind != RoutineKind::Procedure);
     let schema = &*object.schema;
     Some(row![
         database,
@@ -322,7 +407,12 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
             "DEFINER"
         } else {
             "INVOKER"
-        }
+        },
+        result.map(|_| database),
+        result.map(|ty| type_schema(context, ty)),
+        result.map(Type::catalog_name),
+        result.map(|_| "0"),
+        result.map(|_| yes_or_no(routine.is_strict))
     ])
 }
 
@@ -350,44 +440,86 @@ fn parameters(context: &Context, object: &Object) -> Vec<Row> {
             name,
             data_type(parameter.ty),
             parameter.ty.catalog_name(),
-            default
+            default,
+            database,
+            type_schema(context, parameter.ty),
+            ordinal(position).to_string()
         ]
     });
     rows.collect()
 }
 
-/// The privileges that the user's roles have given or received.
-fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
-    let context = selection.context;
+/// The privileges on a relation that the user's roles have given or received. Each comes with its
+/// grantor and grantee, and whether it can be passed on.
+fn visible_grants(
+    context: &Context,
+    table: &Table,
+    includes_public: bool,
+) -> Vec<(Row, Entry, &'static str)> {
     let is_own = |role: &str| {
         context.is_superuser()
             || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC))
     };
+    let entries = context
+        .catalog()
+        .access_list(table.oid)
+        .map(|list| list.entries().to_vec());
+    let describe = |entry: Entry| {
+        let grantor = entry.grantor.as_ref().unwrap_or(&table.owner);
+        let grantee = if entry.grantee == PUBLIC {
+            "PUBLIC"
+        } else {
+            &entry.grantee
+        };
+        let is_grantable = yes_or_no(entry.is_grantable || entry.grantee == table.owner);
+        let parties =
+            (is_own(grantor) || is_own(&entry.grantee)).then(|| row![&**grantor, grantee])?;
+        Some((parties, entry, is_grantable))
+    };
+    entries.into_iter().flatten().filter_map(describe).collect()
+}
+
+fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
+    let context = selection.context;
     let mut rows = Vec::new();
-    for table in
-        tables_and_views(selection).filter(|table| !matches!(table.kind, TableKind::System))
-    {
-        let holders = AccessList::new(context, table.oid, &table.owner, &table.grants)
-            .holders(TABLE_PRIVILEGES);
-        let all = holders
-            .iter()
-            .flat_map(|(role, held)| held.iter().map(move |privilege| (*role, privilege)));
-        for (role, privilege) in all.filter(|(role, _)| is_own(role) || is_own(&table.owner)) {
-            let rest = row![
-                format!("{privilege:?}").to_uppercase(),
-                yes_or_no(role == table.owner),
-                yes_or_no(*privilege == Privilege::Select)
-            ];
-            rows.push(
-                [
-                    row![&*table.owner, if role == PUBLIC { "PUBLIC" } else { role }],
-                    named(context, table, rest),
-                ]
-                .concat(),
-            );
+    for table in tables_and_views(selection) {
+        for (parties, entry, is_grantable) in visible_grants(context, table, includes_public) {
+            if entry.column.is_none() {
+                let rest = row![
+                    privileges::name(entry.privilege),
+                    is_grantable,
+                    yes_or_no(entry.privilege == Privilege::Select)
+                ];
+                rows.push([parties, named(context, table, rest)].concat());
+            }
         }
     }
     rows
+}
+
+fn column_grants(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let mut rows = std::collections::BTreeSet::new();
+    for table in tables_and_views(selection) {
+        for (parties, entry, is_grantable) in visible_grants(context, table, true) {
+            let applies = |position| {
+                sql_planner::acl::COLUMN_PRIVILEGES.contains(&entry.privilege)
+                    && entry.covers(entry.privilege, Some(position))
+            };
+            for (_, column) in table
+                .visible_columns()
+                .filter(|(position, _)| applies(*position))
+            {
+                let rest = row![
+                    &*column.name,
+                    privileges::name(entry.privilege),
+                    is_grantable
+                ];
+                rows.insert([parties.clone(), named(context, table, rest)].concat());
+            }
+        }
+    }
+    rows.into_iter().collect()
 }
 
 fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
@@ -409,9 +541,27 @@ fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
             condition,
             triggers::action(context, object),
             level,
-            triggers::timing(trigger.timing)
+            triggers::timing(trigger.timing),
+            trigger.transition_tables[0].as_deref(),
+            trigger.transition_tables[1].as_deref()
         ],
     );
+    // Triggers of one kind fire in the order of their names.
+    let order = |event: &Event| {
+        let earlier = context
+            .catalog()
+            .objects()
+            .of_relation(table.oid)
+            .filter(|other| other.name <= object.name);
+        let is_alike = |other: &&Trigger| {
+            (other.timing, other.is_per_row) == (trigger.timing, trigger.is_per_row)
+                && other.events.contains(event)
+        };
+        earlier
+            .filter_map(|other| other.trigger())
+            .filter(is_alike)
+            .count() as i64
+    };
     let events = trigger
         .events
         .iter()
@@ -423,6 +573,7 @@ fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
                     path(context, table, &object.name),
                     row![triggers::event(*event)],
                     action.clone(),
+                    row![order(event)],
                 ]
                 .concat()
             })
@@ -435,7 +586,16 @@ fn columns(selection: &Selection) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in tables_and_views(selection) {
         let is_writable = is_writable(context, table);
-        for (position, column) in table.visible_columns() {
+        let may_use = |position: &usize| {
+            context.inherits(context.user(), &table.owner)
+                || sql_planner::acl::COLUMN_PRIVILEGES.iter().any(|privilege| {
+                    context.has_column_privilege(context.user(), table, *privilege, &[*position])
+                })
+        };
+        for (position, column) in table
+            .visible_columns()
+            .filter(|(position, _)| may_use(position))
+        {
             let users = column
                 .identity
                 .iter()
@@ -449,7 +609,10 @@ fn columns(selection: &Selection) -> Vec<Row> {
             });
             let last = row![
                 yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)),
-                is_writable
+                is_writable,
+                (column.ty.element().is_none() && column.ty != column.ty.base())
+                    .then_some(&*context.catalog().database().name),
+                ordinal(position).to_string()
             ];
             rows.push(named(
                 context,
@@ -496,8 +659,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         domain_schema,
         domain,
         &*context.catalog().database().name,
-        names::location(context, ty.element().unwrap_or(ty).oid())
-            .map_or(PG_CATALOG, |(schema, _)| schema),
+        type_schema(context, ty),
         ty.catalog_name(),
         yes_or_no(column.identity.is_some()),
         column
@@ -573,9 +735,18 @@ fn table_constraints(selection: &Selection) -> Vec<Row> {
         let deferral = definitions::deferral(context, table, constraint);
         let [deferrable, deferred] =
             [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
+        let unique = constraint
+            .index()
+            .filter(|_| kind == "UNIQUE")
+            .map(|index| context.catalog().objects().index_options(table.oid, index));
+        let nulls_distinct = unique.map(|options| yes_or_no(!options.nulls_not_distinct));
         [
             path(context, table, &constraint.name),
-            named(context, table, row![kind, deferrable, deferred]),
+            named(
+                context,
+                table,
+                row![kind, deferrable, deferred, nulls_distinct],
+            ),
         ]
         .concat()
     });

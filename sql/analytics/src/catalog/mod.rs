@@ -17,6 +17,7 @@ macro_rules! fields {
 }
 
 mod absent;
+mod acl_functions;
 mod activity;
 mod builtin;
 mod constraints;
@@ -24,17 +25,21 @@ mod definitions;
 mod dependencies;
 mod distributions;
 mod functions;
+mod identification;
 mod information_schema;
 mod names;
 mod partitions;
 mod privileges;
 mod relations;
+mod roles;
 mod routines;
 mod search;
 mod server;
+mod standard_views;
 mod statistics;
 mod triggers;
 mod types;
+mod untracked;
 mod usage;
 mod views;
 
@@ -44,9 +49,9 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use futures::future::BoxFuture;
 use sql_executor::internal::{Context, Row};
 use sql_planner::internal::Expr;
-use sql_planner::metadata::{Column, Oid, Table, TableKind};
+use sql_planner::metadata::{Column, Oid, Table, TableKind, View};
 use sql_planner::objects::Object;
-use sql_types::internal::{Datum, DefaultEnv, Error, Result, Type};
+use sql_types::internal::{Datum, DefaultEnv, Error, Result, Type, quote_ident, quote_literal};
 
 pub(crate) use self::functions::call;
 use self::search::{Key, Selection};
@@ -77,6 +82,8 @@ enum Source {
     PerRelation(fn(&Context, &Table) -> Vec<Row>),
     /// Called for each type, routine, trigger and so on.
     PerObject(fn(&Context, &Object) -> Option<Row>),
+    /// A query over other system tables, which returns the columns that are not constant.
+    View(&'static str),
     /// Needs a request to the engine.
     Engine(for<'a> fn(&'a Selection<'a>) -> BoxFuture<'a, Result<Vec<Row>>>),
     /// The rows of built-in objects, and those of the users' objects, which are made with
@@ -101,25 +108,35 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         distributions::TABLES,
         partitions::TABLES,
         relations::TABLES,
+        roles::TABLES,
         routines::TABLES,
         server::TABLES,
         statistics::TABLES,
+        statistics::PER_RELATION,
         triggers::TABLES,
         types::TABLES,
         usage::TABLES,
         views::TABLES,
     ];
-    let empty = absent::TABLES.iter().map(|&(oid, name, columns)| {
-        Declaration {
-            oid,
-            name,
-            columns,
-            source: Source::Empty,
-        }
-        .build(PG_CATALOG)
+    let empty = [
+        (absent::TABLES, PG_CATALOG),
+        (untracked::TABLES, PG_CATALOG),
+        (absent::STANDARD_TABLES, INFORMATION_SCHEMA),
+    ];
+    let empty = empty.into_iter().flat_map(|(tables, schema)| {
+        tables.iter().map(move |&(oid, name, columns)| {
+            Declaration {
+                oid,
+                name,
+                columns,
+                source: Source::Empty,
+            }
+            .build(schema)
+        })
     });
     let standard = information_schema::TABLES
         .iter()
+        .chain(standard_views::TABLES)
         .map(|table| table.build(INFORMATION_SCHEMA));
     catalogs
         .into_iter()
@@ -127,13 +144,18 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         .map(|table| table.build(PG_CATALOG))
         .chain(empty)
         .chain(standard)
-        .map(|system| (system.table.oid, system))
-        .collect()
+        .fold(BTreeMap::new(), |mut all, system| {
+            assert!(
+                all.insert(system.table.oid, system).is_none(),
+                "two system tables have the same OID"
+            );
+            all
+        })
 });
 
 impl Declaration {
     fn build(&self, schema: &str) -> SystemTable {
-        let (columns, constants) = self
+        let (columns, constants): (Vec<_>, Vec<_>) = self
             .columns
             .split(',')
             .map(|column| parse_column(column).expect("a valid column declaration"))
@@ -141,12 +163,20 @@ impl Declaration {
         let schema = schema.into();
         let name = self.name.into();
         let owner = names::BOOTSTRAP_USER.into();
+        let kind = match self.source {
+            Source::View(query) => TableKind::View(View {
+                query: complete_query(query, &columns, &constants),
+                sources: Vec::new(),
+                populated: true,
+            }),
+            _ => TableKind::System,
+        };
         let table = Table {
             oid: self.oid,
             schema,
             name,
             owner,
-            kind: TableKind::System,
+            kind,
             columns,
             ..Table::default()
         };
@@ -178,6 +208,32 @@ impl SystemTable {
         row.filter(|_| values.next().is_none())
             .ok_or_else(wrong_width)
     }
+}
+
+/// Adds the constant columns to the query of a view, and gives all of them their declared types.
+fn complete_query(query: &str, columns: &[Column], constants: &[Option<Datum>]) -> String {
+    let mut computed = Vec::new();
+    let mut outputs = Vec::new();
+    for (column, constant) in columns.iter().zip(constants) {
+        let name = quote_ident(&column.name);
+        let value = match constant {
+            Some(Datum::Null) => "NULL".to_owned(),
+            Some(value) => quote_literal(&value.to_text(column.ty, &DefaultEnv)),
+            None => {
+                computed.push(name.clone());
+                name.clone()
+            }
+        };
+        outputs.push(format!(
+            "{value}::\"{}\" AS {name}",
+            column.ty.catalog_name()
+        ));
+    }
+    format!(
+        "SELECT {} FROM ({query}) source ({})",
+        outputs.join(", "),
+        computed.join(", ")
+    )
 }
 
 fn parse_column(declaration: &str) -> Option<(Column, Option<Datum>)> {
@@ -273,7 +329,8 @@ pub(crate) fn narrows(table: &Table, test: &Expr, context: &Context) -> bool {
 async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result<Vec<Row>> {
     let context = selection.context;
     let rows = match system.source {
-        Source::Empty => Vec::new(),
+        // The binder expands a view.
+        Source::Empty | Source::View(_) => Vec::new(),
         Source::Catalog(rows) => rows(context),
         Source::Selected(rows) => rows(selection),
         Source::PerColumn(rows) => {

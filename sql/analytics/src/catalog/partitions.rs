@@ -14,15 +14,25 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 2611,
         name: "pg_inherits",
-        columns: "inhrelid oid, inhparent oid, inhseqno int4=1, inhdetachpending bool=f",
+        columns: "inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool=f",
         source: Source::PerRelation(|context, table| {
             let indexes = table
                 .indexes
                 .iter()
-                .filter_map(|index| Some(row![index.oid, parent_index(context, table, index)?]));
-            parent(context, table)
-                .map(|parent| row![table.oid, parent.oid])
+                .filter_map(|index| Some(row![index.oid, parent_index(context, table, index)?, 1]));
+            let inherited = &context
+                .catalog()
+                .objects()
+                .options(table.oid)
+                .inheritance
+                .parents;
+            let parents = parent(context, table)
+                .map(|parent| parent.oid)
                 .into_iter()
+                .chain(inherited.iter().copied());
+            parents
+                .enumerate()
+                .map(|(position, parent)| row![table.oid, parent, ordinal(position)])
                 .chain(indexes)
                 .collect()
         }),
@@ -50,6 +60,38 @@ pub(super) fn parent<'a>(context: &'a Context, table: &Table) -> Option<&'a Tabl
                 .0,
         )
         .map(|parent| &**parent)
+}
+
+/// The rows of `pg_partition_tree`, each as an array.
+pub(super) fn tree(context: &Context, root: Oid) -> Datum {
+    let objects = context.catalog().objects();
+    let parent_of = |oid| {
+        objects
+            .options(oid)
+            .partition_of
+            .as_ref()
+            .map(|(parent, _)| *parent)
+    };
+    let mut members = Vec::from_iter(
+        (objects.is_partitioned(root) || parent_of(root).is_some()).then_some((root, 0)),
+    );
+    let mut next = 0;
+    while let Some(&(oid, level)) = members.get(next) {
+        next += 1;
+        members.extend(
+            objects
+                .partitions(oid)
+                .map(|partition| (partition, level + 1)),
+        );
+    }
+    array(members.into_iter().map(|(oid, level)| {
+        array(row![
+            oid,
+            parent_of(oid),
+            !objects.is_partitioned(oid),
+            level
+        ])
+    }))
 }
 
 pub(super) fn parent_index(context: &Context, table: &Table, index: &Index) -> Option<Oid> {

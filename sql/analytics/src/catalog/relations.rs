@@ -11,7 +11,7 @@ use sql_types::Type;
 
 use super::builtin::{self, HEAP};
 use super::names::{schema_oid, user_oid};
-use super::privileges::{AccessList, SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES};
+use super::privileges;
 use super::{
     Declaration, Selection, Source, array, definitions, optional_array, ordinal, partitions, types,
 };
@@ -53,9 +53,9 @@ pub(super) const TABLES: &[Declaration] = &[
                   attstorage char, attcompression char=, attnotnull bool, atthasdef bool, \
             atthasmissing bool, attidentity char,
                   attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, \
-            attcollation oid, attacl _text=null,
+            attcollation oid, attacl _text,
                   attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, \
-            attmissingval _text",
+            attmissingval _text, attcacheoff int4=-1",
         source: Source::PerColumn(attributes),
     },
     Declaration {
@@ -193,7 +193,7 @@ fn class_row(
                 statistics.rows as f32
             )),
         !table.indexes.is_empty(),
-        if is_temporary(table) { "t" } else { "p" },
+        persistence(context, table),
         kind,
         table.columns.len() as i64,
         table
@@ -207,6 +207,7 @@ fn class_row(
             .catalog()
             .objects()
             .partitions(table.oid)
+            .chain(context.catalog().objects().heirs(table.oid))
             .next()
             .is_some(),
         options.has_row_security,
@@ -218,11 +219,7 @@ fn class_row(
             "n"
         },
         is_partition,
-        AccessList::new(context, table.oid, &table.owner, &table.grants).to_value(if kind == "S" {
-            SEQUENCE_PRIVILEGES
-        } else {
-            TABLE_PRIVILEGES
-        }),
+        privileges::of(context, table.oid),
         optional_array(
             options
                 .view
@@ -237,6 +234,19 @@ fn class_row(
             .as_ref()
             .map_or(0, |statistics| statistics.bytes.div_ceil(PAGE_BYTES) as i64),
     ]
+}
+
+/// An index has that of its table.
+fn persistence(context: &Context, table: &Table) -> &'static str {
+    let owner = context
+        .catalog()
+        .index(table.oid)
+        .map_or(table.oid, |(owner, _)| owner.oid);
+    match context.catalog().objects().options(owner).is_unlogged {
+        _ if is_temporary(table) => "t",
+        true => "u",
+        false => "p",
+    }
 }
 
 pub(super) fn is_temporary(table: &Table) -> bool {
@@ -339,6 +349,13 @@ fn attributes(selection: &Selection) -> Vec<Row> {
         ..
     } in classes(selection)
     {
+        let catalog = selection.context.catalog();
+        let inheritance = &catalog.objects().options(table.oid).inheritance;
+        let parents: Vec<_> = inheritance
+            .parents
+            .iter()
+            .filter_map(|oid| catalog.table(*oid))
+            .collect();
         for (position, column) in table.columns.iter().enumerate() {
             let number = ordinal(position);
             let ty = column.ty;
@@ -375,9 +392,14 @@ fn attributes(selection: &Selection) -> Vec<Row> {
                     }),
                 if column.generated.is_some() { "s" } else { "" },
                 column.dropped,
-                !is_partition,
-                i64::from(is_partition),
+                !is_partition && !inheritance.columns.contains(&position),
+                i64::from(is_partition)
+                    + parents
+                        .iter()
+                        .filter(|parent| parent.column(&column.name).is_some())
+                        .count() as i64,
                 collation,
+                privileges::of_column(selection.context, table.oid, position),
                 alignment,
                 is_by_value,
                 optional_array(missing.map(|value| value.to_text(ty, selection.context))),

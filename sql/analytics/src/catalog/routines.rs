@@ -141,7 +141,7 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
         proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)),
         prosrc: source,
         probin: module,
-        proacl: privileges::routine_access_list(object),
+        proacl: privileges::of_object(object),
     ];
     // Every column that differs between built-in rows is replaced.
     builtin::derive(

@@ -58,7 +58,7 @@ const SEARCHABLE: &[(&str, &str)] = &[
     ),
     ("schemata", "schema_name"),
     (
-        "tables views columns table_privileges role_table_grants",
+        "tables views columns table_privileges role_table_grants column_privileges",
         "table_name in:table_schema",
     ),
     ("sequences", "sequence_name in:sequence_schema"),
@@ -327,6 +327,7 @@ fn candidates(context: &Context, term: &Term) -> Vec<Oid> {
                 catalog
                     .find(&Property::Uses(*oid))
                     .chain(catalog.objects().partitions(*oid))
+                    .chain(catalog.objects().heirs(*oid))
             });
             users
                 .chain(owners.iter().copied())

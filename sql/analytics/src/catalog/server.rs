@@ -1,13 +1,13 @@
-//! Catalogs of databases, schemas, roles, extensions and settings.
+//! Catalogs of databases, schemas, extensions and settings.
 
-use sql_executor::internal::{Context, Row};
+use sql_executor::internal::{Context, Description, Row};
 
 use sql_planner::metadata::Oid;
-use sql_planner::metadata::Privilege::{Create, Usage};
+use sql_planner::metadata::Privilege::{Connect, Temporary};
 use sql_types::internal::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
-use super::privileges::{AccessList, database_access_list};
+use super::privileges;
 use super::{Declaration, PG_CATALOG, Selection, Source};
 
 pub(super) const PG_DATABASE: Oid = 1262;
@@ -36,33 +36,26 @@ pub(super) const TABLES: &[Declaration] = &[
         source: Source::Selected(namespaces),
     },
     Declaration {
-        oid: 12_000,
-        name: "pg_roles",
-        columns: "rolname name, rolsuper bool, rolinherit bool, rolcreaterole bool=f, rolcreatedb \
-            bool, rolcanlogin bool,
-            rolreplication bool=f, rolconnlimit int4=-1, rolpassword text=********, rolvaliduntil \
-            timestamptz=null,
-            rolbypassrls bool, rolconfig _text=null, oid oid",
-        source: Source::Engine(|selection| Box::pin(roles(selection.context))),
+        oid: 12_485,
+        name: "pg_available_extension_versions",
+        columns: "name name, version text, installed bool, superuser bool=t, trusted bool=t, \
+                  relocatable bool, schema name=null, requires _name=null, comment text=null",
+        source: Source::View(
+            "SELECT name, default_version, installed_version IS NOT NULL, name <> 'plpgsql' FROM \
+             pg_available_extensions",
+        ),
     },
     Declaration {
-        oid: 1261,
-        name: "pg_auth_members",
-        columns: "roleid oid, member oid, grantor oid=10, admin_option bool=f",
-        source: Source::Catalog(|context| {
-            let roles = context
-                .catalog()
-                .objects()
-                .roles()
-                .filter_map(|object| Some((user_oid(&object.name), object.role()?)));
-            roles
-                .flat_map(|(oid, role)| {
-                    role.members
-                        .iter()
-                        .map(move |member| row![oid, user_oid(member)])
-                })
-                .collect()
-        }),
+        oid: 12_122,
+        name: "pg_timezone_abbrevs",
+        columns: "abbrev text, utc_offset interval, is_dst bool",
+        source: Source::View("SELECT * FROM pg_timezone_abbrevs()"),
+    },
+    Declaration {
+        oid: 12_126,
+        name: "pg_timezone_names",
+        columns: "name text, abbrev text, utc_offset interval, is_dst bool",
+        source: Source::View("SELECT * FROM pg_timezone_names()"),
     },
     Declaration {
         oid: PG_EXTENSION,
@@ -91,78 +84,50 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_default_acl",
         columns: "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl \
             _text",
-        source: Source::PerObject(|_, object| super::privileges::default_grants(object)),
-    },
-    Declaration {
-        oid: 12_001,
-        name: "pg_user",
-        columns: "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool=f, \
-            usebypassrls bool=f,
-            passwd text=********, valuntil timestamptz=null, useconfig _text=null",
-        source: Source::Engine(|selection| Box::pin(users(selection.context))),
+        source: Source::PerObject(|_, object| privileges::default_grants(object)),
     },
     Declaration {
         oid: 12_002,
         name: "pg_settings",
-        columns: "name text, setting text",
+        columns: "name text, setting text, unit text, category text, short_desc text, extra_desc \
+                  text=null, context text, vartype text, source text, min_val text=null, max_val \
+                  text=null, enumvals _text, boot_val text, reset_val text, sourcefile text=null, \
+                  sourceline int4=null, pending_restart bool=f",
         source: Source::Catalog(|context| {
             context
-                .settings()
+                .parameter_descriptions()
                 .into_iter()
-                .map(|(name, value)| row![name, value])
+                .map(setting)
                 .collect()
         }),
     },
 ];
 
+fn setting(own: Description) -> Row {
+    row![
+        own.name,
+        own.setting,
+        own.unit,
+        own.category,
+        own.short_desc,
+        own.context,
+        own.vartype,
+        own.source,
+        super::optional_array(own.enumvals),
+        own.boot_val,
+        own.reset_val
+    ]
+}
+
 async fn databases(context: &Context) -> Result<Vec<Row>> {
-    let own = context.catalog().objects().database();
+    let own = context.catalog().database_access_list();
     let rows = context.databases().await?.into_iter().map(|database| {
-        let own = own.filter(|_| database.oid == context.catalog().database().oid);
+        let is_own = database.oid == context.catalog().database().oid;
         row![
             database.oid,
             database.name,
             user_oid(&database.owner),
-            own.map(|own| database_access_list(&database.owner, own))
-        ]
-    });
-    Ok(rows.collect())
-}
-
-/// The server's users, and the roles that this database defines.
-async fn roles(context: &Context) -> Result<Vec<Row>> {
-    let users = context.users().await?;
-    let defined = context
-        .catalog()
-        .objects()
-        .roles()
-        .map(|object| &*object.name)
-        .chain(["pg_monitor"]);
-    let defined: std::collections::BTreeSet<_> = defined
-        .filter(|name| users.iter().all(|user| user.name != *name))
-        .collect();
-    let all = users
-        .iter()
-        .map(|user| (&*user.name, Some(user.is_superuser)))
-        .chain(defined.into_iter().map(|name| (name, None)));
-    let rows = all.map(|(name, user)| {
-        let role = context
-            .catalog()
-            .objects()
-            .role(name)
-            .and_then(|object| object.role());
-        let is_superuser = user == Some(true);
-        let [inherits, can_login, bypasses] = role.map_or([true, false, false], |role| {
-            [role.inherits, role.can_login, role.bypasses_row_security]
-        });
-        row![
-            name,
-            is_superuser,
-            inherits,
-            is_superuser,
-            can_login || user.is_some(),
-            bypasses || is_superuser,
-            user_oid(name)
+            privileges::to_value(&own, &[Temporary, Connect]).filter(|_| is_own)
         ]
     });
     Ok(rows.collect())
@@ -193,34 +158,16 @@ fn extensions(context: &Context) -> Vec<Row> {
     .collect()
 }
 
-async fn users(context: &Context) -> Result<Vec<Row>> {
-    Ok(context
-        .users()
-        .await?
-        .iter()
-        .map(|user| {
-            row![
-                &*user.name,
-                user_oid(&user.name),
-                user.is_superuser,
-                user.is_superuser
-            ]
-        })
-        .collect())
-}
-
 fn namespaces(selection: &Selection) -> Vec<Row> {
     let mut rows = SYSTEM_SCHEMAS
         .map(|(oid, name)| row![oid, name, user_oid(BOOTSTRAP_USER), Datum::Null])
         .to_vec();
     for schema in selection.schemas() {
-        let privileges =
-            AccessList::new(selection.context, schema.oid, &schema.owner, &schema.grants);
         rows.push(row![
             schema.oid,
             &*schema.name,
             user_oid(&schema.owner),
-            privileges.to_value(&[Usage, Create])
+            privileges::of(selection.context, schema.oid)
         ]);
     }
     rows

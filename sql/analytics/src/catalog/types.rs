@@ -82,6 +82,7 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
                 typnamespace: schema_oid(context, schema),
                 typowner: user_oid(owner),
                 typispreferred: false,
+                typacl: object(context, ty.oid()).and_then(super::privileges::of_object),
                 typcollation: property(ty, "typcollation"),
                 typelem: if is_array { element.oid() } else { 0 },
                 typarray: array.filter(|_| !is_array).map_or(0, Type::oid),

@@ -105,12 +105,7 @@ pub(super) fn of_table(table: &Table) -> HashSet<Property> {
 
 pub(super) fn of_object(object: &Object) -> HashSet<Property> {
     let members = object.role().into_iter().flat_map(|role| &role.members);
-    let roles = object
-        .grants
-        .keys()
-        .chain([&object.owner])
-        .chain(members)
-        .chain(object.policy().into_iter().flat_map(|own| &own.roles));
+    let roles = object.dependent_roles().chain(members);
     let mut properties = HashSet::from([
         Property::Name(object.name.clone()),
         Property::Schema(object.schema.clone()),

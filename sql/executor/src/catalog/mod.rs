@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use sql_planner::acl::{self, AccessList};
 use sql_planner::metadata::{
     Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table,
 };
@@ -415,6 +416,39 @@ impl Catalog {
         self.objects
             .database()
             .map_or(&self.database.owner, |object| &object.owner)
+    }
+
+    /// The privileges on a schema, relation or other object.
+    pub fn access_list(&self, oid: Oid) -> Option<AccessList> {
+        let holder = self.objects.holder(oid);
+        if let Some(schema) = self.schema_by_oid(oid) {
+            return Some(AccessList::new(
+                &schema.owner,
+                acl::SCHEMA_PRIVILEGES,
+                &schema.grants,
+                holder,
+            ));
+        }
+        let Some(table) = self.table(oid) else {
+            return holder.map(AccessList::of_object);
+        };
+        let all = if table.sequence().is_some() {
+            acl::SEQUENCE_PRIVILEGES
+        } else {
+            acl::TABLE_PRIVILEGES
+        };
+        Some(AccessList::new(&table.owner, all, &table.grants, holder))
+    }
+
+    /// The privileges on the database.
+    pub fn database_access_list(&self) -> AccessList {
+        let holder = self.objects.database().map(|object| &**object);
+        AccessList::new(
+            self.database_owner(),
+            acl::DATABASE_PRIVILEGES,
+            self.objects.database_grants(),
+            holder,
+        )
     }
 
     /// Whether any definition names a role.

@@ -226,6 +226,11 @@ pub(crate) fn decode_object(record: &[u8]) -> Result<Object> {
 }
 
 fn replace_privilege(object: &mut Object, old: Privilege, new: Privilege) {
+    for entry in &mut object.detailed_grants {
+        if entry.privilege == old {
+            entry.privilege = new;
+        }
+    }
     let granted = object.grants.values_mut();
     for privileges in granted.chain([&mut object.revoked_from_owner]) {
         if privileges.remove(&old) {

@@ -145,6 +145,16 @@ impl Context {
             .collect()
     }
 
+    /// The rows of `pg_settings`.
+    pub fn parameter_descriptions(&self) -> Vec<crate::foundation::parameters::Description> {
+        self.session().variables().settings.describe()
+    }
+
+    /// The SCRAM verifier of a user of the server, which only a superuser may see.
+    pub async fn password_verifier(&self, user: &str) -> Result<Option<String>> {
+        self.session().instance.storage.scram_verifier(user).await
+    }
+
     /// The statement's memory use and limit.
     pub fn memory(&self) -> &Memory {
         &self.scope.memory
@@ -436,6 +446,10 @@ impl sql_planner::internal::Catalog for Context {
         } else {
             Ok(())
         }
+    }
+
+    fn check_storable_syntax(&self, feature: &str) -> Result<()> {
+        self.require_level_6(&format!("storing {feature}"))
     }
 
     fn variables(&self) -> Option<&dyn Variables> {

@@ -16,6 +16,7 @@ use sql_storage::{
 use sql_types::Result;
 
 use super::Instance;
+use super::defaults::SharedChange;
 use super::locks::database::exclude_sessions;
 use crate::foundation::layout;
 use crate::foundation::names::retired_role_name;
@@ -139,6 +140,59 @@ impl Instance {
         transaction.commit().await
     }
 
+    /// `postgres` has no record, so only its own catalog has its owner.
+    pub(super) async fn set_database_owner(
+        &self,
+        transaction: &Transaction,
+        name: &str,
+        owner: &str,
+    ) -> Result<()> {
+        let key = name_key(name);
+        if let Some(value) = lock_record(transaction, &key).await? {
+            let mut record: Record = layout::decode_record(&value)?;
+            owner.clone_into(&mut record.database.owner);
+            record.owner_generation = NonZeroU64::new(self.storage.read_generation(owner).await?);
+            transaction.put(key, layout::encode_record(&record)?)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn rename_database(&self, old: &str, new: &str, user: &User) -> Result<()> {
+        ensure!(
+            old != DEFAULT_DATABASE,
+            FEATURE_NOT_SUPPORTED,
+            "renaming the database \"{old}\" is not supported"
+        );
+        let (transaction, key, existing) = self.lock_name(old).await?;
+        let mut record: Record =
+            layout::decode_record(&existing.ok_or_else(|| unknown_database(old))?)?;
+        let is_owner =
+            user.name == record.database.owner && record.has_present_owner(&self.storage);
+        ensure!(
+            user.is_superuser || is_owner,
+            INSUFFICIENT_PRIVILEGE,
+            "must be owner of database {old}"
+        );
+        let is_taken =
+            new == DEFAULT_DATABASE || lock_record(&transaction, &name_key(new)).await?.is_some();
+        ensure!(
+            !is_taken,
+            DUPLICATE_DATABASE,
+            "database \"{new}\" already exists"
+        );
+        let is_unused =
+            exclude_sessions(&transaction, record.database.oid, DISCONNECT_TIMEOUT).await?;
+        ensure!(
+            is_unused,
+            OBJECT_IN_USE,
+            "database \"{old}\" is being accessed by other users"
+        );
+        new.clone_into(&mut record.database.name);
+        transaction.delete(key)?;
+        transaction.put(name_key(new), layout::encode_record(&record)?)?;
+        transaction.commit().await
+    }
+
     pub(crate) async fn drop_database(
         self: &Arc<Self>,
         name: &str,
@@ -193,24 +247,16 @@ impl Instance {
         _ = exclude_sessions(&waiter, oid, TERMINATION_TIMEOUT).await;
         waiter.rollback().await;
         self.forget(oid);
-        self.store(oid).destroy().await
+        self.store(oid).destroy().await?;
+        self.commit_shared(&[SharedChange::DroppedDatabase(oid)])
+            .await
     }
 
     async fn lock_name(&self, name: &str) -> Result<(Transaction, Bytes, Option<Bytes>)> {
         let transaction = self.directory();
         let key = name_key(name);
-        let mut locked = transaction
-            .lock_keys(
-                std::slice::from_ref(&key),
-                LockMode::Update,
-                LockWait::Block,
-            )
-            .await?;
-        Ok((
-            transaction,
-            key,
-            locked.pop().and_then(|locked| locked.value),
-        ))
+        let value = lock_record(&transaction, &key).await?;
+        Ok((transaction, key, value))
     }
 
     pub(crate) fn directory(&self) -> Transaction {
@@ -222,6 +268,13 @@ impl Instance {
     pub(super) fn store(&self, database: Oid) -> sql_storage::Database {
         self.storage.database(&database.to_string())
     }
+}
+
+async fn lock_record(transaction: &Transaction, key: &Bytes) -> Result<Option<Bytes>> {
+    let mut locked = transaction
+        .lock_keys(std::slice::from_ref(key), LockMode::Update, LockWait::Block)
+        .await?;
+    Ok(locked.pop().and_then(|locked| locked.value))
 }
 
 /// Allocates an object or storage identifier.

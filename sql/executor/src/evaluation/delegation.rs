@@ -88,7 +88,11 @@ impl Context {
                 database: self.catalog().database().clone(),
                 login: self.login().to_owned(),
                 identity: (session, role, is_superuser),
-                settings: self.settings(),
+                settings: self
+                    .settings
+                    .stored()
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .collect(),
                 snapshot,
                 times: (self.scope.transaction_time, self.scope.statement_time),
                 memory_bytes: self.memory().limit(),

@@ -190,8 +190,46 @@ impl Context {
             }
             ("pg_accept_split_transactions", _) => self.accept_splits()?.into(),
             ("txid_current", _) => self.transaction_id()?.into(),
+            ("txid_current_if_assigned", _) => session.variables().transaction_id.into(),
+            ("pg_export_snapshot", _) => self.wait(self.export_snapshot())?.into(),
+            ("pg_blocking_pids", [Datum::Int(id)]) => Datum::Array(
+                self.wait(self.blocking_sessions(*id))?
+                    .into_iter()
+                    .map(Datum::from)
+                    .collect(),
+            ),
+            ("pg_tablespace_size", [tablespace]) => {
+                self.wait(self.tablespace_size(tablespace))?.into()
+            }
+            ("pg_database_size", [database]) => self.wait(self.database_size(database))?.into(),
+            // A relation has no other forks.
+            ("pg_relation_size", [_, Datum::Text(fork)])
+                if matches!(&**fork, "fsm" | "vm" | "init") =>
+            {
+                0_i64.into()
+            }
+            ("pg_relation_size", [_, Datum::Text(fork)]) if &**fork != "main" => {
+                bail!(INVALID_PARAMETER_VALUE, "invalid fork name \"{fork}\"")
+            }
+            (
+                "pg_relation_size" | "pg_table_size" | "pg_indexes_size" | "pg_total_relation_size",
+                [Datum::Int(oid), ..],
+            ) => self.wait(self.relation_size(name, *oid as Oid))?.into(),
+            ("pg_sequence_last_value", [Datum::Int(oid)]) => {
+                let sequence = self.sequence(*oid, &[Privilege::Select, Privilege::Usage])?;
+                let (value, is_called) = self.wait(self.sequence_state(sequence))?;
+                is_called.then_some(value).into()
+            }
+            ("inet_server_port", _) => self.settings.get("port")?.parse::<i64>().ok().into(),
+            ("inet_server_addr", _) => lock(&session.activity)
+                .server
+                .map(|address| Datum::from_text(&address.to_string(), Type::Inet, self))
+                .transpose()?
+                .into(),
             ("pg_trigger_depth", _) => i64::from(self.trigger_depth()).into(),
-            ("pg_postmaster_start_time", _) => Datum::Timestamp(session.instance.start_time),
+            ("pg_postmaster_start_time" | "pg_conf_load_time", _) => {
+                Datum::Timestamp(session.instance.start_time)
+            }
             ("current_query", _) => lock(&session.activity).query.as_str().into(),
             ("inet_client_addr", _) => lock(&session.activity)
                 .client

@@ -1,7 +1,8 @@
 //! State shared by all sessions of the process.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
@@ -50,6 +51,23 @@ pub struct Instance {
     pub(crate) statements: Mutex<Statements>,
     pub(crate) advisor: Mutex<Advisor>,
     pub(crate) custom_metrics: PendingMetrics,
+    /// The values of the read-only parameters that describe this server.
+    pub(crate) presets: OnceLock<Vec<(&'static str, String)>>,
+    /// By database.
+    pub(crate) counters: Mutex<BTreeMap<Oid, Arc<DatabaseCounters>>>,
+}
+
+/// What the sessions of this process have done in one database.
+#[derive(Default)]
+pub struct DatabaseCounters {
+    /// Transactions that have committed.
+    pub commits: AtomicU64,
+    /// Transactions that were rolled back.
+    pub rollbacks: AtomicU64,
+    /// Statements that have failed because of a deadlock.
+    pub deadlocks: AtomicU64,
+    /// Connections.
+    pub sessions: AtomicU64,
 }
 
 /// A database with at least one session in this process.
@@ -58,6 +76,7 @@ pub(crate) struct OpenDatabase {
     /// The newest committed catalog that a session has loaded.
     pub(crate) catalog: Arc<Mutex<Arc<Catalog>>>,
     pub(crate) listeners: Listeners,
+    pub(crate) counters: Arc<DatabaseCounters>,
     pub(crate) lock: tokio::sync::Mutex<Weak<DatabaseLock>>,
 }
 
@@ -94,7 +113,14 @@ impl Instance {
             advisor: Mutex::default(),
             samples: Samples::default(),
             custom_metrics: PendingMetrics::default(),
+            presets: OnceLock::new(),
+            counters: Mutex::default(),
         })
+    }
+
+    /// Gives values to read-only parameters such as `port`. Only the first call has an effect.
+    pub fn describe_server(&self, presets: Vec<(&'static str, String)>) {
+        _ = self.presets.set(presets);
     }
 
     /// Passes the metrics that WebAssembly functions have reported since the last call to the
@@ -118,7 +144,9 @@ impl Instance {
         let known = all
             .iter()
             .position(|known| known.oid == oid)
-            .map(|position| all.remove(position));
+            .map(|position| all.remove(position))
+            // The catalog of a renamed database has its old name.
+            .filter(|known| lock(&known.catalog).database().name == database.name);
         let opened = known
             .as_ref()
             .and_then(|known| known.open.upgrade())
@@ -131,6 +159,7 @@ impl Instance {
                     store: self.store(oid),
                     catalog,
                     listeners: Listeners::default(),
+                    counters: lock(&self.counters).entry(oid).or_default().clone(),
                     lock: Default::default(),
                 })
             });
@@ -179,6 +208,7 @@ impl Instance {
     /// Drops the cached catalog of a dropped database.
     pub(super) fn forget(&self, database: Oid) {
         lock(&self.open).retain(|known| known.oid != database);
+        lock(&self.counters).remove(&database);
     }
 
     /// Disconnects the sessions of this process from a dropped database.

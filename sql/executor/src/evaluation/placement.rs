@@ -3,50 +3,14 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use sql_planner::metadata::{Privilege, Table, TableKind};
+use sql_planner::metadata::{Privilege, TableKind};
 use sql_storage::Place;
 use sql_types::internal::{Datum, Result, quote_ident};
 
 use super::Context;
-use crate::foundation::{Row, layout};
-
-/// The size of a table or index is estimated from this many entries.
-const SAMPLE_ROWS: u64 = 32;
-const SAMPLE_BYTES_MAX: usize = 1 << 20;
+use crate::foundation::Row;
 
 impl Context {
-    /// The committed rows of a table, and about the size of their keys and values with its indexes.
-    pub(crate) async fn stored_size(&self, table: &Table) -> Result<(u64, u64)> {
-        let store = &self.session().database.store;
-        let mut count = 0;
-        let mut bytes = 0;
-        for storage in table
-            .indexes
-            .iter()
-            .filter(|index| !index.primary)
-            .map(|index| index.storage)
-            .chain([table.storage])
-        {
-            count = store.count(&layout::range(storage)).await?;
-            let wanted = if store.is_level_4() {
-                count.min(SAMPLE_ROWS)
-            } else {
-                0
-            };
-            let positions = Vec::from_iter((0..wanted).map(|number| number * count / wanted));
-            let sample = store
-                .sample(&layout::range(storage), &positions, SAMPLE_BYTES_MAX)
-                .await?;
-            bytes += sample
-                .iter()
-                .map(|(key, value)| (key.len() + value.len()) as u64)
-                .sum::<u64>()
-                * count
-                / sample.len().max(1) as u64;
-        }
-        Ok((count, bytes))
-    }
-
     /// The rows of `corewheel.placement`. The size of a table is shown only to those who may read
     /// it or a table that it is part of.
     pub async fn placement(&self) -> Result<Vec<Row>> {

@@ -7,17 +7,43 @@ use sql_types::{Error, Result};
 
 use super::Context;
 use crate::foundation::layout;
-use crate::foundation::names::{is_system_schema, is_temporary_schema};
+use crate::foundation::names::{
+    READ_ALL_DATA, WRITE_ALL_DATA, is_system_schema, is_temporary_schema,
+};
 use crate::syntax::ObjectKind;
+
+/// `pg_authid` and `pg_shadow`.
+const SECRET_CATALOGS: [Oid; 2] = [1260, 12_005];
 
 impl Context {
     /// Whether `user` owns the relation or was granted the privilege.
     pub fn has_privilege(&self, user: &str, table: &Table, privilege: Privilege) -> bool {
         if is_system_schema(&table.schema) {
             privilege == Privilege::Select
+                && (!SECRET_CATALOGS.contains(&table.oid) || self.is_superuser_role(user))
         } else {
             self.holds(user, table.oid, &table.owner, &table.grants, privilege)
         }
+    }
+
+    /// Whether `user` has a privilege on each of these columns, or on any column if none is given.
+    pub fn has_column_privilege(
+        &self,
+        user: &str,
+        table: &Table,
+        privilege: Privilege,
+        columns: &[usize],
+    ) -> bool {
+        if self.has_privilege(user, table, privilege) {
+            return true;
+        }
+        let holder = self.catalog().objects().holder(table.oid);
+        let entries = holder.iter().flat_map(|holder| &holder.detailed_grants);
+        let granted: Vec<_> = entries
+            .filter(|entry| entry.privilege == privilege && self.inherits(user, &entry.grantee))
+            .filter_map(|entry| entry.column)
+            .collect();
+        !granted.is_empty() && columns.iter().all(|column| granted.contains(column))
     }
 
     /// Whether `user` has a privilege on the object with this OID, this owner and these grants.
@@ -29,16 +55,52 @@ impl Context {
         grants: &Grants,
         privilege: Privilege,
     ) -> bool {
-        (self.inherits(user, owner)
-            && !self
-                .catalog()
-                .objects()
-                .revoked_from_owner(oid)
-                .contains(&privilege))
-            || self.is_superuser_role(user)
-            || grants
-                .iter()
-                .any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
+        let holder = self.catalog().objects().holder(oid);
+        let is_revoked =
+            holder.is_some_and(|holder| holder.revoked_from_owner.contains(&privilege));
+        if (!is_revoked && self.inherits(user, owner)) || self.is_superuser_role(user) {
+            return true;
+        }
+        let mut detailed = holder.iter().flat_map(|holder| &holder.detailed_grants);
+        grants
+            .iter()
+            .any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
+            || detailed
+                .any(|entry| entry.covers(privilege, None) && self.inherits(user, &entry.grantee))
+            || self.holds_on_all_data(user, oid, privilege)
+    }
+
+    /// What the members of two predefined roles may do with every relation and schema.
+    fn holds_on_all_data(&self, user: &str, oid: Oid, privilege: Privilege) -> bool {
+        let roles: &[&str] = match privilege {
+            Privilege::Select => &[READ_ALL_DATA],
+            Privilege::Insert | Privilege::Update | Privilege::Delete => &[WRITE_ALL_DATA],
+            Privilege::Usage if self.catalog().schema_by_oid(oid).is_some() => {
+                &[READ_ALL_DATA, WRITE_ALL_DATA]
+            }
+            _ => &[],
+        };
+        roles.iter().any(|role| self.inherits(user, role))
+    }
+
+    /// Whether `user` may declare columns and routines with the type that has this OID.
+    pub fn may_use_type(&self, user: &str, oid: Oid) -> bool {
+        self.catalog().objects().get(oid).is_none_or(|ty| {
+            !ty.is_private_type || self.holds(user, oid, &ty.owner, &ty.grants, Privilege::Usage)
+        })
+    }
+
+    pub(crate) fn require_column_privilege(
+        &self,
+        table: &Table,
+        privilege: Privilege,
+        columns: &[usize],
+    ) -> Result<()> {
+        if self.has_column_privilege(self.user(), table, privilege, columns) {
+            Ok(())
+        } else {
+            Err(denied(table))
+        }
     }
 
     /// Whether `user` has a privilege on the database.
@@ -146,16 +208,17 @@ impl Context {
                     INSUFFICIENT_PRIVILEGE,
                     "permission denied: system catalogs are read-only"
                 );
+                self.authorize_system_table(access)?;
                 continue;
             };
             if let Some(view) = access.through_view {
                 let owner = &self.catalog().require(view)?.owner;
-                if !self.has_privilege(owner, table, privilege) {
+                if !self.has_column_privilege(owner, table, privilege, &access.columns) {
                     return Err(denied(table));
                 }
             } else if !self.is_superuser() || is_temporary_schema(&table.schema) {
                 self.require_schema(&table.schema, Privilege::Usage)?;
-                self.require_privilege(table, &[privilege])?;
+                self.require_column_privilege(table, privilege, &access.columns)?;
             }
             // After DDL, conflicting writes may go to other key ranges than those that this
             // statement reads.
@@ -169,6 +232,23 @@ impl Context {
             }
         }
         self.require_maintained_views(accesses).await
+    }
+
+    /// Only superusers may read the catalogs that have password verifiers.
+    fn authorize_system_table(&self, access: &Access) -> Result<()> {
+        if !SECRET_CATALOGS.contains(&access.relation) {
+            return Ok(());
+        }
+        let view = access
+            .through_view
+            .and_then(|view| self.catalog().table(view));
+        let is_allowed = view.map_or(self.is_superuser(), |view| {
+            self.is_superuser_role(&view.owner)
+        });
+        match self.relations().by_oid(access.relation) {
+            Some(table) if !is_allowed => Err(denied(&table)),
+            _ => Ok(()),
+        }
     }
 }
 

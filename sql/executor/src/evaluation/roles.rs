@@ -7,7 +7,9 @@ use sql_types::Result;
 
 use super::Context;
 use super::restart::restart;
-use crate::foundation::names::{MONITOR, PUBLIC};
+use crate::foundation::names::{
+    DATABASE_OWNER, MONITOR, MONITORING_ROLES, PREDEFINED_ROLES, PUBLIC,
+};
 use crate::foundation::settings::{Identity, Origin};
 use crate::syntax::Role;
 
@@ -23,26 +25,47 @@ impl Context {
     }
 
     fn reaches(&self, member: &str, role: &str, must_inherit: bool) -> bool {
-        let definition = |name: &str| {
-            self.catalog()
-                .objects()
-                .role(name)
-                .and_then(|object| object.role())
-        };
-        let mut pending = Vec::from_iter(definition(role));
+        let mut pending = Vec::from_iter(self.members(role));
         let mut seen = BTreeSet::new();
-        while let Some(role) = pending.pop() {
-            for name in role.members.iter().filter(|name| {
-                seen.insert(*name)
-                    && !(must_inherit && definition(name).is_some_and(|own| !own.inherits))
-            }) {
-                if name == member {
-                    return true;
-                }
-                pending.extend(definition(name));
+        while let Some(name) = pending.pop() {
+            let is_inert =
+                must_inherit && self.role_definition(name).is_some_and(|own| !own.inherits);
+            if is_inert || !seen.insert(name) {
+                continue;
             }
+            if name == member {
+                return true;
+            }
+            pending.extend(self.members(name));
         }
         false
+    }
+
+    /// The direct members of a role.
+    fn members<'a>(&'a self, role: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let implicit = match role {
+            DATABASE_OWNER => Some(self.catalog().database_owner()),
+            _ => MONITORING_ROLES.contains(&role).then_some(MONITOR),
+        };
+        let granted = self
+            .role_definition(role)
+            .into_iter()
+            .flat_map(|role| &role.members);
+        granted.map(String::as_str).chain(implicit)
+    }
+
+    /// A user of the server has none until it needs one.
+    pub fn role_definition(&self, name: &str) -> Option<&sql_planner::objects::Role> {
+        self.catalog().objects().role(name)?.role()
+    }
+
+    /// Whether `member`, or a role that it belongs to, may grant `role` to others.
+    pub fn administers(&self, member: &str, role: &str) -> bool {
+        let mut admins = self
+            .role_definition(role)
+            .into_iter()
+            .flat_map(|role| &role.admins);
+        self.is_superuser_role(member) || admins.any(|admin| self.is_member(member, admin))
     }
 
     /// Only users of the server are superusers.
@@ -107,7 +130,7 @@ impl Context {
     /// The server's users are as last listed.
     pub fn role_exists(&self, name: &str) -> bool {
         name == self.session().user.name
-            || name == MONITOR
+            || PREDEFINED_ROLES.contains(&name)
             || self.catalog().objects().role(name).is_some()
             || self.session().instance.storage.known_user(name).is_some()
     }

@@ -4,6 +4,7 @@ pub(crate) mod interrupt;
 pub(crate) mod layout;
 pub(crate) mod names;
 pub(crate) mod offload;
+pub(crate) mod parameters;
 pub(crate) mod settings;
 pub(crate) mod short;
 

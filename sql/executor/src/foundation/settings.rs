@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_storage::{Isolation, User};
-use sql_types::internal::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
+use sql_types::internal::{Charset, Error, IntervalStyle, OutputStyle, Result, TimeZone};
+
+use super::parameters::{Description, INTERNAL, PARAMETERS, Parameter, SUPERUSER, USER};
 
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
@@ -58,14 +60,15 @@ const MESSAGE_LEVEL: Kind = Kind::Choice(&[
 const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("application_name", "", Kind::Text),
     ("array_nulls", "on", Kind::Fixed(&["true"])),
+    (
+        "backslash_quote",
+        "safe_encoding",
+        Kind::Only(&["safe_encoding"]),
+    ),
     ("block_size", "8192", Kind::ReadOnly),
     ("bytea_output", "hex", Kind::Choice(&["hex", "escape"])),
     ("check_function_bodies", "on", Kind::Bool),
-    (
-        "client_encoding",
-        "UTF8",
-        Kind::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"]),
-    ),
+    ("client_encoding", "UTF8", Kind::Text),
     ("client_min_messages", "notice", MESSAGE_LEVEL),
     ("corewheel.allow_non_atomic_commits", "off", Kind::Bool),
     ("corewheel.read_failed_views", "off", Kind::Bool),
@@ -95,7 +98,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("escape_string_warning", "on", Kind::Bool),
     ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
     ("idle_in_transaction_session_timeout", "0", Kind::Duration),
-    ("idle_session_timeout", "0", Kind::Fixed(&[])),
+    ("idle_session_timeout", "0", Kind::Duration),
     ("in_hot_standby", "off", Kind::ReadOnly),
     ("integer_datetimes", "on", Kind::ReadOnly),
     (
@@ -115,7 +118,11 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("max_identifier_length", "63", Kind::ReadOnly),
     ("max_index_keys", "32", Kind::ReadOnly),
     ("max_prepared_transactions", "0", Kind::ReadOnly),
-    ("password_encryption", "scram-sha-256", Kind::Fixed(&[])),
+    (
+        "password_encryption",
+        "scram-sha-256",
+        Kind::Only(&["scram-sha-256"]),
+    ),
     ("pg_trgm.similarity_threshold", "0.3", Kind::Fraction),
     (
         "pg_trgm.strict_word_similarity_threshold",
@@ -123,6 +130,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
         Kind::Fraction,
     ),
     ("pg_trgm.word_similarity_threshold", "0.6", Kind::Fraction),
+    ("quote_all_identifiers", "off", Kind::Fixed(&["false"])),
     ("role", "none", Kind::ReadOnly),
     ("row_security", "on", Kind::Bool),
     ("search_path", "\"$user\", public", Kind::Text),
@@ -143,52 +151,13 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
         Kind::Choice(&["on", "off", "local", "remote_write", "remote_apply"]),
     ),
     ("TimeZone", "UTC", Kind::Text),
+    ("timezone_abbreviations", "Default", Kind::Fixed(&[])),
     ("transaction_deferrable", "off", Kind::Bool),
     ("transaction_isolation", "read committed", ISOLATION),
     ("transaction_read_only", "off", Kind::Bool),
     ("transaction_timeout", "0", Kind::Fixed(&[])),
-    ("xmloption", "content", Kind::Fixed(&[])),
-];
-
-/// These tune the planner and its memory, or PostgreSQL's. They never change a result, so any value
-/// is accepted.
-const HINTS: &[(&str, &str)] = &[
-    ("constraint_exclusion", "partition"),
-    ("cursor_tuple_fraction", "0.1"),
-    ("debug_distribute_plans", "off"),
-    ("debug_serialize_plans", "off"),
-    ("effective_cache_size", "4GB"),
-    ("enable_cardinality_feedback", "on"),
-    ("enable_columnar_cache", "on"),
-    ("enable_decorrelation", "on"),
-    ("enable_distributed_queries", "on"),
-    ("enable_hashagg", "on"),
-    ("enable_hashjoin", "on"),
-    ("enable_incremental_sort", "on"),
-    ("enable_indexonlyscan", "on"),
-    ("enable_material", "on"),
-    ("enable_memoize", "on"),
-    ("enable_mergejoin", "on"),
-    ("enable_nestloop", "on"),
-    ("enable_partition_pruning", "on"),
-    ("enable_sort", "on"),
-    ("enable_vectorization", "on"),
-    ("from_collapse_limit", "8"),
-    ("geqo", "on"),
-    ("geqo_threshold", "12"),
-    ("hash_mem_multiplier", "2"),
-    ("join_collapse_limit", "8"),
-    ("maintenance_work_mem", "64MB"),
-    ("max_parallel_workers_per_gather", "8"),
-    ("min_columnar_table_rows", "256"),
-    ("min_distributed_rows", "10000"),
-    ("min_parallel_table_rows", "100000"),
-    ("plan_cache_mode", "auto"),
-    ("random_page_cost", "4"),
-    ("synchronize_seqscans", "on"),
-    ("temp_buffers", "8MB"),
-    ("temp_file_limit", "-1"),
-    ("work_mem", "256MB"),
+    ("transform_null_equals", "off", Kind::Fixed(&["false"])),
+    ("xmloption", "content", Kind::Only(&["content"])),
 ];
 
 /// Whose privileges apply.
@@ -231,6 +200,7 @@ pub(crate) struct Values {
     pub(crate) statement_timeout: Option<Duration>,
     pub(crate) lock_timeout: Option<Duration>,
     pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) idle_session_timeout: Option<Duration>,
     pub(crate) isolation: Isolation,
     pub(crate) read_only: bool,
     pub(crate) row_security: bool,
@@ -243,13 +213,28 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn get(&self, name: &str) -> Result<&str> {
+        let canonical = canonical_name(name);
+        let default = || Some(PARAMETERS.get(canonical.as_str())?.default);
         self.text
-            .get(canonical_name(name).as_str())
+            .get(canonical.as_str())
             .map(AsRef::as_ref)
+            .or_else(default)
             .ok_or_else(|| unrecognized(name))
     }
 
+    /// In the order of their names.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        let defaults = PARAMETERS
+            .iter()
+            .map(|(name, parameter)| (*name, parameter.default));
+        defaults
+            .chain(self.stored())
+            .collect::<BTreeMap<_, _>>()
+            .into_iter()
+    }
+
+    /// All except the unchanged ones of [`PARAMETERS`].
+    pub(crate) fn stored(&self) -> impl Iterator<Item = (&str, &str)> {
         self.text.iter().map(|(name, value)| (&**name, &**value))
     }
 
@@ -285,9 +270,20 @@ impl Values {
                 self.time_zone = TimeZone::parse(value)?;
                 text = self.time_zone.to_string().into();
             }
+            "client_encoding" => {
+                let charset = Charset::named(value).ok_or_else(|| invalid(name, value))?;
+                // Without a conversion the text is UTF-8, and clients are better off knowing that.
+                text = if charset.needs_conversion() {
+                    charset.name
+                } else {
+                    "UTF8"
+                }
+                .into();
+            }
             "statement_timeout" => self.statement_timeout = timeout(),
             "lock_timeout" => self.lock_timeout = timeout(),
             "idle_in_transaction_session_timeout" => self.idle_timeout = timeout(),
+            "idle_session_timeout" => self.idle_session_timeout = timeout(),
             "transaction_read_only" => self.read_only = value == "on",
             "row_security" => self.row_security = value == "on",
             "session_replication_role" => self.is_replica = value == "replica",
@@ -330,13 +326,15 @@ pub(crate) struct Settings {
     after_commit: Arc<Values>,
     /// What `RESET` restores.
     initial: Arc<Values>,
+    /// Where the initial values that are not defaults have come from.
+    sources: Arc<BTreeMap<String, &'static str>>,
 }
 
 impl Settings {
     pub(crate) fn new(
         user: &User,
         statement_timeout_ms: u64,
-        options: &[(String, String)],
+        presets: &[(&str, String)],
     ) -> Result<Self> {
         let mut values = Values {
             text: BTreeMap::new(),
@@ -345,6 +343,7 @@ impl Settings {
             statement_timeout: None,
             lock_timeout: None,
             idle_timeout: None,
+            idle_session_timeout: None,
             isolation: Isolation::ReadCommitted,
             read_only: false,
             row_security: true,
@@ -357,9 +356,9 @@ impl Settings {
         DEFINITIONS
             .iter()
             .try_for_each(|(name, default, _)| values.store(name, default))?;
-        HINTS
+        presets
             .iter()
-            .try_for_each(|(name, default)| values.store(name, default))?;
+            .try_for_each(|(name, value)| values.store(name, value))?;
         values.store_identity(Identity {
             session: user.name.as_str().into(),
             role: user.name.as_str().into(),
@@ -376,19 +375,61 @@ impl Settings {
             Some(format_bool(!user.can_write)),
             false,
         )?;
-        for (name, value) in options {
-            if name == "options" {
-                settings.apply_switches(value)?
-            } else {
-                settings.set(name, Some(value), false)?
+        Ok(Self::starting_with(settings.after_commit))
+    }
+
+    /// Applies the stored settings of the database and the user, each with its source, and then the
+    /// client's options.
+    pub(crate) fn with_startup_values(
+        mut self,
+        defaults: &[(&'static str, &str, &str)],
+        options: &[(String, String)],
+    ) -> Result<Self> {
+        let mut sources = BTreeMap::new();
+        for (source, name, value) in defaults {
+            // A stored value that is no longer valid must not lock the user out.
+            if self.set(name, Some(value), false).is_ok() {
+                sources.insert((*name).to_owned(), *source);
             }
         }
-        ensure!(
-            user.is_superuser || !settings.current.is_replica,
-            INSUFFICIENT_PRIVILEGE,
-            "permission denied to set parameter \"session_replication_role\""
-        );
-        Ok(Self::starting_with(settings.after_commit))
+        let before = self.current.clone();
+        for (name, value) in options {
+            if name == "options" {
+                self.apply_switches(value)?
+            } else {
+                self.set(name, Some(value), false)?
+            }
+        }
+        for (name, _) in self
+            .current
+            .stored()
+            .filter(|(name, value)| before.text.get(*name).is_none_or(|old| **old != **value))
+        {
+            ensure!(
+                before.identity.is_superuser || !is_privileged(name),
+                INSUFFICIENT_PRIVILEGE,
+                "permission denied to set parameter \"{name}\""
+            );
+            sources.insert(name.to_owned(), "client");
+        }
+        Ok(Self {
+            sources: Arc::new(sources),
+            ..Self::starting_with(self.after_commit)
+        })
+    }
+
+    /// The rows of `pg_settings`.
+    pub(crate) fn describe(&self) -> Vec<Description> {
+        let describe = |(name, value): (&str, &str)| {
+            let reset = self.initial.get(name).unwrap_or_default();
+            let source = if value == reset {
+                self.sources.get(name).copied().unwrap_or("default")
+            } else {
+                "session"
+            };
+            properties(name).describe(name, value, reset, source)
+        };
+        self.current.all().map(describe).collect()
     }
 
     /// The parameters of a session in another process, which has validated them.
@@ -443,6 +484,7 @@ impl Settings {
             current: initial.clone(),
             after_commit: initial.clone(),
             initial,
+            sources: Arc::default(),
         }
     }
 
@@ -474,13 +516,14 @@ impl Settings {
     pub(crate) fn reset_all(&mut self) -> Result<()> {
         let previous = std::mem::replace(self, Self::starting_with(self.initial.clone()));
         self.keep_names(&previous.current);
+        self.sources = previous.sources.clone();
         self.set_identity(previous.after_commit.identity.clone(), false)?;
         self.set_identity(previous.current.identity.clone(), true)?;
         self.copy_transaction_modes(&previous.current)
     }
 
     pub(crate) fn copy_transaction_modes(&mut self, from: &Values) -> Result<()> {
-        from.all()
+        from.stored()
             .filter(|(name, _)| name.starts_with("transaction_"))
             .try_for_each(|(name, value)| self.set(name, Some(value), true))
     }
@@ -517,6 +560,53 @@ pub(crate) fn canonical_name(name: &str) -> String {
         .map_or_else(|| name.to_lowercase(), |found| found.0.to_owned())
 }
 
+/// Whether only a superuser may change the parameter with this canonical name.
+pub(crate) fn is_privileged(name: &str) -> bool {
+    name == "session_replication_role"
+        || PARAMETERS
+            .get(name)
+            .is_some_and(|known| known.context == SUPERUSER)
+}
+
+/// What `pg_settings` shows about any parameter.
+fn properties(name: &str) -> Parameter {
+    if let Some(known) = PARAMETERS.get(name) {
+        return known.clone();
+    }
+    let definition = DEFINITIONS.iter().find(|(known, ..)| *known == name);
+    let (default, kind) =
+        definition.map_or(("", Kind::Text), |&(_, default, kind)| (default, kind));
+    let ty = match kind {
+        Kind::Duration => "ms".to_owned(),
+        Kind::Fraction => "real".to_owned(),
+        _ if default.parse::<i64>().is_ok() => "int".to_owned(),
+        _ if name == "default_text_search_config" => "text".to_owned(),
+        Kind::Choice(choices) | Kind::Only(choices) => choices.join("|") + "|",
+        _ if matches!(default, "on" | "off") => "bool".to_owned(),
+        _ => "text".to_owned(),
+    };
+    let (category, description, context) = match kind {
+        Kind::ReadOnly => (
+            "Preset Options",
+            "Describes the server or the session.",
+            INTERNAL,
+        ),
+        _ if definition.is_none() => ("Customized Options", "Defined by the application.", USER),
+        _ => (
+            "Client Connection Defaults",
+            "Controls how statements behave.",
+            if is_privileged(name) { SUPERUSER } else { USER },
+        ),
+    };
+    Parameter {
+        category,
+        description,
+        context,
+        ty,
+        default,
+    }
+}
+
 /// Validates a value and returns the spelling that `SHOW` prints.
 pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
     ensure!(
@@ -525,10 +615,14 @@ pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
         "a parameter is limited to {VALUE_BYTES_MAX} bytes"
     );
     let Some(&(_, default, kind)) = DEFINITIONS.iter().find(|(known, ..)| *known == name) else {
-        return if name.contains('.') || HINTS.iter().any(|(hint, _)| *hint == name) {
-            Ok(value.to_owned())
-        } else {
-            Err(unrecognized(name))
+        return match PARAMETERS.get(name) {
+            Some(known) if known.context == INTERNAL => bail!(
+                CANT_CHANGE_RUNTIME_PARAM,
+                "parameter \"{name}\" cannot be changed"
+            ),
+            Some(known) => known.normalize(value).ok_or_else(|| invalid(name, value)),
+            None if name.contains('.') => Ok(value.to_owned()),
+            None => Err(unrecognized(name)),
         };
     };
     let lower = value.to_lowercase();
@@ -662,8 +756,9 @@ mod tests {
                 can_write: true,
             },
             0,
-            &[("options".into(), options.into())],
-        )
+            &[],
+        )?
+        .with_startup_values(&[], &[("options".into(), options.into())])
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! [`sql_storage::Transaction::commit_unless`] sends all writes to their stores. A failure at any
 //! step rolls the transaction back, except SQLSTATE 08007, after which it may have committed.
 
+use std::sync::atomic::Ordering;
+
 use sql_types::Result;
 
 use super::Session;
@@ -15,7 +17,15 @@ impl Session {
     pub(super) async fn commit(&mut self) -> Result<()> {
         let result = self.verify_and_commit().await;
         match result {
-            Ok(()) => self.end_transaction().await,
+            Ok(()) => {
+                self.scope
+                    .session
+                    .database
+                    .counters
+                    .commits
+                    .fetch_add(1, Ordering::Relaxed);
+                self.end_transaction().await
+            }
             // If the outcome is unknown, this resets only the session. The stores decide the rest.
             Err(_) => Box::pin(self.close()).await,
         }
@@ -53,6 +63,15 @@ impl Session {
 
         if let Some(channels) = new_channels {
             Box::pin(self.scope.session.listen_on(channels)).await;
+        }
+        let shared_changes = std::mem::take(&mut self.scope.session.variables().shared_changes);
+        if !shared_changes.is_empty() {
+            let committing = Box::pin(self.scope.session.instance.commit_shared(&shared_changes));
+            committing.await.map_err(|error| {
+                error.with_detail(
+                    "The transaction has committed, except its settings of databases and roles.",
+                )
+            })?;
         }
         Ok(())
     }

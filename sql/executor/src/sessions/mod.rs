@@ -17,6 +17,7 @@ mod utility;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sql_planner::metadata::{Database, Privilege};
@@ -80,9 +81,39 @@ impl Session {
     pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
         let database = instance.open(&login.database).await?;
         let database_lock = DatabaseLock::share(instance, &database).await?;
-        let mut session = Self::start(instance, database, login, database_lock).await?;
+        let oid = lock(&database.catalog).database().oid;
+        let defaults = instance.login_defaults(oid, &login.user.name).await?;
+        let defaults: Vec<_> = defaults
+            .iter()
+            .flat_map(|(source, own)| {
+                own.settings
+                    .iter()
+                    .map(move |(name, value)| (*source, name.as_str(), value.as_str()))
+            })
+            .collect();
+        let mut session = Self::start(instance, database, login, &defaults, database_lock).await?;
         Box::pin(session.retire_predecessors()).await?;
-        session.require_connect_privilege().await.map(|()| session)
+        session.require_connect_privilege().await?;
+        if let Some((.., role)) = defaults.iter().rfind(|(_, name, _)| *name == "role") {
+            // As in PostgreSQL, a stored setting that has become invalid does not prevent login.
+            if let Err(error) =
+                session
+                    .scope
+                    .with_latest_catalog()
+                    .await?
+                    .set("role", Some(role), false)
+            {
+                session.scope.session.notify("WARNING", error);
+            }
+        }
+        session
+            .scope
+            .session
+            .database
+            .counters
+            .sessions
+            .fetch_add(1, Ordering::Relaxed);
+        Ok(session)
     }
 
     /// A session for work that the server does in the name of an object's owner. It does not keep
@@ -92,7 +123,8 @@ impl Session {
         database: Database,
         login: Login,
     ) -> Result<Self> {
-        let session = Self::start(instance, instance.open_known(database), login, None).await?;
+        let session =
+            Self::start(instance, instance.open_known(database), login, &[], None).await?;
         session.require_connect_privilege().await.map(|()| session)
     }
 
@@ -111,6 +143,7 @@ impl Session {
         instance: &Arc<Instance>,
         database: Arc<OpenDatabase>,
         login: Login,
+        defaults: &[(&'static str, &str, &str)],
         database_lock: Option<Arc<DatabaseLock>>,
     ) -> Result<Self> {
         let Login {
@@ -119,7 +152,9 @@ impl Session {
             options,
             ..
         } = login;
-        let settings = Settings::new(&user, instance.limits.statement_timeout_ms, &options)?;
+        let presets = instance.presets.get().map_or(&[][..], Vec::as_slice);
+        let settings = Settings::new(&user, instance.limits.statement_timeout_ms, presets)?
+            .with_startup_values(defaults, &options)?;
         instance.storage.check_feature_level().await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
@@ -167,6 +202,13 @@ impl Session {
         lock(&self.scope.session.activity).client = Some(address);
     }
 
+    /// Sets what `inet_server_addr` and `pg_stat_ssl` show.
+    pub fn set_transport(&self, server: Option<std::net::IpAddr>, is_tls: bool) {
+        let mut activity = lock(&self.scope.session.activity);
+        activity.server = server;
+        activity.is_tls = is_tls;
+    }
+
     /// What the client must be sent between statements.
     pub fn events(&self) -> Events {
         self.scope.session.events.clone()
@@ -179,7 +221,10 @@ impl Session {
 
     /// A built-in or user-defined type.
     pub async fn type_by_oid(&self, oid: u32) -> Result<Type> {
+        // Drivers send the value of `xmin` as an `xid`, which has the format of an `oid`.
+        const XID: u32 = 28;
         let found = match Type::from_oid(oid) {
+            None if oid == XID => Some(Type::Oid),
             Some(ty) => Some(ty),
             None => sql_planner::binder::type_by_oid(
                 &*self.scope.with_latest_catalog().await?.context(),
@@ -274,7 +319,15 @@ impl Session {
 
     async fn fail_on_error<T>(&mut self, result: Result<T>) -> Result<T> {
         self.adopt_changes();
-        if result.is_err() {
+        if let Err(error) = &result {
+            if error.code == sql_types::sqlstate::DEADLOCK_DETECTED {
+                self.scope
+                    .session
+                    .database
+                    .counters
+                    .deadlocks
+                    .fetch_add(1, Ordering::Relaxed);
+            }
             Box::pin(self.fail()).await;
         }
         result
@@ -348,9 +401,12 @@ impl Session {
 
     /// How long the client may now stay idle before the caller must end the session.
     pub fn idle_timeout(&self) -> Option<Duration> {
-        self.open
-            .as_ref()
-            .and_then(|_| self.scope.session.settings().idle_timeout)
+        let settings = self.scope.session.settings();
+        if self.open.is_some() {
+            settings.idle_timeout
+        } else {
+            settings.idle_session_timeout
+        }
     }
 
     /// The columns of a cursor, which clients describe as a portal.

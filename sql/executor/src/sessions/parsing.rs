@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sql_planner::{Budget, Memory};
+use sql_planner::Budget;
 use sql_types::{Error, Result, Type};
 
 use super::{Arguments, Parsed, Session, Source};
+use crate::evaluation::session_state::SessionState;
+use crate::foundation::lock;
 use crate::foundation::offload::leave_io_thread;
 use crate::syntax::memory::{PARSING_BYTES, RETAINED_BYTES};
 use crate::syntax::shape::{CACHED_TEXT_BYTES_MAX, Shape};
@@ -28,9 +30,10 @@ pub(super) struct Text {
 type Statements = (Arc<Text>, Vec<(Range<usize>, Statement)>);
 
 /// Reserves memory, and returns the work of parsing.
-fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
+fn start(sql: &str, session: &SessionState) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
     let tokens = sql_syntax::count_tokens(sql);
-    let mut budget = memory.budget();
+    let mut budget = session.memory.budget();
+    let database = lock(&session.activity).database.1.clone();
     let [peak, retained] = [PARSING_BYTES, RETAINED_BYTES]
         .map(|[per_token, per_byte]| tokens * per_token + sql.len() * per_byte);
     budget.charge_bytes(peak).map_err(|error| {
@@ -41,7 +44,7 @@ fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statement
     })?;
     let sql = sql.to_owned();
     Ok(move || {
-        let statements = syntax::parse(&sql)?;
+        let statements = sql_syntax::in_database(&database, || syntax::parse(&sql))?;
         budget.resize(retained);
         Ok((Arc::new(Text { sql, budget }), statements))
     })
@@ -74,8 +77,8 @@ fn batch((text, statements): Statements) -> Vec<Parsed> {
 }
 
 /// Parses one statement without the cache.
-pub(super) fn parse_one(sql: &str, memory: &Memory) -> Result<Arc<Source>> {
-    single(start(sql, memory)?()?, &[])
+pub(super) fn parse_one(sql: &str, session: &SessionState) -> Result<Arc<Source>> {
+    single(start(sql, session)?()?, &[])
 }
 
 fn with_literals(source: Arc<Source>, shape: Shape, sql: &str) -> Vec<Parsed> {
@@ -188,9 +191,9 @@ impl Session {
 
     /// Cached statements give way to a new one.
     fn start_parsing(&mut self, sql: &str) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
-        start(sql, &self.scope.session.memory).or_else(|_| {
+        start(sql, &self.scope.session).or_else(|_| {
             self.cache = StatementCache::default();
-            start(sql, &self.scope.session.memory)
+            start(sql, &self.scope.session)
         })
     }
 }

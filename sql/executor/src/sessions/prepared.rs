@@ -198,10 +198,7 @@ impl Source {
             // Errors are reported from the original text.
             Arguments::Extracted(literals, original) => {
                 self.with_literals(scope, literals).map_or_else(
-                    || {
-                        parse_one(original, &scope.session.memory)?
-                            .instantiate(scope, &Arguments::None)
-                    },
+                    || parse_one(original, &scope.session)?.instantiate(scope, &Arguments::None),
                     Ok,
                 )
             }

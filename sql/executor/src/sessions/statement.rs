@@ -300,9 +300,7 @@ impl Session {
         if command == "VACUUM" {
             self.require_no_block(command)?;
         }
-        if let Ddl::Object(Node::GrantStmt(grant)) = statement
-            && let ("OBJECT_DATABASE", [Node::String(database)]) =
-                (grant.objtype.as_str(), &grant.objects[..])
+        if let Some(database) = changed_database(statement)
             && *database != self.scope.catalog.database().name
         {
             return Box::pin(self.run_in_database(database, statement, command)).await;
@@ -314,8 +312,8 @@ impl Session {
         }))
     }
 
-    /// Privileges on a database are stored in it, so they are changed in a transaction of their
-    /// own.
+    /// The owner, comment and privileges of a database are stored in it, so they are changed in a
+    /// transaction of their own.
     async fn run_in_database(
         &self,
         database: &str,
@@ -344,7 +342,11 @@ impl Session {
         session
             .variables()
             .irreversible_changes
-            .insert("the change of privileges on another database");
+            .insert(if matches!(command, "GRANT" | "REVOKE") {
+                "the change of privileges on another database"
+            } else {
+                "the change of another database"
+            });
         Ok(Outcome::done(command))
     }
 
@@ -390,6 +392,22 @@ impl Session {
             _ => None,
         };
         Ok(Prepared::new(source, parameters, columns))
+    }
+}
+
+/// The database in whose own catalog a statement stores its change.
+fn changed_database(statement: &Ddl) -> Option<&String> {
+    let (kind, name) = match statement {
+        Ddl::Object(Node::GrantStmt(grant)) if let [only] = &grant.objects[..] => {
+            (&grant.objtype, only)
+        }
+        Ddl::Object(Node::AlterOwnerStmt(change)) => (&change.object_type, &change.object),
+        Ddl::Object(Node::CommentStmt(comment)) => (&comment.objtype, &comment.object),
+        _ => return None,
+    };
+    match name {
+        Node::String(name) if kind == "OBJECT_DATABASE" => Some(name),
+        _ => None,
     }
 }
 

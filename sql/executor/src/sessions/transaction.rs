@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sql_planner::metadata::Oid;
 use sql_types::Result;
@@ -111,6 +112,12 @@ impl Session {
             }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
+            self.scope
+                .session
+                .database
+                .counters
+                .rollbacks
+                .fetch_add(1, Ordering::Relaxed);
             let irreversible_changes =
                 std::mem::take(&mut self.scope.session.variables().irreversible_changes);
             for change in irreversible_changes {
@@ -352,6 +359,7 @@ impl Session {
             variables.settings.end_transaction();
             variables.deferred = Default::default();
             variables.transaction_id = None;
+            variables.exported_snapshots.clear();
             variables.mode_limits = ModeLimits::default();
             variables.locks.end_transaction();
             variables.irreversible_changes.clear();

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use sql_types::{Result, Type, sqlstate};
 
 use super::{Session, Source};
+use crate::evaluation::Context;
 use crate::evaluation::notifications::Signal;
 use crate::evaluation::session_state::Status;
+use crate::evaluation::session_state::activity::NamedStatement;
 use crate::statements::dml::CopyIn;
 use crate::statements::outcome::{Outcome, Tag};
 use crate::statements::routines;
@@ -73,6 +75,10 @@ impl Session {
                 self.drop_database(name, *if_exists, *force).await,
                 "DROP DATABASE",
             ),
+            Utility::RenameDatabase { old, new } => {
+                (self.rename_database(old, new).await, "ALTER DATABASE")
+            }
+            Utility::ImportSnapshot(id) => (self.environment().import_snapshot(id), "SET"),
             Utility::DiscardAll => return self.discard_all().await,
             Utility::Deallocate(name) => return Ok(self.deallocate(name.as_ref())),
             Utility::CopyFrom {
@@ -114,8 +120,45 @@ impl Session {
             "at most {NAMED_STATEMENTS_MAX} statements can be prepared"
         );
         let prepared = self.describe(source).await?;
+        self.list_statement(
+            name,
+            prepared.source.text.sql.as_str().into(),
+            &prepared,
+            true,
+        );
         self.named.insert(name.to_owned(), prepared);
         Ok(())
+    }
+
+    /// Adds a statement to `pg_prepared_statements`.
+    pub fn list_statement(
+        &self,
+        name: &str,
+        sql: Arc<str>,
+        prepared: &super::Prepared,
+        is_from_sql: bool,
+    ) {
+        let statement = NamedStatement {
+            name: name.to_owned(),
+            sql,
+            prepared_at: self.scope.statement_time,
+            parameter_types: prepared.parameters.iter().map(|ty| ty.oid()).collect(),
+            is_from_sql,
+        };
+        self.scope
+            .session
+            .variables()
+            .named_statements
+            .insert((is_from_sql, name.to_owned()), statement);
+    }
+
+    /// The inverse of [`Self::list_statement`].
+    pub fn unlist_statement(&self, name: &str, is_from_sql: bool) {
+        self.scope
+            .session
+            .variables()
+            .named_statements
+            .remove(&(is_from_sql, name.to_owned()));
     }
 
     fn deallocate(&mut self, name: Option<&String>) -> Outcome {
@@ -124,16 +167,22 @@ impl Session {
             rows: None,
         };
         match name {
-            Some(name) if self.named.remove(name).is_some() => return Outcome::Done(tag),
-            Some(_) => {}
-            None => self.named.clear(),
+            Some(name) if self.named.remove(name).is_some() => {
+                self.unlist_statement(name, true);
+                return Outcome::Done(tag);
+            }
+            Some(name) => self.unlist_statement(name, false),
+            None => {
+                self.named.clear();
+                self.scope.session.variables().named_statements.clear();
+            }
         }
         Outcome::Deallocate(name.cloned(), tag)
     }
 
     async fn discard_all(&mut self) -> Result<Outcome> {
         self.require_no_block("DISCARD ALL")?;
-        self.named.clear();
+        self.deallocate(None);
         self.scope.set("session_authorization", None, false)?;
         self.discard_temporary().await?;
         self.environment()
@@ -152,24 +201,49 @@ impl Session {
         ))
     }
 
-    async fn create_database(&self, name: &str, owner: Option<&Role>) -> Result<()> {
-        let context = self.environment();
-        self.require_no_block("CREATE DATABASE")?;
-        context.require_writable("CREATE DATABASE")?;
+    /// The context of a statement that needs `CREATEDB`, which a role has in one database.
+    async fn database_creator(&self, command: &str) -> Result<Arc<Context>> {
+        self.require_no_block(command)?;
+        let context = self.scope.with_latest_catalog().await?.context();
+        context.require_writable(command)?;
+        let role = context.role_definition(context.user());
         ensure!(
-            context.is_superuser(),
+            context.is_superuser() || role.is_some_and(|role| role.creates_databases),
             INSUFFICIENT_PRIVILEGE,
-            "permission denied to create database"
+            "permission denied: {command} needs a superuser or CREATEDB"
+        );
+        Ok(context)
+    }
+
+    async fn create_database(&self, name: &str, owner: Option<&Role>) -> Result<()> {
+        let context = self.database_creator("CREATE DATABASE").await?;
+        let owner = context
+            .existing_role(owner.unwrap_or(&Role::Current))
+            .await?;
+        ensure!(
+            context.is_superuser() || context.is_member(context.user(), &owner),
+            INSUFFICIENT_PRIVILEGE,
+            "must be member of role \"{owner}\""
         );
         context
             .session()
             .instance
-            .create_database(
-                name,
-                context
-                    .existing_role(owner.unwrap_or(&Role::Current))
-                    .await?,
-            )
+            .create_database(name, owner)
+            .await
+    }
+
+    async fn rename_database(&self, old: &str, new: &str) -> Result<()> {
+        let context = self.database_creator("ALTER DATABASE RENAME").await?;
+        ensure!(
+            old != context.catalog().database().name,
+            FEATURE_NOT_SUPPORTED,
+            "current database cannot be renamed"
+        );
+        context.require_level_6("renaming a database")?;
+        let session = context.session();
+        session
+            .instance
+            .rename_database(old, new, &session.user)
             .await
     }
 

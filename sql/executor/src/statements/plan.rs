@@ -71,10 +71,15 @@ pub(crate) enum Demand {
 }
 
 enum Operation {
-    Query { plan: QueryPlan, is_volatile: bool },
+    Query {
+        plan: QueryPlan,
+        is_volatile: bool,
+    },
     Insert(Box<Insert>),
     Modify(Box<Modify>),
     Merge(Box<Merge>),
+    /// An `UPDATE` or `DELETE` of a table, followed by the same for each of its descendants.
+    Inherited(Vec<Modify>),
 }
 
 impl Plan {
@@ -96,6 +101,7 @@ impl Plan {
             checks,
             merge,
             call,
+            heirs,
         } = match statement {
             Planned::Tree(tree) => binder::bind(tree, context, declared)?,
             Planned::Table(name, columns) => {
@@ -142,6 +148,18 @@ impl Plan {
         let operation = match (bound.statement, merge) {
             (BoundStatement::Query(query), Some(merge)) => {
                 Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?))
+            }
+            (statement, _) if !heirs.is_empty() => {
+                let mut parts = Vec::new();
+                for statement in std::iter::once(statement).chain(heirs) {
+                    let Operation::Modify(part) =
+                        Operation::new(catalog, statement, Vec::new(), is_interleaved)?
+                    else {
+                        return Err(Error::internal("only UPDATE and DELETE reach child tables"));
+                    };
+                    parts.push(*part);
+                }
+                Operation::Inherited(parts)
             }
             (statement, _) => Operation::new(catalog, statement, checks, is_interleaved)?,
         };
@@ -482,7 +500,8 @@ impl Operation {
                 plan: QueryPlan::General(_),
                 ..
             }
-            | Self::Merge(_) => false,
+            | Self::Merge(_)
+            | Self::Inherited(_) => false,
             Self::Insert(insert) => insert.is_short(),
             Self::Modify(modify) => modify.is_short(),
         }
@@ -501,6 +520,11 @@ impl Operation {
                 modify.describe(),
             ),
             Self::Merge(merge) => ("Merge", merge.describe()),
+            Self::Inherited(_) => {
+                return Err(Error::unsupported(
+                    "EXPLAIN of a change to a table and its child tables",
+                ));
+            }
         };
         let input = match input {
             Input::Values(rows) => {
@@ -533,7 +557,9 @@ impl Operation {
             match &*self {
                 Self::Insert(insert) => insert.run(&context, Some(handoff)).await.map(drop),
                 Self::Modify(modify) => modify.run(&context, Some(handoff)).await.map(drop),
-                Self::Query { .. } | Self::Merge(_) => Err(Error::unsupported("MERGE in WITH")),
+                Self::Query { .. } | Self::Merge(_) | Self::Inherited(_) => {
+                    Err(Error::unsupported("MERGE in WITH"))
+                }
             }
         })
     }
@@ -563,6 +589,10 @@ impl Operation {
             Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context, None)).await?),
             Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context, None)).await?),
             Self::Merge(merge) => ("MERGE", (Box::pin(merge.run(context)).await?, Vec::new())),
+            Self::Inherited(parts) => (
+                parts[0].command(),
+                Box::pin(Modify::run_all(parts, context)).await?,
+            ),
         };
         Ok((command, count, Rows::Ready(rows)))
     }
@@ -584,7 +614,8 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
     let source = ast::RangeVar {
         schemaname: table.schema.clone(),
         relname: table.name.clone(),
-        inh: true,
+        // The rows of child tables are left out, but a partitioned table has no others.
+        inh: context.catalog().objects().is_partitioned(table.oid),
         ..Default::default()
     };
     Ok(Node::SelectStmt(Box::new(ast::SelectStmt {

@@ -61,6 +61,11 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
                 cascade,
             }));
         }
+        ("SetLogged" | "SetUnLogged", _) => {
+            return Ok(Some(Alteration::Unlogged(subtype == "SetUnLogged")));
+        }
+        ("AddInherit", parent) => return Ok(Some(Alteration::Inherit(Name::of(&parent)?))),
+        ("DropInherit", parent) => return Ok(Some(Alteration::NoInherit(Name::of(&parent)?))),
         ("ValidateConstraint", _) => return Ok(Some(Alteration::ValidateConstraint(name))),
         ("ChangeOwner", _) => return Ok(Some(Alteration::SetOwner(Role::from(&newowner)))),
         ("AlterConstraint", Node::AtAlterConstraint(change)) => {
@@ -113,11 +118,7 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
         ("SetRelOptions" | "ResetRelOptions", list) => {
             return check_storage(&options(list.items()), "", "").map(|()| None);
         }
-        (
-            "SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage"
-            | "SetCompression",
-            _,
-        ) => return Ok(None),
+        ("DropOids" | "SetStatistics" | "SetStorage" | "SetCompression", _) => return Ok(None),
         ("SetOptions" | "ResetOptions" | "ClusterOn" | "DropCluster" | "ReplicaIdentity", _) => {
             return Ok(None);
         }

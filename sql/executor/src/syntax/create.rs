@@ -30,6 +30,7 @@ pub(super) fn relation(
     Ok(Ddl::CreateRelation {
         name: own,
         if_not_exists,
+        is_unlogged: name.relpersistence == "u",
         definition,
     })
 }
@@ -62,10 +63,12 @@ pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
         "only a partition can be created with split"
     );
     check_storage(&table.options, &table.access_method, &table.tablespacename)?;
-    reject(&[(
-        !table.inh_relations.is_empty() && table.partbound.is_none(),
-        "INHERITS",
-    )])?;
+    let parents = table
+        .inh_relations
+        .iter()
+        .filter(|_| table.partbound.is_none())
+        .map(Name::from)
+        .collect();
     let on_commit = on_commit(&table.relation, &table.oncommit)?;
     let partition_of = table
         .inh_relations
@@ -96,6 +99,7 @@ pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
             partitioning: table.partspec,
             partition_of,
             splits,
+            parents,
         })),
     )
 }
@@ -292,13 +296,10 @@ pub(crate) fn constraint(
 ) -> Result<ConstraintDefinition> {
     let kind = definition.contype.trim_start_matches("CONSTR_");
     check_storage(&[], "", &definition.indexspace)?;
-    reject(&[
-        (
-            !definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"),
-            "NOT ENFORCED",
-        ),
-        (definition.is_no_inherit, "NO INHERIT"),
-    ])?;
+    reject(&[(
+        !definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"),
+        "NOT ENFORCED",
+    )])?;
     let columns =
         |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
     let deferral = Deferral {
@@ -307,6 +308,7 @@ pub(crate) fn constraint(
     };
     let name = Some(definition.conname.clone()).filter(|name| !name.is_empty());
     let validate = !definition.skip_validation;
+    let is_private = definition.is_no_inherit;
     let (columns, rule) = match kind {
         "EXCLUSION" => {
             let (shape, operators) = indexes::exclusion(definition)?;
@@ -342,6 +344,7 @@ pub(crate) fn constraint(
         columns,
         rule,
         validate,
+        is_private,
     })
 }
 

@@ -1,13 +1,12 @@
 //! Statements that change the catalog.
 
-use sql_planner::metadata::Privilege;
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 
 use super::options::sequence_options;
 use super::{
-    Alteration, ColumnChange, Ddl, Grant, Name, ObjectKind, RelationDefinition, Role, alter,
-    create, indexes, reject,
+    Alteration, ColumnChange, Ddl, Name, ObjectKind, RelationDefinition, Role, alter, create,
+    indexes,
 };
 
 /// A kind of object and the command tags of its statements.
@@ -64,7 +63,11 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
         Node::AlterDefaultPrivilegesStmt(_) => "ALTER DEFAULT PRIVILEGES",
         Node::AlterDomainStmt(_) => "ALTER DOMAIN",
         Node::AlterPolicyStmt(_) => "ALTER POLICY",
-        Node::AlterRoleStmt(_) => "ALTER ROLE",
+        Node::AlterRoleStmt(_) | Node::AlterRoleSetStmt(_) => "ALTER ROLE",
+        Node::AlterDatabaseStmt(_) | Node::AlterDatabaseSetStmt(_) => "ALTER DATABASE",
+        Node::AlterExtensionStmt(_) => "ALTER EXTENSION",
+        Node::DropOwnedStmt(_) => "DROP OWNED",
+        Node::ReassignOwnedStmt(_) => "REASSIGN OWNED",
         Node::DropRoleStmt(_) => "DROP ROLE",
         Node::GrantRoleStmt(grant) => {
             if grant.is_grant {
@@ -73,28 +76,35 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
                 "REVOKE ROLE"
             }
         }
-        Node::GrantStmt(grant) => {
-            tags(&grant.objtype).map(|_| if grant.is_grant { "GRANT" } else { "REVOKE" })?
-        }
+        Node::GrantStmt(grant) if grant.is_grant => "GRANT",
+        Node::GrantStmt(_) => "REVOKE",
         Node::CommentStmt(comment) => (comment.objtype == "OBJECT_TABCONSTRAINT"
             || tags(&comment.objtype).is_some())
         .then_some("COMMENT")?,
         Node::AlterFunctionStmt(change) => tags(&change.objtype)?.1,
         Node::AlterTableStmt(change) => tags(&change.objtype)?.1,
         Node::AlterObjectSchemaStmt(change) => tags(&change.object_type)?.1,
-        Node::AlterOwnerStmt(change) => {
-            tags(&change.object_type)
-                .filter(|(kind, ..)| *kind != "OBJECT_DATABASE")?
-                .1
-        }
-        Node::RenameStmt(change) => {
-            tags(&change.rename_type)
-                .filter(|(kind, ..)| !matches!(*kind, "OBJECT_DATABASE" | "OBJECT_ROLE"))?
-                .1
-        }
+        Node::AlterOwnerStmt(change) => tags(&change.object_type)?.1,
+        Node::RenameStmt(change) => tags(&change.rename_type)?.1,
         Node::DropStmt(drop) => tags(&drop.remove_type)?.2,
         _ => return None,
     })
+}
+
+/// The command tag of a statement about extended statistics. They only guide PostgreSQL's planner,
+/// so nothing is stored.
+fn statistics_tag(tree: &Node) -> Option<&'static str> {
+    let (kind, tag) = match tree {
+        Node::Other(kind) if kind == "CreateStatsStmt" => return Some("CREATE STATISTICS"),
+        Node::Other(kind) if kind == "AlterStatsStmt" => return Some("ALTER STATISTICS"),
+        Node::AlterOwnerStmt(change) => (&change.object_type, "ALTER STATISTICS"),
+        Node::AlterObjectSchemaStmt(change) => (&change.object_type, "ALTER STATISTICS"),
+        Node::RenameStmt(change) => (&change.rename_type, "ALTER STATISTICS"),
+        Node::CommentStmt(comment) => (&comment.objtype, "COMMENT"),
+        Node::DropStmt(drop) => (&drop.remove_type, "DROP STATISTICS"),
+        _ => return None,
+    };
+    (kind == "OBJECT_STATISTIC_EXT").then_some(tag)
 }
 
 /// `None` for a kind that is not a schema, relation or index.
@@ -120,6 +130,13 @@ type Tagged = Option<(Ddl, &'static str)>;
 /// Returns the statement with its command tag, or `None` if it is not implemented.
 pub(super) fn statement(tree: Node) -> Result<Tagged> {
     Ok(Some(match tree {
+        _ if let Some(tag) = statistics_tag(&tree) => (
+            Ddl::Maintain {
+                names: Vec::new(),
+                analyze: false,
+            },
+            tag,
+        ),
         _ if let Some(tag) = object_tag(&tree) => (Ddl::Object(tree), tag),
         Node::CreateStmt(table) => (create::table(*table)?, "CREATE TABLE"),
         Node::ViewStmt(view) => (create::view(*view)?, "CREATE VIEW"),
@@ -200,10 +217,7 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
             "REFRESH MATERIALIZED VIEW",
         ),
         Node::ReindexStmt(reindex) => (indexes::reindex(&reindex)?, "REINDEX"),
-        Node::GrantStmt(change) => (
-            Ddl::Grant(grant(&change)?),
-            if change.is_grant { "GRANT" } else { "REVOKE" },
-        ),
+
         Node::CommentStmt(text) => return comment(*text),
         _ => return alteration(tree),
     }))
@@ -308,46 +322,6 @@ fn alteration(tree: Node) -> Result<Tagged> {
         },
         tag,
     )))
-}
-
-pub(crate) fn grant(grant: &ast::GrantStmt) -> Result<Grant> {
-    let kind = object(&grant.objtype).map(|object| object.kind);
-    let kind = kind.ok_or_else(|| {
-        Error::unsupported(format!(
-            "a privilege on a {}",
-            grant.objtype[7..].to_lowercase()
-        ))
-    })?;
-    let privileges = grant.privileges.iter().map(|privilege| {
-        reject(&[(!privilege.cols.is_empty(), "a column privilege")])?;
-        Ok(match privilege.priv_name.as_str() {
-            "select" => Privilege::Select,
-            "insert" => Privilege::Insert,
-            "update" => Privilege::Update,
-            "delete" => Privilege::Delete,
-            "truncate" => Privilege::Truncate,
-            "references" => Privilege::References,
-            "trigger" => Privilege::Trigger,
-            "usage" => Privilege::Usage,
-            "create" => Privilege::Create,
-            name @ ("connect" | "execute" | "temp" | "temporary") => {
-                bail!(
-                    INVALID_GRANT_OPERATION,
-                    "invalid privilege type {name} for {kind}"
-                )
-            }
-            name => bail!(SYNTAX_ERROR, "unrecognized privilege type \"{name}\""),
-        })
-    });
-    Ok(Grant {
-        revoke: !grant.is_grant,
-        privileges: Some(privileges.collect::<Result<Vec<_>>>()?)
-            .filter(|listed| !listed.is_empty()),
-        kind,
-        all_in_schema: grant.targtype == "ACL_TARGET_ALL_IN_SCHEMA",
-        names: grant.objects.iter().map(Name::of).collect::<Result<_>>()?,
-        roles: grant.grantees.iter().map(Role::from).collect(),
-    })
 }
 
 fn comment(comment: ast::CommentStmt) -> Result<Tagged> {

@@ -7,6 +7,7 @@ mod ddl;
 mod indexes;
 pub(crate) mod memory;
 mod options;
+mod routine_body;
 pub(crate) mod shape;
 mod tree;
 mod utility;
@@ -17,7 +18,7 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 
 pub(crate) use self::create::{column, column_reference};
-pub(crate) use self::ddl::grant;
+
 pub(crate) use self::options::text;
 pub use self::options::{CopyOptions, ExplainOptions};
 pub(crate) use self::tree::*;
@@ -70,11 +71,7 @@ fn unsupported(text: &str) -> Error {
             break;
         }
     }
-    match &*phrase.join(" ") {
-        // The other forms of this statement are implemented.
-        "ALTER ROLE" | "ALTER USER" => Error::unsupported("renaming a role or giving it settings"),
-        phrase => Error::unsupported(phrase),
-    }
+    Error::unsupported(phrase.join(" "))
 }
 
 impl From<&ast::RangeVar> for Name {
@@ -188,7 +185,7 @@ mod tests {
                 "CREATE OR REPLACE RULE",
             ),
             ("drop event trigger e", "DROP EVENT TRIGGER"),
-            ("create table t (a int) inherits (u)", "INHERITS"),
+            ("create table t of u", "a typed table"),
             (
                 "alter table t set access method x",
                 "ALTER ... SET ACCESS METHOD",

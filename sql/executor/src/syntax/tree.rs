@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sql_planner::metadata::{Identity, Oid, Privilege, ReferentialAction, Table, TableKind};
+use sql_planner::metadata::{Identity, Oid, ReferentialAction, Table, TableKind};
 use sql_planner::objects::{Deferral, OnCommit};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
@@ -135,6 +135,12 @@ pub(crate) enum Utility {
         name: String,
         owner: Option<Role>,
     },
+    RenameDatabase {
+        old: String,
+        new: String,
+    },
+    /// `SET TRANSACTION SNAPSHOT`.
+    ImportSnapshot(String),
     DropDatabase {
         name: String,
         if_exists: bool,
@@ -202,6 +208,7 @@ pub(crate) enum Ddl {
     CreateRelation {
         name: Name,
         if_not_exists: bool,
+        is_unlogged: bool,
         definition: RelationDefinition,
     },
     CreateIndex(Box<IndexDefinition>),
@@ -230,7 +237,7 @@ pub(crate) enum Ddl {
         name: Name,
         with_data: bool,
     },
-    Grant(Grant),
+
     Comment {
         kind: ObjectKind,
         name: Name,
@@ -262,6 +269,8 @@ pub(crate) struct TableDefinition {
     pub(crate) elements: Vec<TableElement>,
     pub(crate) constraints: Vec<ConstraintDefinition>,
     pub(crate) on_commit: Option<OnCommit>,
+    /// `INHERITS`.
+    pub(crate) parents: Vec<Name>,
     pub(crate) partitioning: Option<ast::PartitionSpec>,
     pub(crate) partition_of: Option<(Name, ast::PartitionBoundSpec)>,
 }
@@ -304,6 +313,8 @@ pub(crate) struct ConstraintDefinition {
     pub(crate) columns: Vec<String>,
     pub(crate) rule: Rule,
     pub(crate) validate: bool,
+    /// `NO INHERIT`.
+    pub(crate) is_private: bool,
 }
 
 pub(crate) enum Rule {
@@ -425,6 +436,9 @@ pub(crate) enum Alteration {
     },
     RenameConstraint(String, String),
     ValidateConstraint(String),
+    Inherit(Name),
+    NoInherit(Name),
+    Unlogged(bool),
     ConstraintTiming(String, Deferral),
     /// `ATTACH PARTITION`. An index has no bound.
     Attach(Name, Option<ast::PartitionBoundSpec>),
@@ -452,16 +466,4 @@ pub(crate) enum ColumnChange {
     AddIdentity(Identity, Vec<SequenceOption>),
     SetIdentity(Option<Identity>, Vec<SequenceOption>),
     DropIdentity { if_exists: bool },
-}
-
-/// `GRANT` or `REVOKE`.
-pub(crate) struct Grant {
-    pub(crate) revoke: bool,
-    /// `None` for `ALL`.
-    pub(crate) privileges: Option<Vec<Privilege>>,
-    pub(crate) kind: ObjectKind,
-    /// `names` are schemas, and every object of the kind in them is meant.
-    pub(crate) all_in_schema: bool,
-    pub(crate) names: Vec<Name>,
-    pub(crate) roles: Vec<Role>,
 }

@@ -36,6 +36,10 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
         | Node::CallStmt(_) => {
             return Ok(planned(tree, Destination::Client));
         }
+        Node::CreateFunctionStmt(mut create) if create.sql_body.given().is_some() => {
+            super::routine_body::quote(&mut create, sql)?;
+            return statement(Node::CreateFunctionStmt(create), sql);
+        }
         Node::TransactionStmt(control) => {
             return transaction_control(*control).map(Statement::Transaction);
         }
@@ -131,6 +135,12 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
             }
         }
         Node::CreatedbStmt(create) => create_database(*create)?,
+        Node::RenameStmt(rename) if rename.rename_type == "OBJECT_DATABASE" => {
+            Utility::RenameDatabase {
+                old: rename.subname,
+                new: rename.newname,
+            }
+        }
         Node::DropdbStmt(drop) => Utility::DropDatabase {
             name: drop.dbname,
             if_exists: drop.missing_ok,
@@ -211,12 +221,13 @@ fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
                 local,
             });
         }
+        ("VAR_SET_MULTI", "TRANSACTION SNAPSHOT") => {
+            return setting(set).map(Utility::ImportSnapshot);
+        }
         ("VAR_SET_DEFAULT", _) => None,
         ("VAR_SET_VALUE", _) => Some(setting(set)?),
         _ => {
-            return Err(Error::unsupported(
-                "SET FROM CURRENT or SET TRANSACTION SNAPSHOT",
-            ));
+            return Err(Error::unsupported("SET FROM CURRENT"));
         }
     };
     Ok(Utility::Set {
@@ -277,7 +288,12 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
             ("encoding", "utf8" | "utf-8" | "unicode")
             | ("template", "template0" | "template1")
             | ("locale" | "lc_collate" | "lc_ctype", "c" | "posix")
-            | ("locale_provider", "libc") => {}
+            | ("locale_provider", "libc")
+            | ("tablespace", "pg_default")
+            | ("connection_limit", "-1")
+            | ("allow_connections", "true")
+            | ("is_template", "false")
+            | ("strategy", "wal_log" | "file_copy") => {}
             (name, value) => {
                 return Err(Error::unsupported(format!(
                     "CREATE DATABASE with {} {value}",

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType};
-use sql_types::internal::{Datum, Error, Result, sqlstate};
+use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType, Walk};
+use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
-use super::query::{has_tail, row_width};
+use sql_types::internal::{FunctionKind, function_kind};
+
+use super::query::{Selection, has_tail, row_width};
 use super::scope::{Clause, Item, Scope, as_wildcard};
 use super::target::Destination;
 use super::{Binder, check_collation};
 use crate::effects::Subject;
 use crate::internal::{
-    AccessKind, Assignment, BoundStatement, ConflictTarget, ConflictUpdate, Delete, Expr, Insert,
-    InsertSource, JoinKind, Node, OnConflict, OutputColumn, Plan, Query, Target, Update,
+    AccessKind, Assignment, BoundStatement, Comparison, ConflictTarget, ConflictUpdate, Delete,
+    Expr, Insert, InsertSource, JoinKind, Node, OnConflict, OutputColumn, Plan, Query, Target,
+    Update,
 };
 use crate::metadata::Identity;
 
@@ -109,6 +112,7 @@ impl Binder<'_> {
         let items = self.in_clause(Clause::Plain("RETURNING"), |binder| {
             binder.select_list(&clause.exprs)
         })?;
+        self.replaces_row = None;
         let described = items.into_iter().map(|item| {
             let expr = self.resolve_unknown(item.expr)?;
             let column = self.describe(item.name, &expr);
@@ -154,6 +158,17 @@ impl Binder<'_> {
         let position = destination.position(target)?;
         let name = &target.name;
         let column = &destination.table.columns[position];
+        let kind = if overriding.is_some() {
+            AccessKind::Insert
+        } else {
+            AccessKind::Update
+        };
+        let written = destination.named.column(name);
+        for access in &mut self.accesses[destination.writes.clone()] {
+            if access.kind == kind && written.is_some_and(|own| !access.columns.contains(&own)) {
+                access.columns.extend(written);
+            }
+        }
         let earlier = list.iter().position(|earlier| earlier.column == position);
         let value = match (
             value.or_else(|| destination.defaults.get(&position).cloned()),
@@ -285,6 +300,16 @@ impl Binder<'_> {
             .as_ref()
             .map(|clause| self.on_conflict(&destination, clause))
             .transpose()?;
+        // An updated row is followed by the proposed one, which ends with its key.
+        let key = destination.table.key_position();
+        self.replaces_row = updates.then(|| {
+            (
+                key,
+                Expr::column(2 * key + 1, Type::Bytea)
+                    .null_test()
+                    .compare(Comparison::Eq, Expr::literal(false, Type::Bool)),
+            )
+        });
         let (returning, described) = self.returning(&insert.returning_clause)?;
         self.finish_destination(
             &destination,
@@ -311,6 +336,11 @@ impl Binder<'_> {
         overriding: Overriding,
     ) -> Result<(Vec<usize>, InsertSource)> {
         if !query.values_lists.is_empty() && query.with_clause.is_none() && !has_tail(query) {
+            if let [row] = &query.values_lists[..]
+                && self.calls_set_function(row)
+            {
+                return self.insert_expanded_row(destination, names, row.items(), overriding);
+            }
             let mut rows = query
                 .values_lists
                 .iter()
@@ -341,6 +371,63 @@ impl Binder<'_> {
             .filter_map(|assignment| Some((assignment.column, Item::new("", assignment.value?))))
             .unzip();
         Ok((columns, InsertSource::Query(self.project(selection)?)))
+    }
+
+    /// Whether a function that may return a set is called outside any subquery.
+    fn calls_set_function(&self, row: &Ast) -> bool {
+        let returns_set = |name: &str| {
+            let mut routines = self
+                .catalog
+                .objects()
+                .named(name)
+                .filter_map(|object| object.routine());
+            function_kind(name) == Some(FunctionKind::Set)
+                || routines.any(|routine| routine.returns_set)
+        };
+        let count_calls = |tree: &Ast| {
+            let mut count = 0;
+            tree.walk(&mut |node| {
+                count += usize::from(
+                    matches!(node, Ast::FuncCall(call) if returns_set(call.funcname.name())),
+                )
+            });
+            count
+        };
+        let has_calls = |value: &&Ast| !matches!(value, Ast::SubLink(_)) && count_calls(value) > 0;
+        row.items().iter().any(|value| has_calls(&value))
+    }
+
+    /// A single row of `VALUES` may call set-returning functions, as a select list does.
+    fn insert_expanded_row(
+        &mut self,
+        destination: &Destination,
+        names: &[ast::ResTarget],
+        row: &[Ast],
+        overriding: Overriding,
+    ) -> Result<(Vec<usize>, InsertSource)> {
+        let mut values = Vec::new();
+        for value in row {
+            let is_default = matches!(value, Ast::SetToDefault(_));
+            values.push(if is_default {
+                None
+            } else {
+                Some(self.expr_in(Clause::Sets("VALUES"), value)?)
+            });
+        }
+        let given = self
+            .inserted_row(destination, names, values, overriding)?
+            .into_iter();
+        let (columns, mut items): (Vec<_>, Vec<_>) = given
+            .filter_map(|assignment| Some((assignment.column, Item::new("", assignment.value?))))
+            .unzip();
+        let plan = self.expand_sets(
+            Plan::default(),
+            items.iter_mut().map(|item| &mut item.expr).collect(),
+        )?;
+        Ok((
+            columns,
+            InsertSource::Query(self.project(Selection { plan, items })?),
+        ))
     }
 
     fn conflict_key(&mut self, key: &ast::IndexElem) -> Result<Expr> {
@@ -446,6 +533,7 @@ impl Binder<'_> {
 
     fn update(&mut self, update: &ast::UpdateStmt) -> Result<Described> {
         let (destination, scope) = self.destination(&update.relation, &[AccessKind::Update])?;
+        self.note_heirs(&update.relation, &destination);
         self.define_ctes(update.with_clause.as_ref(), update)?;
         let joined = self.joined_relations(scope, &update.from_clause)?;
         let filter = self.condition(&update.where_clause, "WHERE")?;
@@ -471,9 +559,14 @@ impl Binder<'_> {
 
     fn delete(&mut self, delete: &ast::DeleteStmt) -> Result<Described> {
         let (destination, scope) = self.destination(&delete.relation, &[AccessKind::Delete])?;
+        self.note_heirs(&delete.relation, &destination);
         self.define_ctes(delete.with_clause.as_ref(), delete)?;
         let joined = self.joined_relations(scope, &delete.using_clause)?;
         let filter = self.condition(&delete.where_clause, "WHERE")?;
+        self.replaces_row = Some((
+            destination.table.key_position(),
+            Expr::literal(true, Type::Bool),
+        ));
         let (mut returning, described) = self.returning(&delete.returning_clause)?;
         let policy = self.policies_for(&destination, AccessKind::Delete, false)?;
         self.finish_destination(&destination, &[])?;

@@ -1,9 +1,10 @@
 //! Binds the `FROM` clause. Each item returns its plan and pushes its names onto the current
 //! level's scopes.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use sql_syntax::ast::{self, JoinType, Node as Ast};
+use sql_syntax::ast::{self, JoinType, Node as Ast, Walk};
 use sql_types::{Error, Result, Type, sqlstate};
 
 use super::locks::lockable;
@@ -15,6 +16,39 @@ use crate::definition::{self, OID_SCHEMA};
 use crate::internal::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan};
 use crate::metadata::{Table, TableKind};
 use crate::too_complex;
+
+/// The names in a query with an outer join that may mean a whole row.
+pub(super) fn row_names(select: &ast::SelectStmt) -> HashSet<String> {
+    fn has_outer_join(item: &Ast) -> bool {
+        matches!(item, Ast::JoinExpr(join)
+            if join.jointype != JoinType::Inner
+                || has_outer_join(&join.larg) || has_outer_join(&join.rarg))
+    }
+    let mut names = HashSet::new();
+    if !select.from_clause.iter().any(has_outer_join) {
+        return names;
+    }
+    // Directly in a select list, `name.*` is expanded.
+    let is_listed = |node: &Ast| {
+        select
+            .target_list
+            .iter()
+            .any(|target| std::ptr::eq(&target.val, node))
+    };
+    select.walk(&mut |node| {
+        let Ast::ColumnRef(reference) = node else {
+            return;
+        };
+        match &reference.fields[..] {
+            [Ast::String(name)] => _ = names.insert(name.clone()),
+            [.., Ast::String(name), Ast::Star] if !is_listed(node) => {
+                _ = names.insert(name.clone())
+            }
+            _ => {}
+        }
+    });
+    names
+}
 
 /// Applies the column names of an alias.
 pub(super) fn rename(items: &mut [Item], relation: &str, names: &[String]) -> Result<()> {
@@ -52,9 +86,15 @@ impl Binder<'_> {
             .ok_or_else(|| Error::internal("a FROM item has no scope"))
     }
 
-    fn factor(&mut self, factor: &Ast) -> Result<Plan> {
+    pub(super) fn factor(&mut self, factor: &Ast) -> Result<Plan> {
         let first_access = self.accesses.len();
-        let ((plan, mut scope), alias) = match factor {
+        let ((mut plan, mut scope), alias) = match factor {
+            Ast::RangeTableSample(sample) => {
+                let plan = self.factor(&sample.relation)?;
+                return self
+                    .sample(plan, sample)
+                    .map_err(|error| sample.location.attach_to(error));
+            }
             Ast::RangeVar(name) => (
                 self.named_relation(name)
                     .map_err(|error| name.location.attach_to(error))?,
@@ -109,6 +149,13 @@ impl Binder<'_> {
                     .iter_mut()
                     .for_each(|item| item.name.clear());
             }
+        }
+        let relation = &mut scope.relations[0];
+        let is_function = matches!(relation.kind, RelationKind::Function(_));
+        if relation.key.is_none() && !is_function && self.level.row_names.contains(&relation.name) {
+            let marker = self.new_column();
+            plan = plan.map(vec![(marker, Expr::literal(&[][..], Type::Bytea))]);
+            relation.key = Some(marker);
         }
         self.check_new_relation(&scope.relations[0])?;
         let qualifier = self.qualifier(&scope.relations[0], factor, alias.as_ref());
@@ -227,12 +274,12 @@ impl Binder<'_> {
             } else {
                 self.policy(&scan, self.definer(), AccessKind::Select, false)?
             };
-            (
+            let rows = if name.inh && !is_kept && self.has_heirs(&table) {
+                self.scan_with_heirs(&scan)?
+            } else {
                 Plan::leaf(Node::Scan(scan))
-                    .filter(self.only(name, &table))
-                    .filter(policy),
-                scope,
-            )
+            };
+            (rows.filter(self.only(name, &table)).filter(policy), scope)
         };
         scope.relations[0].table = Some(table);
         Ok((plan, scope))

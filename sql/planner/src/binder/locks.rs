@@ -67,6 +67,13 @@ impl Binder<'_> {
             }
         }
         for lock in &locks {
+            let is_scanned = plan
+                .nodes()
+                .any(|node| matches!(node, Node::Scan(scan) if scan.first == lock.scan.first));
+            reject(&[(
+                !is_scanned && self.has_heirs(&lock.scan.table),
+                "row locking in a table with child tables",
+            )])?;
             plan =
                 plan.filter(self.policy(&lock.scan, self.definer(), AccessKind::Update, false)?);
         }

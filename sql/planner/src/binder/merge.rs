@@ -30,6 +30,7 @@ impl Binder<'_> {
             subjects.extend(checked);
         }
         let (destination, scope) = self.destination(&merge.relation, &kinds)?;
+        self.note_heirs(&merge.relation, &destination);
         reject(&[
             (destination.named.view().is_some(), "MERGE into a view"),
             (

@@ -8,6 +8,7 @@ mod dml;
 mod fields;
 mod from;
 mod grouping;
+mod heirs;
 mod locks;
 mod merge;
 mod names;
@@ -17,11 +18,14 @@ mod ordered_set;
 mod policies;
 mod query;
 mod routines;
+mod sample;
 mod scalar;
 mod scope;
 mod select;
+mod system_columns;
 mod table_functions;
 mod target;
+mod traversal;
 mod types;
 mod window;
 mod with;
@@ -111,6 +115,11 @@ pub trait Catalog {
         Ok(())
     }
 
+    /// The same for syntax that release 0.2.0 lacks.
+    fn check_storable_syntax(&self, _feature: &str) -> Result<()> {
+        Ok(())
+    }
+
     /// The variables of the routine to which the statement belongs.
     fn variables(&self) -> Option<&dyn Variables> {
         None
@@ -171,7 +180,8 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
     };
     let mut merge = None;
     let mut call = None;
-    let (statement, columns) = match statement {
+    let tree = statement;
+    let (statement, columns) = match tree {
         Ast::MergeStmt(tree) => {
             let (query, bound) = binder.merge(tree)?;
             merge = Some(bound);
@@ -193,6 +203,7 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
         _ => binder.statement(statement)?,
     };
     Ok(Program {
+        heirs: binder.bind_heirs(tree, &statement)?,
         checks: std::mem::take(&mut binder.checks),
         bound: binder.into_bound(statement, columns),
         merge,
@@ -372,6 +383,12 @@ struct Binder<'a> {
     /// The next relation in `FROM` is what a view writes to, so it is neither expanded nor
     /// restricted by policies.
     keeps_relation: bool,
+    /// The target of an `UPDATE` or `DELETE` that must reach the tables that inherit from it.
+    inherited_target: Option<Arc<Table>>,
+    /// The one of those that the statement is being bound for.
+    heir: Option<Arc<Table>>,
+    /// While `RETURNING` is bound, the key of the target and whether its row replaces another.
+    replaces_row: Option<(ColumnId, Expr)>,
     /// The tables whose policies are being bound.
     secured: Vec<Oid>,
     checks: Vec<Vec<RowCheck>>,

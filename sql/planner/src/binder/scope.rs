@@ -6,17 +6,17 @@ use std::sync::Arc;
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
-use super::fields::{field, fields_of, typed_call};
+use super::fields::{field, fields_of};
 use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
-use crate::ctid;
+
 use crate::internal::{
     AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall,
 };
 use crate::metadata::{Table, TableKind};
 use crate::objects::row_type;
 
-const SYSTEM_COLUMNS: [&str; 4] = ["xmin", "xmax", "cmin", "cmax"];
+const SYSTEM_COLUMNS: [&str; 2] = ["cmin", "cmax"];
 
 /// A value with a column name.
 #[derive(Clone)]
@@ -58,7 +58,8 @@ pub(super) struct Relation {
     pub(super) nullable: bool,
     /// The table or view, if it is one.
     pub(super) table: Option<Arc<Table>>,
-    /// The storage key of a table's row.
+    /// The storage key of a table's row. A subquery or view whose whole row may be read has a
+    /// constant here, which is NULL only if an outer join has added the row.
     pub(super) key: Option<ColumnId>,
     /// The accesses that reading it makes.
     pub(super) accesses: Range<usize>,
@@ -136,6 +137,8 @@ pub(super) struct Level {
     /// recognized as the same value.
     pub(super) subqueries: Vec<(ast::SubLink, Expr)>,
     pub(super) named_windows: Vec<ast::WindowDef>,
+    /// The names that may stand for the whole row of an outer-joined relation.
+    pub(super) row_names: std::collections::HashSet<String>,
 }
 
 impl Level {
@@ -368,10 +371,12 @@ impl Binder<'_> {
                     return self.whole_row(reference, &reference.fields);
                 }
                 Err(error) => {
-                    let mut relations = self.levels().flat_map(Level::relations);
-                    relations
+                    let column = self
+                        .levels()
+                        .flat_map(Level::relations)
                         .find_map(|relation| self.system_column(relation, name))
-                        .unwrap_or(Err(error))?
+                        .unwrap_or(Err(error))?;
+                    return Ok(self.read_system_column(column));
                 }
                 found => found?,
             },
@@ -379,9 +384,12 @@ impl Binder<'_> {
                 let relation = self.qualified_relation(qualifier)?;
                 match find_item(&relation.columns, name)? {
                     Some(item) => item,
-                    None => self.system_column(relation, name).unwrap_or_else(|| {
-                        Err(undefined_column(name, format!("{}.{name}", relation.name)))
-                    })?,
+                    None => {
+                        let missing =
+                            || Err(undefined_column(name, format!("{}.{name}", relation.name)));
+                        let column = self.system_column(relation, name).unwrap_or_else(missing)?;
+                        return Ok(self.read_system_column(column));
+                    }
                 }
             }
             parts => return self.whole_row(reference, &parts[..parts.len() - 1]),
@@ -392,37 +400,6 @@ impl Binder<'_> {
                 .insert(column_key(reference), vec![item.spelling()])
         });
         Ok(self.read(item).expr)
-    }
-
-    /// `tableoid` or `ctid`.
-    fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Item>> {
-        let table = relation.table.as_ref()?;
-        let key = relation.key.map(|id| Expr::column(id, Type::Bytea));
-        let mut source = None;
-        let value = match (name, key) {
-            ("ctid", Some(key)) => {
-                // It depends on the row's values, so it needs the privilege to read them.
-                source = relation.columns.first().and_then(|column| column.source);
-                ctid::of_row(
-                    key,
-                    relation.columns.iter().map(|column| column.expr.clone()),
-                )
-            }
-            ("tableoid", Some(key)) => typed_call("pg_row_table", vec![key], Type::Oid),
-            ("tableoid", None) if matches!(table.kind, TableKind::System) => {
-                Ok(Expr::literal(table.oid, Type::Oid))
-            }
-            _ => return None,
-        };
-        let value = reject(&[(
-            self.notes.is_some(),
-            "a system column in a stored definition",
-        )])
-        .and(value);
-        Some(value.map(|expr| Item {
-            source,
-            ..Item::new(name, expr)
-        }))
     }
 
     pub(super) fn find_column(&self, name: &str) -> Result<Item> {

@@ -60,6 +60,7 @@ fn invalid_reference(message: &str) -> Error {
 
 impl Binder<'_> {
     pub(super) fn select(&mut self, select: &ast::SelectStmt) -> Result<Selection> {
+        self.level.row_names = super::from::row_names(select);
         let mut plan = self.join_list(&select.from_clause)?;
         self.define_windows(&select.window_clause)?;
         let items = self.select_list(&select.target_list)?;

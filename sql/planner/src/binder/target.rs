@@ -35,6 +35,8 @@ pub(super) struct Destination {
     /// The rows of `table`, if it is a view.
     pub(super) view_rows: Option<Plan>,
     through_view: Option<Arc<Table>>,
+    /// The accesses that write to `named`.
+    pub(super) writes: std::ops::Range<usize>,
 }
 
 /// A view in which each row comes from one row of one relation.
@@ -102,13 +104,14 @@ impl Binder<'_> {
         kinds: &[AccessKind],
     ) -> Result<(Destination, Scope)> {
         let named = self.lookup(name)?;
+        let writes = self.accesses.len() + 1..self.accesses.len() + 1 + kinds.len();
         std::iter::once(&AccessKind::Select)
             .chain(kinds)
             .for_each(|kind| _ = self.access(&named, *kind));
         let width = if matches!(named.kind, TableKind::View(_)) {
             RESERVED_COLUMNS
         } else {
-            2 * (named.columns.len() + 1)
+            2 * (self.heir.as_ref().unwrap_or(&named).columns.len() + 1)
         };
         self.columns.resize(
             width,
@@ -117,7 +120,15 @@ impl Binder<'_> {
                 origin: None,
             },
         );
-        let mut destination = self.resolve_destination(named, kinds, false)?;
+        let mut destination = match self.heir.clone() {
+            Some(heir) => Destination {
+                columns: super::heirs::inherited_columns(&named, &heir, 0),
+                named,
+                ..self.resolve_destination(heir, kinds, false)?
+            },
+            None => self.resolve_destination(named, kinds, false)?,
+        };
+        destination.writes = writes;
         destination
             .filters
             .extend(self.only(name, &destination.named));
@@ -134,6 +145,13 @@ impl Binder<'_> {
             0,
         );
         Ok((destination, scope))
+    }
+
+    /// Records that a statement other than `INSERT` must also reach the target's descendants.
+    pub(super) fn note_heirs(&mut self, name: &ast::RangeVar, destination: &Destination) {
+        if name.inh && self.has_heirs(&destination.named) {
+            self.inherited_target = Some(destination.named.clone());
+        }
     }
 
     /// `is_checked` means that an enclosing view has `WITH CASCADED CHECK OPTION`.
@@ -182,6 +200,7 @@ impl Binder<'_> {
             defaults: BTreeMap::new(),
             view_rows,
             through_view: None,
+            writes: 0..0,
         })
     }
 
@@ -222,10 +241,16 @@ impl Binder<'_> {
                  updatable without a trigger.",
             ));
         };
+        super::reject(&[(
+            kinds[0] != AccessKind::Insert && self.has_heirs(&source),
+            "changing a table with child tables through a view",
+        )])?;
         let access = self.accesses[first_access].clone();
+        // The view's owner must be allowed to write every column that the view exposes.
+        let exposed: Vec<_> = columns.iter().filter_map(Expr::as_column).collect();
         self.accesses.extend(kinds.iter().map(|kind| Access {
             kind: *kind,
-            columns: Vec::new(),
+            columns: exposed.clone(),
             ..access.clone()
         }));
         let option = self
@@ -332,6 +357,10 @@ impl Binder<'_> {
         kind: AccessKind,
         is_new: bool,
     ) -> Result<Option<Expr>> {
+        // Only the policies of the table that the statement names apply.
+        if self.heir.is_some() {
+            return Ok(None);
+        }
         let scan = destination.scan();
         let view = &destination.through_view;
         let reads = !self.accesses[0].columns.is_empty();

@@ -26,11 +26,22 @@ enum CteSource {
     Inline(Plan),
     Materialized(Expr),
     /// The recursive term is being bound.
-    WorkTable(usize),
+    WorkTable(usize, Carried),
     /// A query of `WITH RECURSIVE` whose columns are not known yet.
     Pending,
     /// A later query of the same `WITH RECURSIVE`.
     Forward,
+}
+
+/// The columns of `SEARCH` and `CYCLE`, which the recursive term cannot name.
+struct Carried {
+    types: Vec<Type>,
+    /// Their values in the previous iteration, once the term has referred to it.
+    values: Vec<Expr>,
+}
+
+fn has_traversal(cte: &ast::CommonTableExpr) -> bool {
+    cte.search_clause.is_some() || cte.cycle_clause.is_some()
 }
 
 fn invalid_recursion(name: &str, place: &str) -> Error {
@@ -129,6 +140,11 @@ impl Binder<'_> {
             let uses = references
                 .get(name)
                 .map_or(0, |count| count - own_references);
+            if has_traversal(cte) && !(*recursive && own_references > 0) {
+                return Err(cte
+                    .location
+                    .attach_to(Error::syntax("WITH query is not recursive")));
+            }
             match &cte.ctequery {
                 Ast::SelectStmt(query) => {
                     let query = if *recursive && own_references > 0 {
@@ -256,19 +272,28 @@ impl Binder<'_> {
             let id = self.new_column();
             let mut items = Item::from_columns(&seed.columns);
             rename(&mut items, name, &cte.aliascolnames)?;
+            let added = self.traversal(cte, &items, &[])?.items;
+            let carried = Carried {
+                types: added.iter().map(|item| item.expr.ty).collect(),
+                values: Vec::new(),
+            };
             self.ctes[position] = Cte {
                 name: name.clone(),
                 items: items.clone(),
-                source: CteSource::WorkTable(id),
+                source: CteSource::WorkTable(id, carried),
             };
-            let step = self.selection(right)?;
+            let mut step = self.selection(right)?;
             check_recursive_term(&step.plan, id, name)?;
             let kind = match work_table_reads(&step.plan, id) {
                 0 => SetKind::Union,
                 1 => SetKind::Recursive(id),
                 _ => return Err(invalid_recursion(name, "more than once")),
             };
-            self.set_operation(
+            if has_traversal(cte) && step.items.len() == items.len() {
+                step = self.continue_traversal(cte, position, step)?;
+                items.extend(added);
+            }
+            let mut union = self.set_operation(
                 kind,
                 query.all,
                 Selection {
@@ -276,7 +301,13 @@ impl Binder<'_> {
                     items,
                 },
                 step,
-            )?
+            )?;
+            union.items.pop_if(|_| {
+                cte.search_clause
+                    .as_ref()
+                    .is_some_and(|search| search.search_breadth_first)
+            });
+            union
         } else {
             self.selection(query)?
         };
@@ -284,11 +315,54 @@ impl Binder<'_> {
         self.project(selection)
     }
 
+    /// Adds the columns of `SEARCH` and `CYCLE` to the recursive term of the query at `position`.
+    fn continue_traversal(
+        &mut self,
+        cte: &ast::CommonTableExpr,
+        position: usize,
+        mut step: Selection,
+    ) -> Result<Selection> {
+        if self.notes.is_some() {
+            self.catalog.check_storable_syntax("SEARCH or CYCLE")?;
+        }
+        let declared = self.ctes[position].items.clone();
+        let previous = match &self.ctes[position].source {
+            CteSource::WorkTable(_, carried) => carried.values.clone(),
+            _ => Vec::new(),
+        };
+        let available = step.plan.columns();
+        let is_carried = !previous.is_empty()
+            && previous
+                .iter()
+                .filter_map(Expr::as_column)
+                .all(|id| available.contains_key(&id));
+        reject(&[(
+            !is_carried,
+            "SEARCH or CYCLE with a recursive term that groups or combines rows",
+        )])?;
+        for (item, column) in step.items.iter_mut().zip(&declared) {
+            item.name.clone_from(&column.name);
+            if item.expr.ty == Type::Unknown {
+                item.expr = self.coerce(item.expr.clone(), column.expr.ty)?;
+            }
+        }
+        // Each value must be computed once, although several columns repeat it.
+        let Query { plan, columns } = self.project(step)?;
+        let mut items = Item::from_columns(&columns);
+        let added = self.traversal(cte, &items, &previous)?;
+        items.extend(added.items);
+        Ok(Selection {
+            plan: plan.filter(added.continues),
+            items,
+        })
+    }
+
     /// Fails if the plan reads the previous iteration of an enclosing recursive query.
     pub(super) fn forbid_recursion(&self, plan: &Plan, place: &str) -> Result<()> {
-        let read = self.ctes.iter().find(
-            |cte| matches!(cte.source, CteSource::WorkTable(id) if work_table_reads(plan, id) > 0),
-        );
+        let read = self.ctes.iter().find(|cte| {
+            matches!(cte.source, CteSource::WorkTable(id, _)
+                if work_table_reads(plan, id) > 0)
+        });
         read.map_or(Ok(()), |cte| {
             Err(invalid_recursion(&cte.name, &format!("within {place}")))
         })
@@ -304,10 +378,20 @@ impl Binder<'_> {
             .iter()
             .map(|item| self.describe(item.name.clone(), &item.expr))
             .collect();
-        let typed = columns
+        let mut typed: Vec<_> = columns
             .iter()
             .map(|column| (column.id, column.ty))
             .collect();
+        if let CteSource::WorkTable(id, carried) = &self.ctes[position].source {
+            let id = *id;
+            let types = carried.types.clone();
+            let values: Vec<_> = types
+                .iter()
+                .map(|ty| Expr::column(self.new_column(), *ty))
+                .collect();
+            typed.extend(values.iter().flat_map(Expr::typed_columns));
+            self.ctes[position].source = CteSource::WorkTable(id, Carried { types, values });
+        }
         let plan = match &self.ctes[position].source {
             CteSource::Inline(plan) => {
                 return Ok(Some(Selection {
@@ -316,7 +400,7 @@ impl Binder<'_> {
                 }));
             }
             CteSource::Materialized(subquery) => Plan::leaf(Node::Shared(typed, subquery.clone())),
-            CteSource::WorkTable(id) => Plan::leaf(Node::WorkTable(*id, typed)),
+            CteSource::WorkTable(id, _) => Plan::leaf(Node::WorkTable(*id, typed)),
             CteSource::Pending => {
                 return Err(invalid_recursion(
                     name,

@@ -115,9 +115,54 @@ impl Printer<'_> {
                 CteMaterialize::Always => " AS MATERIALIZED ",
                 CteMaterialize::Never => " AS NOT MATERIALIZED ",
             });
-            printer.subquery(query)
+            printer.subquery(query)?;
+            printer.traversal(cte)
         })?;
         self.line("", "");
+        Ok(())
+    }
+
+    fn traversal(&mut self, cte: &ast::CommonTableExpr) -> Result<()> {
+        let list = |names: &[String]| {
+            Vec::from_iter(names.iter().map(|name| quote_ident(name))).join(", ")
+        };
+        if let Some(search) = &cte.search_clause {
+            let order = if search.search_breadth_first {
+                "BREADTH"
+            } else {
+                "DEPTH"
+            };
+            self.text(format!(
+                " SEARCH {order} FIRST BY {} SET {}",
+                list(&search.search_col_list),
+                quote_ident(&search.search_seq_column)
+            ));
+        }
+        if let Some(cycle) = &cte.cycle_clause {
+            self.text(format!(
+                " CYCLE {} SET {}",
+                list(&cycle.cycle_col_list),
+                quote_ident(&cycle.cycle_mark_column)
+            ));
+            // The grammar supplies true and false, without a location, if no marks are written.
+            if cycle.cycle_mark_value.location().0 >= 0 {
+                for (keyword, mark) in [
+                    (" TO ", &cycle.cycle_mark_value),
+                    (" DEFAULT ", &cycle.cycle_mark_default),
+                ] {
+                    self.text(keyword);
+                    // The grammar takes only constants here, which a cast is not.
+                    let Ast::Const(value, _) = mark else {
+                        return Err(mark.unsupported());
+                    };
+                    match &**value {
+                        ast::Value::String(text) => self.text(super::quote_string(text)),
+                        _ => self.value(mark)?,
+                    }
+                }
+            }
+            self.text(format!(" USING {}", quote_ident(&cycle.cycle_path_column)));
+        }
         Ok(())
     }
 
@@ -481,6 +526,18 @@ impl Printer<'_> {
                     &name.alias
                 }
             },
+            Ast::RangeTableSample(sample) => {
+                self.relation(&sample.relation, is_leading)?;
+                self.items(
+                    format!(" TABLESAMPLE {} (", sample.method.name()),
+                    &sample.args,
+                    ")",
+                )?;
+                if let Some(seed) = sample.repeatable.given() {
+                    self.items(" REPEATABLE (", std::slice::from_ref(seed), ")")?;
+                }
+                &None
+            }
             Ast::RangeSubselect(derived) => {
                 self.text(if derived.lateral { "LATERAL " } else { "" });
                 self.subquery(&derived.subquery).map(|()| &derived.alias)?

@@ -20,6 +20,8 @@ pub struct Objects {
     roles: RedBlackTreeSetSync<Oid>,
     /// The options of the partitions of each table.
     by_parent: Groups<Oid>,
+    /// The options of the tables that inherit from each table.
+    heirs: Groups<Oid>,
 }
 
 type Tables<'a> = &'a dyn Fn(Oid) -> Option<Arc<Table>>;
@@ -39,6 +41,9 @@ impl Objects {
         parent(&object)
             .into_iter()
             .for_each(|parent| self.by_parent.insert(parent, object.oid));
+        for parent in inherited_tables(&object) {
+            self.heirs.insert(*parent, object.oid);
+        }
         if object.role().is_some() {
             self.roles.insert_mut(object.oid);
         }
@@ -56,6 +61,9 @@ impl Objects {
         parent(&object)
             .into_iter()
             .for_each(|parent| self.by_parent.remove(&parent, oid));
+        for parent in inherited_tables(&object) {
+            self.heirs.remove(parent, oid);
+        }
         self.roles.remove_mut(&oid);
         self.by_oid.remove_mut(&oid);
     }
@@ -91,14 +99,14 @@ impl Objects {
             .unwrap_or(&DEFAULT)
     }
 
-    /// The privileges that the owner of a relation, schema or other object has given up.
-    pub fn revoked_from_owner(&self, oid: Oid) -> &BTreeSet<Privilege> {
-        static NONE: BTreeSet<Privilege> = BTreeSet::new();
-        let holder = self.get(oid).or_else(|| {
+    /// The object with this OID, or the one with the options of this relation or schema. It has the
+    /// privileges that [`Grants`] cannot express.
+    pub fn holder(&self, oid: Oid) -> Option<&Object> {
+        let options = || {
             self.of_relation(oid)
                 .find(|object| object.options().is_some())
-        });
-        holder.map_or(&NONE, |object| &object.revoked_from_owner)
+        };
+        self.get(oid).or_else(options).map(|object| &**object)
     }
 
     pub fn index_options(&self, table: Oid, index: Oid) -> IndexOptions {
@@ -118,6 +126,25 @@ impl Objects {
         self.by_parent
             .get(&table)
             .filter_map(|oid| self.by_oid[&oid].relation)
+    }
+
+    /// The tables that name this one in `INHERITS`.
+    pub fn heirs(&self, table: Oid) -> impl Iterator<Item = Oid> {
+        self.heirs
+            .get(&table)
+            .filter_map(|oid| self.by_oid[&oid].relation)
+    }
+
+    /// The tables that inherit from this one, directly or not, each once.
+    pub fn descendants(&self, table: Oid) -> Vec<Oid> {
+        let mut found: Vec<_> = self.heirs(table).collect();
+        let mut seen = BTreeSet::from_iter(found.iter().copied());
+        let mut next = 0;
+        while let Some(&heir) = found.get(next) {
+            next += 1;
+            found.extend(self.heirs(heir).filter(|oid| seen.insert(*oid)));
+        }
+        found
     }
 
     /// A table, its parent and so on.
@@ -197,6 +224,12 @@ impl Objects {
             ty
         }
     }
+}
+
+fn inherited_tables(object: &Object) -> &[Oid] {
+    object
+        .options()
+        .map_or(&[], |options| &options.inheritance.parents)
 }
 
 fn parent(object: &Object) -> Option<Oid> {

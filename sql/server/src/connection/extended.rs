@@ -67,13 +67,16 @@ impl Connection {
             STATEMENTS_MAX,
         )?;
         match self.client.session.prepare(sql, &types).await {
-            Ok(prepared) => self.statements.insert(
-                name.to_owned(),
-                Statement {
-                    sql: sql.trim_start().into(),
-                    prepared,
-                },
-            ),
+            Ok(prepared) => {
+                let sql: Arc<str> = sql.trim_start().into();
+                if !name.is_empty() {
+                    self.client
+                        .session
+                        .list_statement(name, sql.clone(), &prepared, false);
+                }
+                self.statements
+                    .insert(name.to_owned(), Statement { sql, prepared })
+            }
             Err(error) => return self.client.audit(sql, Err(error)).await.map(drop),
         };
         self.wire.send(&ParseComplete::new())
@@ -114,7 +117,15 @@ impl Connection {
         let env = environment(&self.client.session, types.iter().copied());
         let mut budget = self.client.session.memory().budget();
         let parameters = values.into_iter().enumerate().map(|(index, value)| {
-            let datum = decode_value(value, types[index], input.is_binary(index), &*env);
+            let ty = types[index];
+            let is_binary = input.is_binary(index);
+            let datum = match (self.wire.charset, value) {
+                (Some(charset), Some(value)) => {
+                    crate::transcode::parameter(charset, value, ty, is_binary)
+                        .and_then(|value| decode_value(Some(&value), ty, is_binary, &*env))
+                }
+                _ => decode_value(value, ty, is_binary, &*env),
+            };
             let datum =
                 datum.and_then(|datum| budget.charge_bytes(datum.memory_size()).map(|()| datum));
             datum.map_err(|error| error.with_context(format!("parameter ${}", index + 1)))
@@ -183,7 +194,10 @@ impl Connection {
 
     pub(super) fn close(&mut self, mut body: Body<'_>) -> Result<()> {
         match (body.bytes(1)?, body.text()?) {
-            (b"S", name) => drop(self.statements.remove(name)),
+            (b"S", name) => {
+                self.client.session.unlist_statement(name, false);
+                self.statements.remove(name);
+            }
             (b"P", name) => drop(self.portals.remove(name)),
             _ => return Err(violation("invalid CLOSE message subtype")),
         }

@@ -2,6 +2,7 @@
 
 use super::Connection;
 use crate::copy::{Decoder, Direction, Encoder, Layout};
+use crate::transcode;
 use crate::wire::{Body, encode_row, environment, violation};
 use pgwire::messages::copy::{
     CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA,
@@ -11,7 +12,7 @@ use pgwire::messages::data::{
 };
 use sql_executor::internal::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
-use sql_types::internal::{Error, Result, row_size, sqlstate};
+use sql_types::internal::{Charset, Error, Result, row_size, sqlstate};
 
 /// COPY inserts a batch when it reaches either size. Larger batches of decoded rows do not fit in
 /// the CPU's cache.
@@ -134,15 +135,14 @@ impl Connection {
             count += batch.len();
             for row in batch {
                 body.clear();
-                encode_row(
-                    &row,
-                    columns
-                        .iter()
-                        .enumerate()
-                        .map(|(index, column)| (column.ty, formats.is_binary(index))),
-                    &*env,
-                    &mut body,
-                );
+                let layout = columns
+                    .iter()
+                    .enumerate()
+                    .map(|(index, column)| (column.ty, formats.is_binary(index)));
+                encode_row(&row, layout.clone(), &*env, &mut body);
+                if let Some(charset) = self.wire.charset {
+                    body = transcode::row(charset, &body, layout)?;
+                }
                 self.wire.send_raw(MESSAGE_TYPE_BYTE_DATA_ROW, &body)?;
                 self.wire.flush_if_full().await?;
             }
@@ -150,8 +150,31 @@ impl Connection {
         Ok(count)
     }
 
+    /// The encoding of the data of `COPY`, unless it is UTF-8.
+    fn copy_charset(&self, options: &CopyOptions, layout: &Layout) -> Result<Option<Charset>> {
+        let mut charset = self.wire.charset;
+        if let Some((_, name)) = options.iter().find(|(option, _)| option == "encoding") {
+            let invalid = || {
+                Error::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    "argument to option \"encoding\" must be a valid encoding name",
+                )
+            };
+            charset = Some(Charset::named(&name.concat()).ok_or_else(invalid)?)
+                .filter(|own| own.needs_conversion());
+        }
+        if charset.is_some() && layout.is_binary() {
+            return Err(Error::unsupported(
+                "a binary format of COPY in an encoding other than UTF8",
+            ));
+        }
+        Ok(charset)
+    }
+
     async fn copy_in(&mut self, mut target: CopyIn, options: &CopyOptions) -> Result<String> {
         let layout = Layout::new(target.columns(), options, Direction::From)?;
+        let charset = self.copy_charset(options, &layout)?;
+        let mut undecoded = Vec::new();
         self.wire.send(&layout.response(CopyInResponse::new))?;
         self.wire.flush().await?;
         let mut decoder = Decoder::new(target.table(), layout, self.client.session.environment());
@@ -162,7 +185,15 @@ impl Connection {
             let (kind, message) = self.receive().await?;
             let (data, _budget) = message?;
             match (kind, data) {
+                (b'd', data) if let Some(charset) = charset => {
+                    undecoded.extend_from_slice(&data);
+                    decoder.push(transcode::copy_data(charset, &mut undecoded)?.as_bytes())?
+                }
                 (b'd', data) => decoder.push(&data)?,
+                // What is left is not a whole character.
+                (b'c', _) if let Some(Err(error)) = charset.map(|own| own.decode(&undecoded)) => {
+                    return Err(error);
+                }
                 (b'c', _) => is_done = true,
                 (b'f', cause) => {
                     return Err(Error::new(
@@ -200,6 +231,7 @@ impl Connection {
         options: &CopyOptions,
     ) -> Result<String> {
         let layout = Layout::new(columns, options, Direction::To)?;
+        let charset = self.copy_charset(options, &layout)?;
         let env = self.client.session.environment();
         let mut count = 0;
         let mut data = Vec::new();
@@ -208,22 +240,25 @@ impl Connection {
         // Clients expect a message per line, but the binary header in the same message as the first
         // row.
         if !layout.is_binary() {
-            self.send_copy_data(&mut data).await?;
+            self.send_copy_data(&mut data, charset).await?;
         }
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len();
             for row in batch {
                 encoder.write(&row, &*env, &mut data)?;
-                self.send_copy_data(&mut data).await?;
+                self.send_copy_data(&mut data, charset).await?;
             }
         }
         encoder.finish(&mut data)?;
-        self.send_copy_data(&mut data).await?;
+        self.send_copy_data(&mut data, charset).await?;
         self.wire.send(&CopyDone::new())?;
         Ok(row_tag("COPY", count))
     }
 
-    async fn send_copy_data(&mut self, data: &mut Vec<u8>) -> Result<()> {
+    async fn send_copy_data(&mut self, data: &mut Vec<u8>, charset: Option<Charset>) -> Result<()> {
+        if let Some(charset) = charset {
+            *data = charset.encode(sql_types::utf8(data)?)?;
+        }
         if !data.is_empty() {
             self.wire.send_raw(MESSAGE_TYPE_BYTE_COPY_DATA, data)?;
             data.clear();

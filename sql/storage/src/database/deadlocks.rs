@@ -57,7 +57,7 @@ impl Database {
     }
 
     /// A store that fails is left out. Missing edges only postpone the detection.
-    async fn collect_waits(&self) -> Edges {
+    pub(crate) async fn collect_waits(&self) -> Edges {
         let places = self.known_places().into_iter();
         let requests = places.map(|place| timeout(GRAPH_LIFETIME, self.waits_in(place)));
         let mut edges = Edges::new();

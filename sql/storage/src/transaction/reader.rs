@@ -4,7 +4,7 @@ use super::{Isolation, Transaction};
 use crate::store::TIMESTAMP_MIN;
 use crate::{Database, KeyRange, Place, View};
 use bytes::Bytes;
-use sql_types::Result;
+use sql_types::{Error, Result, sqlstate};
 
 #[doc(hidden)]
 impl Transaction {
@@ -33,6 +33,43 @@ impl Transaction {
         state.empty_ranges = own.empty_ranges.clone();
         drop(state);
         Ok(reader)
+    }
+
+    /// Makes the snapshot of a [`Transaction::reader`] that of this transaction, without its
+    /// writes.
+    pub fn import_snapshot(&self, reader: &Transaction) -> Result<()> {
+        let (epoch, snapshot, catalog_version) = {
+            let source = reader.state();
+            (source.home.epoch, source.snapshot, source.catalog_version)
+        };
+        let mut state = self.state();
+        if state.catalog_version.is_some() {
+            return Err(Error::new(
+                sqlstate::ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION SNAPSHOT must be called before any query",
+            ));
+        }
+        let database = &self.0.database;
+        database.move_pin(database.pin(Place::HOME, snapshot), state.number);
+        state.home.epoch = epoch;
+        state.snapshot = snapshot;
+        state.catalog_version = catalog_version;
+        Ok(())
+    }
+
+    /// For each transaction whose lock this one is waiting for, its label if it is among `known`.
+    pub async fn blockers<T: Copy>(&self, known: &[(T, Transaction)]) -> Vec<Option<T>> {
+        let id = |transaction: &Transaction| transaction.0.database.id(transaction.state().number);
+        let waits = self.0.database.collect_waits().await;
+        let holders = waits.into_iter().filter(|(waiter, _)| *waiter == id(self));
+        holders
+            .map(|(_, holder)| {
+                known
+                    .iter()
+                    .find(|(_, own)| id(own) == holder)
+                    .map(|(label, _)| *label)
+            })
+            .collect()
     }
 
     /// About how much memory a [`Transaction::reader`] takes. It shares the keys and values

@@ -87,6 +87,13 @@ fn find<T: Copy>(table: &[(T, &str)], text: &str) -> Option<T> {
     Some(*meaning)
 }
 
+pub(super) fn all() -> impl Iterator<Item = &'static str> {
+    let fixed = FIXED.iter().map(|(_, names)| names);
+    fixed
+        .chain(CHANGING.iter().map(|(_, names)| names))
+        .flat_map(|names| names.split_whitespace())
+}
+
 /// Seconds east of UTC.
 pub(super) fn fixed_offset(text: &str) -> Option<i64> {
     find(FIXED, text).map(|minutes| minutes * 60)

@@ -23,6 +23,7 @@ pub use zone::TimeZone;
 pub(crate) use zone::format_offset;
 pub(crate) use zoned_time::{FORMAT as ZONED_TIME_FORMAT, ZonedTime};
 
+pub(crate) use self::zone::{abbreviations_at, zones_at};
 use crate::Result;
 use crate::error::ensure;
 

@@ -190,3 +190,43 @@ pub(crate) fn format_offset(offset: i64, with_minutes: bool) -> String {
         (hours, minutes, seconds) => format!("{sign}{hours:02}:{minutes:02}:{seconds:02}"),
     }
 }
+
+/// The rows of `pg_timezone_abbrevs` at this time. Whether one means summer time is not recorded.
+pub(crate) fn abbreviations_at(utc: i64) -> Vec<Vec<crate::internal::Datum>> {
+    let describe = |name: &str| {
+        let micros = TimeZone::lookup(name).ok()?.offset_at(utc) * SECOND;
+        let offset = crate::internal::Interval {
+            months: 0,
+            days: 0,
+            micros,
+        };
+        Some(vec![
+            name.to_uppercase().into(),
+            offset.into(),
+            crate::internal::Datum::Null,
+        ])
+    };
+    super::abbreviations::all().filter_map(describe).collect()
+}
+
+/// The rows of `pg_timezone_names` at this time.
+pub(crate) fn zones_at(utc: i64) -> Vec<Vec<crate::internal::Datum>> {
+    use chrono_tz::OffsetComponents;
+    let time = DateTime::from_timestamp_micros(utc - UNIX_EPOCH).unwrap_or_default();
+    let describe = |zone: &Tz| {
+        let offset = zone.offset_from_utc_datetime(&time.naive_utc());
+        let micros = i64::from(offset.fix().local_minus_utc()) * SECOND;
+        let interval = crate::internal::Interval {
+            months: 0,
+            days: 0,
+            micros,
+        };
+        vec![
+            zone.name().into(),
+            offset.to_string().into(),
+            interval.into(),
+            (!offset.dst_offset().is_zero()).into(),
+        ]
+    };
+    TZ_VARIANTS.iter().map(describe).collect()
+}

@@ -4,6 +4,7 @@
 //! overload for the argument types when a statement is bound, so a call only follows a function
 //! pointer.
 
+mod administration;
 mod aggregate;
 mod array;
 mod array_edit;
@@ -63,7 +64,7 @@ use crate::limits::check_size;
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 10] = [
+pub const EXTENSIONS: [(&str, &str); 11] = [
     ("btree_gin", "1.3"),
     ("btree_gist", "1.7"),
     ("citext", "1.6"),
@@ -72,6 +73,7 @@ pub const EXTENSIONS: [(&str, &str); 10] = [
     ("pg_stat_statements", "1.10"),
     ("pg_trgm", "1.6"),
     ("pgcrypto", "1.3"),
+    ("tsm_system_rows", "1.0"),
     ("uuid-ossp", "1.1"),
     ("vector", "0.8.0"),
 ];

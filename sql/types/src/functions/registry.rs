@@ -160,6 +160,7 @@ pub(super) struct Registry {
 
 pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     let mut registry = Registry::default();
+
     super::aggregate::register(&mut registry);
     super::array::register(&mut registry);
     super::compare::register(&mut registry);
@@ -183,6 +184,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::system::register(&mut registry);
     super::template::register(&mut registry);
     registry.level_6(|r| {
+        super::administration::register(r);
         super::citext::register(r);
         super::ctid::register(r);
         super::binary_string::register(r);

@@ -11,7 +11,7 @@ use super::Call;
 use super::registry::{Body, Registry};
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
-use crate::internal::{Error, Result, Type, quote_ident, quote_literal, utf8};
+use crate::internal::{Result, Type, quote_ident, quote_literal, utf8};
 use crate::limits::check_size;
 use crate::text::{decode_hex, escape_byte, unescape_bytes};
 
@@ -267,12 +267,20 @@ fn register_bytes(r: &mut Registry) {
         Ok(decode(c.text(0)?, c.text(1)?)?[..].into())
     });
     r.scalar("convert_to(text, name) bytea", |c| {
-        Ok(require_utf8(c.text(1)?).and(octets(c))?.into())
+        Ok(charset(c.text(1)?)?.encode(c.text(0)?)?[..].into())
     });
     r.scalar("convert_from(bytea, name) text", |c| {
-        Ok(require_utf8(c.text(1)?).and(utf8(c.bytes(0)?))?.into())
+        let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
+        // This also refuses a zero byte.
+        Ok(utf8(text.as_bytes())?.into())
     });
     r.add("length(bytea, name) int4", Body::Unsupported);
+}
+
+fn charset(name: &str) -> Result<crate::internal::Charset> {
+    crate::internal::Charset::named(name).ok_or_else(|| {
+        crate::error::error!(INVALID_PARAMETER_VALUE, "invalid encoding name \"{name}\"")
+    })
 }
 
 fn as_text(c: &Call, index: usize) -> Result<String> {
@@ -346,13 +354,6 @@ fn padding(c: &Call) -> Result<String> {
 
 pub(super) fn quote_nullable(text: Option<&str>) -> String {
     text.map_or_else(|| "NULL".into(), quote_literal)
-}
-
-fn require_utf8(encoding: &str) -> Result<()> {
-    if !encoding.replace('-', "").eq_ignore_ascii_case("utf8") {
-        return Err(Error::unsupported(format_args!("encoding {encoding}")));
-    }
-    Ok(())
 }
 
 fn encode(bytes: &[u8], format: &str) -> Result<String> {

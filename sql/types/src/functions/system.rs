@@ -46,7 +46,7 @@ const CATALOG_FUNCTIONS: &str = "
     pg_get_userbyid(oid) name stable; pg_get_expr(text, oid, bool?) text stable;
     pg_get_indexdef(oid) text stable; pg_get_indexdef(oid, int4, bool) text stable;
     pg_get_constraintdef pg_get_triggerdef pg_get_ruledef(oid, bool?) text stable; \
-    pg_get_viewdef(T, bool?) text stable for oid text;
+    pg_get_viewdef(T, bool?) text stable for oid text; 
     pg_get_statisticsobjdef pg_get_statisticsobjdef_columns pg_get_partkeydef \
     pg_get_partition_constraintdef pg_get_functiondef
     pg_get_function_result pg_get_function_arguments pg_get_function_identity_arguments \
@@ -71,13 +71,16 @@ const PRIVILEGE_FUNCTIONS: &str =
     "has_table_privilege has_any_column_privilege has_sequence_privilege has_schema_privilege
     has_database_privilege has_function_privilege has_type_privilege";
 
+pub(super) const PRIVILEGE_SIGNATURES: [&str; 3] = [
+    "(T, text) bool stable for oid text",
+    "(name, T, text) bool stable for oid text",
+    "(oid, T, text) bool stable for oid text",
+];
+
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands
 /// for a family.
 const UNSUPPORTED: &str = "array_ convert has_ inet_ json_ jsonb_ lo_ normalize pg_ point range_ \
     setseed to_ ts_ txid_ xmlagg xpath xml_ is_normalized similar_escape";
-
-/// PostgreSQL's number for UTF-8, the only encoding of a database.
-const UTF8: i64 = 6;
 
 pub(super) fn is_unsupported(name: &str) -> bool {
     Type::from_name(name).is_some()
@@ -96,11 +99,7 @@ pub(super) fn register(r: &mut Registry) {
         c.env.call(c.function.name, c.args)
     });
     r.scalar(CATALOG_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
-    let privileges = [
-        "(T, text) bool stable for oid text",
-        "(name, T, text) bool stable for oid text",
-        "(oid, T, text) bool stable for oid text",
-    ];
+
     let columns = [
         "(T, any, text) bool stable for oid text",
         "(name, T, any, text) bool stable for oid text",
@@ -110,7 +109,7 @@ pub(super) fn register(r: &mut Registry) {
         .iter()
         .map(|(names, list)| (*names, &list[..]))
         .chain([
-            (PRIVILEGE_FUNCTIONS, &privileges[..]),
+            (PRIVILEGE_FUNCTIONS, &PRIVILEGE_SIGNATURES[..]),
             ("has_column_privilege", &columns),
         ]);
     for (names, signatures) in families {
@@ -127,8 +126,9 @@ pub(super) fn register(r: &mut Registry) {
     }
     // A node that is not the leader forwards writes, so no client needs to look for another.
     r.scalar("pg_is_in_recovery() bool", |_| Ok(false.into()));
-    r.scalar("pg_client_encoding getdatabaseencoding() name", |_| {
-        Ok("UTF8".into())
+    r.scalar("getdatabaseencoding() name", |_| Ok("UTF8".into()));
+    r.scalar("pg_client_encoding() name stable", |c| {
+        c.env.call("current_setting", &["client_encoding".into()])
     });
     r.set(
         "pg_options_to_table(_text) option_name:text,option_value:text",
@@ -163,18 +163,7 @@ pub(super) fn register(r: &mut Registry) {
     );
     let tables = "pg_get_keywords() word:text,catcode:char,catdesc:text stable;
         aclexplode(_text) grantor:oid,grantee:oid,privilege_type:text,is_grantable:bool stable";
-    r.set(tables, |c| {
-        let rows = c.env.call(c.function.name, c.args)?;
-        Ok(Box::new(
-            Vec::from_iter(
-                rows.as_array()
-                    .into_iter()
-                    .flatten()
-                    .map(|row| Ok(row.as_array().unwrap_or_default().to_vec())),
-            )
-            .into_iter(),
-        ))
-    });
+    r.set(tables, table_of_server);
     r.scalar("name_subscript(name, int4) char", |c| {
         let byte = usize::try_from(c.int(1)?)
             .ok()
@@ -193,14 +182,26 @@ pub(super) fn register(r: &mut Registry) {
         Ok(c.ty(0).oid().into())
     });
     r.scalar("format_type(oid, int4) text nullable", format_type);
-    r.scalar("pg_encoding_to_char(int4) name", |c| match c.int(0)? {
-        UTF8 => Ok("UTF8".into()),
-        other => Err(crate::Error::unsupported(format_args!("encoding {other}"))),
+    r.scalar("pg_encoding_to_char(int4) name", |c| {
+        Ok(crate::internal::Charset::numbered(c.int(0)?)
+            .map_or("", |charset| charset.name)
+            .into())
     });
     super::size::register(r);
     r.scalar("gen_random_uuid() uuid volatile", |_| {
         Ok(Datum::Uuid(uuid::Uuid::new_v4().into_bytes()))
     });
+}
+
+/// The server returns the rows as an array of arrays.
+pub(super) fn table_of_server(c: &Call) -> Result<super::Rows> {
+    let table = c.env.call(c.function.name, c.args)?;
+    let rows = table
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| Ok(row.as_array().unwrap_or_default().to_vec()));
+    Ok(Box::new(Vec::from_iter(rows).into_iter()))
 }
 
 fn format_type(c: &Call) -> Result<Datum> {

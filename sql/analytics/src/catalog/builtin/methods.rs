@@ -110,7 +110,16 @@ pub(super) fn classes() -> Vec<Row> {
             row![method, name, ty.oid(), is_default],
         )
     };
-    numbered(ordered.chain(of_extensions).chain(declared).map(describe))
+    let mut rows = numbered(ordered.chain(of_extensions).chain(declared).map(describe));
+    for row in &mut rows {
+        row.insert(3, row[0].clone());
+    }
+    rows
+}
+
+/// Each class is a family of its own, with the same OID.
+pub(super) fn families() -> Vec<Row> {
+    classes().into_iter().map(|row| row[..3].to_vec()).collect()
 }
 
 /// The type whose operator classes apply to this one.

@@ -101,7 +101,12 @@ impl Scope {
                 context.require_privilege(&table, STRONG_LOCK_PRIVILEGES)?;
                 context.require_writable("LOCK TABLE")?;
             }
-            for member in catalog.family(table.oid) {
+            for member in [
+                catalog.family(table.oid),
+                catalog.objects().descendants(table.oid),
+            ]
+            .concat()
+            {
                 keys.extend(catalog.lock_keys(member));
             }
         }

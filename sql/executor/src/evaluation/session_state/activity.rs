@@ -1,5 +1,6 @@
 //! What the sessions of this process are doing, and the signals that reach one from outside.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -9,8 +10,9 @@ use tokio::sync::Notify;
 
 use super::{SessionState, Status};
 use crate::evaluation::Context;
+use crate::evaluation::instance::DatabaseCounters;
 use crate::evaluation::notifications::Notification;
-use crate::foundation::names::MONITOR;
+use crate::foundation::names::{READ_ALL_STATS, SIGNAL_BACKEND};
 use crate::foundation::{layout, lock};
 
 /// A session that lets more notifications than this wait is ended.
@@ -26,6 +28,9 @@ pub struct Activity {
     pub user: String,
     pub application: String,
     pub client: Option<SocketAddr>,
+    /// The address to which the client has connected.
+    pub server: Option<std::net::IpAddr>,
+    pub is_tls: bool,
     pub backend_start: i64,
     pub transaction_start: Option<i64>,
     pub query_start: Option<i64>,
@@ -36,6 +41,17 @@ pub struct Activity {
     pub is_waiting_for_lock: bool,
     pub locks: Vec<HeldLock>,
     pub(crate) transaction: Option<sql_storage::Transaction>,
+}
+
+/// A row of `pg_prepared_statements`.
+#[derive(Clone)]
+#[allow(missing_docs, reason = "the fields are those of the view")]
+pub struct NamedStatement {
+    pub name: String,
+    pub sql: Arc<str>,
+    pub prepared_at: i64,
+    pub parameter_types: Vec<Oid>,
+    pub is_from_sql: bool,
 }
 
 /// A row of `pg_locks`.
@@ -110,7 +126,7 @@ impl Events {
 }
 
 impl Context {
-    fn sessions(&self) -> Vec<Arc<SessionState>> {
+    pub(crate) fn sessions(&self) -> Vec<Arc<SessionState>> {
         lock(&self.session().instance.sessions)
             .values()
             .filter_map(Weak::upgrade)
@@ -141,13 +157,80 @@ impl Context {
                 .locks
                 .iter()
                 .any(|held| matches!(held, HeldLock::Advisory(.., false)));
-            if !self.may_signal(&session) && !self.inherits(self.user(), MONITOR) {
+            if !self.may_signal(&session) && !self.inherits(self.user(), READ_ALL_STATS) {
                 activity.query = "<insufficient privilege>".to_owned();
                 activity.client = None;
             }
             activity
         };
         self.sessions().into_iter().map(describe).collect()
+    }
+
+    /// The sessions for whose locks one of this process is waiting. Zero stands for those of other
+    /// processes.
+    pub(crate) async fn blocking_sessions(&self, process_id: i64) -> Result<BTreeSet<i32>> {
+        let sessions = self.sessions();
+        let Some(waiter) = sessions
+            .iter()
+            .find(|own| i64::from(own.process_id) == process_id)
+        else {
+            return Ok(BTreeSet::new());
+        };
+        let transaction_of = |session: &SessionState| lock(&session.activity).transaction.clone();
+        let mut blockers = BTreeSet::new();
+        if let Some(transaction) = transaction_of(waiter).filter(|own| own.is_waiting_for_lock()) {
+            let others: Vec<_> = sessions
+                .iter()
+                .filter_map(|own| Some((own.process_id, transaction_of(own)?)))
+                .collect();
+            for holder in transaction.blockers(&others).await {
+                blockers.insert(holder.unwrap_or(0));
+            }
+        }
+        // Advisory locks belong to transactions of their own.
+        let advisory_locks =
+            |session: &SessionState| Vec::from_iter(session.variables().locks.describe());
+        for wanted in advisory_locks(waiter) {
+            let HeldLock::Advisory(key, is_exclusive, false) = wanted else {
+                continue;
+            };
+            let conflicts = |held: &HeldLock| {
+                matches!(*held, HeldLock::Advisory(own, excludes, true)
+                    if own == key && (excludes || is_exclusive))
+            };
+            let neighbors = sessions.iter().filter(|own| {
+                own.process_id != waiter.process_id && Arc::ptr_eq(&own.database, &waiter.database)
+            });
+            blockers.extend(
+                neighbors
+                    .filter(|own| advisory_locks(own).iter().any(conflicts))
+                    .map(|own| own.process_id),
+            );
+        }
+        Ok(blockers)
+    }
+
+    /// Those of this session.
+    pub fn prepared_statements(&self) -> Vec<NamedStatement> {
+        self.session()
+            .variables()
+            .named_statements
+            .values()
+            .cloned()
+            .collect()
+    }
+
+    /// The names of this session's cursors, each with whether it is held.
+    pub fn open_cursors(&self) -> Vec<(String, bool)> {
+        self.session().variables().cursors.list()
+    }
+
+    /// What the sessions of this process have done in a database.
+    pub fn database_counters(&self, database: Oid) -> Arc<DatabaseCounters> {
+        lock(&self.session().instance.counters)
+            .get(&database)
+            .cloned()
+            .unwrap_or_default()
     }
 
     fn may_signal(&self, other: &SessionState) -> bool {
@@ -167,8 +250,9 @@ impl Context {
             );
             return Ok(false);
         };
+        let is_delegated = !session.user.is_superuser && self.inherits(self.user(), SIGNAL_BACKEND);
         ensure!(
-            self.may_signal(&session),
+            self.may_signal(&session) || is_delegated,
             INSUFFICIENT_PRIVILEGE,
             "must be a superuser or the user whose session it is"
         );

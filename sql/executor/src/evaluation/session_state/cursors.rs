@@ -227,6 +227,12 @@ impl Window {
 }
 
 impl Cursors {
+    pub(crate) fn list(&self) -> Vec<(String, bool)> {
+        self.open
+            .iter()
+            .map(|(name, cursor)| (name.clone(), cursor.hold))
+            .collect()
+    }
     pub(crate) fn declare(
         &mut self,
         name: &str,

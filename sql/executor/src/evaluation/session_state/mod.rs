@@ -89,6 +89,13 @@ pub(crate) struct Variables {
     /// The names that the statement has used whose [predecessors](Context::has_predecessor) must be
     /// retired first.
     pub(crate) predecessors: BTreeSet<String>,
+    /// What the transaction changes outside its database when it commits.
+    pub(crate) shared_changes: Vec<super::defaults::SharedChange>,
+    /// The identifiers that `pg_export_snapshot` has returned, each with a reader that keeps the
+    /// snapshot.
+    pub(crate) exported_snapshots: Vec<(String, Transaction)>,
+    /// By whether `PREPARE` has made it rather than the protocol, and by name.
+    pub(crate) named_statements: HashMap<(bool, String), activity::NamedStatement>,
 }
 
 /// The state of [`Variables`] to which a rollback returns.
@@ -98,6 +105,7 @@ pub(crate) struct Mark {
     deferred: DeferredMark,
     cursors: u64,
     signals: usize,
+    shared_changes: usize,
     locks: usize,
     changed_catalog: Option<Arc<Catalog>>,
 }
@@ -140,6 +148,9 @@ impl Variables {
             writing: Default::default(),
             irreversible_changes: BTreeSet::new(),
             predecessors: BTreeSet::new(),
+            shared_changes: Vec::new(),
+            exported_snapshots: Vec::new(),
+            named_statements: HashMap::new(),
         }
     }
 
@@ -154,6 +165,7 @@ impl Variables {
             deferred: self.deferred.mark(),
             cursors: self.cursors.mark(),
             signals: self.signals.len(),
+            shared_changes: self.shared_changes.len(),
             locks: self.locks.mark(),
             changed_catalog: self.changed_catalog.clone(),
         }
@@ -165,6 +177,7 @@ impl Variables {
         self.deferred.restore(mark.deferred);
         self.cursors.close_since(mark.cursors);
         self.signals.truncate(mark.signals);
+        self.shared_changes.truncate(mark.shared_changes);
         self.locks.roll_back_to(mark.locks);
     }
 }

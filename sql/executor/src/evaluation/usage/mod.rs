@@ -16,7 +16,7 @@ pub(crate) use self::advice::{Advisor, ScanReport};
 pub(crate) use self::statements::{CachedEntry, Execution, Statements};
 pub use self::statements::{StatementFilter, StatementKey, StatementTotals};
 use super::Context;
-use crate::foundation::names::{MONITOR, is_system_schema};
+use crate::foundation::names::{READ_ALL_STATS, is_system_schema};
 
 /// The name of the extension, with which the names of its views start.
 const EXTENSION: &str = "pg_stat_statements";
@@ -84,7 +84,7 @@ impl Context {
     }
 
     fn is_monitor(&self) -> bool {
-        self.acts_as(MONITOR)
+        self.acts_as(READ_ALL_STATS)
     }
 }
 

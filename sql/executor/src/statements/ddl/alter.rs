@@ -8,7 +8,7 @@ use sql_types::{Error, Result};
 
 use super::columns::require_unused_column_name;
 use super::constraints::require_unused_constraint_name;
-use super::grants::transfer;
+
 use super::{Editor, column_position, find_constraint};
 use crate::catalog::Property;
 use crate::evaluation::Context;
@@ -134,7 +134,9 @@ impl Editor {
             "the partitions of \"{}\" must be changed too, so ONLY is not allowed",
             old.name
         );
+        self.check_inherited_change(&old, action, recurses)?;
         self.alter_relation(old.clone(), action).await?;
+        Box::pin(self.alter_heirs(&old, action, recurses)).await?;
         let new = self.table(oid)?;
         let added = new
             .constraints
@@ -171,7 +173,7 @@ impl Editor {
         Ok(())
     }
 
-    async fn alter_relation(&mut self, table: Table, action: &Alteration) -> Result<()> {
+    pub(super) async fn alter_relation(&mut self, table: Table, action: &Alteration) -> Result<()> {
         let oid = table.oid;
         let kind = ObjectKind::of(&table);
         let with_sequences = [vec![oid], self.owned_sequences(oid, None)].concat();
@@ -187,13 +189,15 @@ impl Editor {
             Alteration::SetOwner(role) => {
                 let owner = self.context.new_owner(role).await?;
                 for oid in with_sequences {
-                    self.update(oid, |table| {
-                        transfer(&mut table.owner, &mut table.grants, &owner)
-                    })
-                    .await?;
+                    self.set_owner(oid, &owner).await?;
                 }
             }
             Alteration::Sequence(options) => self.alter_sequence(oid, options).await?,
+            Alteration::Unlogged(is_unlogged)
+                if matches!(kind, ObjectKind::Table | ObjectKind::Sequence) =>
+            {
+                self.set_unlogged(oid, *is_unlogged).await?
+            }
             Alteration::Column(name, change @ ColumnChange::Rename(_))
                 if table.view().is_some() =>
             {
@@ -248,6 +252,9 @@ impl Editor {
                 }
             }
             Alteration::AddConstraint(constraint) => self.add_constraint(oid, constraint).await?,
+            Alteration::Inherit(parent) => self.add_parent(&table, parent).await?,
+            Alteration::NoInherit(parent) => self.remove_parent(&table, parent).await?,
+            Alteration::Unlogged(_) => unreachable!("every kind of relation is handled above"),
             Alteration::ViewOptions(_) => bail!(
                 INVALID_PARAMETER_VALUE,
                 "table \"{}\" cannot have the options of a view",
@@ -262,6 +269,7 @@ impl Editor {
                 };
                 let (partition, _) = self.owned(name, &[ObjectKind::Table])?;
                 self.require_no_pending_checks(&partition)?;
+                self.require_no_inheritance(partition.oid)?;
                 self.attach(oid, partition.oid, bound, false).await?
             }
             Alteration::Detach {
@@ -322,15 +330,22 @@ impl Editor {
         Ok(())
     }
 
-    async fn alter_schema(&mut self, mut schema: Schema, actions: &[Alteration]) -> Result<()> {
+    /// The attribute has no effect, so a cluster that cannot store it yet leaves it out.
+    pub(super) async fn set_unlogged(&mut self, oid: Oid, is_unlogged: bool) -> Result<()> {
+        if self.context.session().database.store.is_level_6() {
+            for oid in [vec![oid], self.owned_sequences(oid, None)].concat() {
+                self.update_options(oid, |options| options.is_unlogged = is_unlogged)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn alter_schema(&mut self, schema: Schema, actions: &[Alteration]) -> Result<()> {
         match actions {
             [Alteration::SetOwner(role)] => {
-                transfer(
-                    &mut schema.owner,
-                    &mut schema.grants,
-                    &self.context.new_owner(role).await?,
-                );
-                self.save_schema(schema).await
+                let owner = self.context.new_owner(role).await?;
+                self.set_owner(schema.oid, &owner).await
             }
             [Alteration::Rename(new)] => {
                 ensure!(

@@ -11,6 +11,7 @@ use sql_types::internal::{Datum, Result};
 
 use super::Editor;
 use crate::foundation::layout::{self, record};
+use crate::foundation::names::is_system_schema;
 use crate::syntax::{Name, ObjectKind};
 
 /// Gives distinct counts a standard error of about 3%.
@@ -20,6 +21,12 @@ impl Editor {
     pub(super) async fn maintain(&mut self, names: &[Name], analyze: bool) -> Result<()> {
         let mut tables = names
             .iter()
+            // A system table is computed when it is read, so it has nothing to maintain.
+            .filter(|name| {
+                self.context
+                    .resolve(name.schema.as_deref(), &name.name)
+                    .is_none_or(|table| !is_system_schema(&table.schema))
+            })
             .map(|name| self.context.require_relation(name))
             .collect::<Result<Vec<_>>>()?;
         if names.is_empty() {

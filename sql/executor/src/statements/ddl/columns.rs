@@ -113,7 +113,8 @@ impl Editor {
     ) -> Result<()> {
         let oid = table.oid;
         let position = table.columns.len();
-        let family = self.catalog().family(table.oid);
+        let heirs = self.catalog().objects().descendants(oid);
+        let family = [self.catalog().family(oid), heirs.clone()].concat();
         push_column(&mut table, self.column(definition)?)?;
         self.define_sources(&mut table, &[(position, definition)])
             .await?;
@@ -137,6 +138,16 @@ impl Editor {
             } else {
                 self.table(member)?
             };
+            if heirs.contains(&member) {
+                if let Some(declared) = own.column(&column.name) {
+                    super::heirs::require_same_type(&own.columns[declared], &column)?;
+                    continue;
+                }
+                self.update_inheritance(member, |inherited| {
+                    _ = inherited.columns.insert(own.columns.len())
+                })
+                .await?;
+            }
             if member != oid {
                 let copy = inherited_column(&table, &column, &own);
                 push_column(&mut own, copy)?;

@@ -78,6 +78,18 @@ impl Editor {
             validated: definition.validate,
         };
 
+        if definition.is_private {
+            ensure!(
+                !self.catalog().objects().is_partitioned(oid),
+                INVALID_TABLE_DEFINITION,
+                "cannot add NO INHERIT constraint to partitioned table \"{}\"",
+                table.name
+            );
+            self.update_options(oid, |options| {
+                _ = options.inheritance.private_checks.insert(constraint.oid)
+            })
+            .await?;
+        }
         self.update(oid, |table| table.constraints.push(constraint))
             .await?;
         let is_satisfied = is_all_null && matches!(definition.rule, Rule::References(_));
@@ -397,8 +409,7 @@ impl Editor {
             WRONG_OBJECT_TYPE,
             "referenced relation \"{name}\" is not a table"
         );
-        self.context
-            .require_privilege(&parent, &[Privilege::References])?;
+
         ensure!(
             is_temporary_schema(&table.schema) == is_temporary_schema(&parent.schema),
             INVALID_TABLE_DEFINITION,
@@ -413,6 +424,8 @@ impl Editor {
                 "there is no primary key for referenced table \"{name}\""
             ),
         };
+        self.context
+            .require_column_privilege(&parent, Privilege::References, &columns)?;
         let wanted = Some(BTreeSet::from_iter(columns.iter().copied()));
         let is_valid = |index: &Index| {
             !self

@@ -10,7 +10,7 @@ use sql_types::{Error, Result};
 
 use super::columns::push_column;
 use super::partitions::inherited_column;
-use super::{Editor, column_position};
+use super::{Editor, column_position, heirs};
 use crate::evaluation::query::QueryPlan;
 use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::foundation::settings::Identity;
@@ -40,18 +40,17 @@ impl Editor {
             .skip_if(if_not_exists, self.require_new_schema_name(name))?
             .is_some()
         {
-            let grants = self.default_grants(&owner, 'n', "");
-            let revoked = self.default_revocations(&owner, 'n');
+            let privileges = self.default_access_list(&owner, 'n', "");
             let oid = self.new_oid().await?;
             self.save_schema(Schema {
                 oid,
                 name: name.to_owned(),
                 owner,
-                grants,
+                grants: Default::default(),
                 comment: None,
             })
             .await?;
-            self.set_revoked_from_owner(oid, revoked).await?;
+            self.save_access_list(oid, privileges).await?;
         }
         Ok(())
     }
@@ -71,6 +70,7 @@ impl Editor {
         &mut self,
         name: &Name,
         if_not_exists: bool,
+        is_unlogged: bool,
         definition: &RelationDefinition,
     ) -> Result<Option<u64>> {
         let mut name = name.clone();
@@ -119,16 +119,18 @@ impl Editor {
             RelationDefinition::Table(definition) => {
                 self.create_table(table, definition).await.map(|()| None)?
             }
-            RelationDefinition::Sequence(options) => {
-                return self
-                    .create_sequence(table, options, None)
-                    .await
-                    .map(|()| None);
-            }
+            RelationDefinition::Sequence(options) => self
+                .create_sequence(table, options, None)
+                .await
+                .map(|()| None)?,
             RelationDefinition::Query(query) => self.create_from_query(table, query).await?,
         };
-        self.set_revoked_from_owner(oid, self.default_revocations(self.context.user(), 'r'))
-            .await?;
+        if !matches!(definition, RelationDefinition::Sequence(_)) {
+            self.apply_default_grants(oid, 'r').await?;
+        }
+        if is_unlogged {
+            self.set_unlogged(oid, true).await?;
+        }
         Ok(rows)
     }
 
@@ -157,11 +159,12 @@ impl Editor {
         );
         let oid = self.new_storage().await?;
         self.footprint.changed.insert(oid);
-        let grants = self.default_grants(
-            self.context.user(),
-            if is_sequence { 'S' } else { 'r' },
-            &schema,
-        );
+        // Setting these now saves writing the record twice.
+        let kind = if is_sequence { 'S' } else { 'r' };
+        let grants = self
+            .default_access_list(self.context.user(), kind, &schema)
+            .into_parts()
+            .grants;
         Ok(Table {
             oid,
             schema,
@@ -182,7 +185,17 @@ impl Editor {
             partitioning,
             partition_of,
             splits,
+            parents,
         } = definition;
+        let parents = self.new_parents(&table, parents)?;
+        let has_own_default = |name: &str| {
+            elements.iter().any(|element| {
+                matches!(element, TableElement::Column(own)
+                    if own.name == name && own.source.is_some())
+            })
+        };
+        heirs::inherit_columns(&mut table, &parents, has_own_default)?;
+        let mut inherited = BTreeSet::from_iter(0..table.columns.len());
         let parent = partition_of
             .as_ref()
             .map(|(name, _)| self.partitioned_table(name))
@@ -211,20 +224,44 @@ impl Editor {
                     table.columns[position].not_null |= definition.not_null;
                     columns.push((position, definition));
                 }
+                TableElement::Column(definition)
+                    if let Some(position) = table
+                        .column(&definition.name)
+                        .filter(|own| inherited.contains(own)) =>
+                {
+                    heirs::require_same_type(&self.column(definition)?, &table.columns[position])?;
+                    inherited.remove(&position);
+                    table.columns[position].not_null |= definition.not_null;
+                    columns.push((position, definition));
+                }
                 TableElement::Column(definition) => {
                     columns.push((table.columns.len(), definition));
                     push_column(&mut table, self.column(definition)?)?;
                 }
-                TableElement::Like(source, options) => {
-                    templates.push(self.copy_columns(&mut table, source, *options).await?)
-                }
+                TableElement::Like(source, options) => templates.push(
+                    self.copy_columns(&mut table, source, *options, &mut inherited)
+                        .await?,
+                ),
             }
         }
         self.define_sources(&mut table, &columns).await?;
         self.save(table).await?;
         self.update_options(oid, |options| options.on_commit = *on_commit)
             .await?;
+        for parent in &parents {
+            self.touch(Some(parent.oid)).await?;
+        }
+        self.update_inheritance(oid, |own| {
+            own.parents = parents.iter().map(|parent| parent.oid).collect();
+            own.columns = inherited;
+        })
+        .await?;
         if let Some(spec) = partitioning {
+            ensure!(
+                parents.is_empty(),
+                INVALID_OBJECT_DEFINITION,
+                "cannot create partitioned table as inheritance child"
+            );
             self.set_partition_key(oid, spec).await?;
         }
         if let Some((parent, (_, bound))) = parent.zip(partition_of.as_ref()) {
@@ -262,6 +299,9 @@ impl Editor {
             if !is_redundant {
                 self.add_constraint(oid, constraint).await?;
             }
+        }
+        for parent in &parents {
+            self.inherit_checks(parent.oid, oid).await?;
         }
         self.catalog().rules(oid).map(drop)
     }

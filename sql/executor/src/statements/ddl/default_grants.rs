@@ -1,22 +1,19 @@
 //! `ALTER DEFAULT PRIVILEGES`, and the grants with which objects are created.
 
-use std::collections::BTreeSet;
-
+use sql_planner::acl::{AccessList, PUBLIC, privileges_of_kind};
 use sql_planner::metadata::{Grants, Oid, Privilege};
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Node};
 use sql_types::Result;
 
-use super::Editor;
-use super::grants::{Change, object_privileges, privileges};
-use crate::foundation::names::PUBLIC;
-use crate::syntax::{self, Role, text};
+use super::{Editor, grants};
+use crate::syntax::{Role, text};
 
 /// What applies without any `ALTER DEFAULT PRIVILEGES`. Those for a schema are added to the others.
 fn initial(kind: char, schema: Option<Oid>) -> Grants {
-    Grants::from_iter(
-        (kind == 'f' && schema.is_none()).then(|| (PUBLIC.to_owned(), [Privilege::Execute].into())),
-    )
+    let is_public = matches!(kind, 'f' | 'T') && schema.is_none();
+    let privileges = privileges_of_kind(kind).iter().copied().collect();
+    Grants::from_iter(is_public.then(|| (PUBLIC.to_owned(), privileges)))
 }
 
 impl Editor {
@@ -36,27 +33,29 @@ impl Editor {
         })
     }
 
-    /// The grants of a new relation (`r`), sequence (`S`), routine (`f`) or schema (`n`).
-    pub(super) fn default_grants(&self, owner: &str, kind: char, schema: &str) -> Grants {
-        let mut grants = self
-            .stored_defaults(owner, kind, None)
-            .map_or_else(|| initial(kind, None), |object| object.grants.clone());
-        let added = self
-            .context
-            .catalog()
-            .schema(schema)
-            .and_then(|schema| self.stored_defaults(owner, kind, Some(schema.oid)));
-        for (role, privileges) in added.iter().flat_map(|object| &object.grants) {
-            grants.entry(role.clone()).or_default().extend(privileges);
+    /// The privileges on a new relation (`r`), sequence (`S`), routine (`f`), type (`T`) or schema
+    /// (`n`).
+    pub(super) fn default_access_list(&self, owner: &str, kind: char, schema: &str) -> AccessList {
+        let mut list = match self.stored_defaults(owner, kind, None) {
+            Some(defaults) => AccessList::of_object(defaults),
+            None => AccessList::new(owner, privileges_of_kind(kind), &initial(kind, None), None),
+        };
+        let schema = self.context.catalog().schema(schema);
+        if let Some(added) =
+            schema.and_then(|schema| self.stored_defaults(owner, kind, Some(schema.oid)))
+        {
+            for entry in AccessList::of_object(added).entries() {
+                list.grant(entry.clone());
+            }
         }
-        grants
+        list
     }
 
-    /// The privileges that the owner of a new object starts without.
-    pub(super) fn default_revocations(&self, owner: &str, kind: char) -> BTreeSet<Privilege> {
-        self.stored_defaults(owner, kind, None)
-            .map(|object| object.revoked_from_owner.clone())
-            .unwrap_or_default()
+    /// Gives a new relation its privileges.
+    pub(super) async fn apply_default_grants(&mut self, oid: Oid, kind: char) -> Result<()> {
+        let table = self.table(oid)?;
+        let defaults = self.default_access_list(&table.owner, kind, &table.schema);
+        self.change_access_list(oid, |list| *list = defaults).await
     }
 
     pub(super) fn default_grants_in(&self, schema: Oid) -> Vec<Oid> {
@@ -110,18 +109,13 @@ impl Editor {
         schema: Option<Oid>,
         action: &ast::GrantStmt,
     ) -> Result<()> {
-        let users = self
-            .grantees(
-                &Vec::from_iter(action.grantees.iter().map(Role::from)),
-                !action.is_grant,
-            )
-            .await?;
+        let grantees = self.grantees(action).await?;
         let kind = match action.objtype.trim_start_matches("OBJECT_") {
             "TABLE" => 'r',
             "SEQUENCE" => 'S',
             "FUNCTION" => 'f',
             "SCHEMA" if schema.is_none() => 'n',
-            "TYPE" => return object_privileges(action).map(drop),
+            "TYPE" => 'T',
             _ => bail!(
                 INVALID_GRANT_OPERATION,
                 "default privileges cannot be set for this kind of object here"
@@ -140,26 +134,18 @@ impl Editor {
                 }
             }
         };
-        let named = if kind == 'f' {
-            object_privileges(action)?
-        } else {
-            let grant = syntax::grant(action)?;
-            privileges(&grant, grant.kind)?.to_vec()
-        };
-        let change = Change {
-            privileges: &named,
-            users: &users,
-            is_revoke: !action.is_grant,
-        };
-        change.apply(&mut object.grants);
-        // The defaults for a schema only add to the others.
+        let requested = grants::requested(action, privileges_of_kind(kind), None)?;
+        let mut list = AccessList::of_object(&object);
+        grants::apply(action, &mut list, None, &grantees, &requested)?;
+        list.store_in(&mut object);
+        // The owner starts with every privilege. The defaults for a schema only add to that.
         if schema.is_none() {
-            change.apply_to_owner(owner, &mut object.revoked_from_owner);
             object.grants.remove(owner);
         }
         let oid = object.oid;
-        let is_initial =
-            object.grants == initial(kind, schema) && object.revoked_from_owner.is_empty();
+        let is_initial = object.grants == initial(kind, schema)
+            && object.revoked_from_owner.is_empty()
+            && object.detailed_grants.is_empty();
         self.save_object(object).await?;
         if is_initial {
             self.drop_all(vec![oid], false).await

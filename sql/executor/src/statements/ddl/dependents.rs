@@ -77,6 +77,12 @@ impl Editor {
             self.remove_use(&table, Use::Index(index), &described, cascade)
                 .await?;
         }
+        for heir in catalog.objects().heirs(oid) {
+            if !to_drop.contains(&heir) {
+                self.cascade_to(&self.describe(heir), &described, cascade)?;
+                to_drop.push(heir);
+            }
+        }
         let whole = self.parent(oid).filter(|parent| !to_drop.contains(parent));
         for (child, constraint, _) in whole
             .map(|parent| catalog.references_into(parent))

@@ -243,6 +243,10 @@ impl Editor {
                 self.drop_index(oid, index.definition.oid, cascade).await?;
             }
         }
+        self.change_access_list(oid, |list| {
+            list.retain(|entry| entry.column != Some(position))
+        })
+        .await?;
         let name = format!("........pg.dropped.{}........", position + 1);
         self.update(oid, |table| {
             table.columns[position] = Column {

@@ -23,18 +23,13 @@ const INDEXES: u32 = 1 << 6;
 pub(super) struct Template {
     source: Table,
     options: u32,
-    /// The position of the first copy.
-    first: usize,
+    /// By position in the source, that of the copy.
+    positions: Vec<usize>,
 }
 
 impl Template {
     fn position(&self, original: usize) -> usize {
-        self.first
-            + self
-                .source
-                .visible_columns()
-                .take_while(|(position, _)| *position < original)
-                .count()
+        self.positions[original]
     }
 
     fn definition(&self, text: &str) -> String {
@@ -47,11 +42,13 @@ impl Template {
 }
 
 impl Editor {
+    /// A copy is merged with a column of `inherited` that has its name, and so declares it.
     pub(super) async fn copy_columns(
         &mut self,
         table: &mut Table,
         name: &Name,
         options: u32,
+        inherited: &mut std::collections::BTreeSet<usize>,
     ) -> Result<Template> {
         let source = self.context.require_relation(name)?;
         ensure!(
@@ -61,10 +58,19 @@ impl Editor {
         );
         self.context
             .require_privilege(&source, &[Privilege::Select])?;
+        let mut positions = vec![0; source.columns.len()];
+        let mut width = table.columns.len();
+        for (position, column) in source.visible_columns() {
+            let merged = table
+                .column(&column.name)
+                .filter(|own| inherited.contains(own));
+            positions[position] = merged.unwrap_or(width);
+            width += usize::from(merged.is_none());
+        }
         let template = Template {
             source: Table::clone(&source),
             options,
-            first: table.columns.len(),
+            positions,
         };
         for (position, column) in source.visible_columns() {
             let copy = Column {
@@ -79,7 +85,14 @@ impl Editor {
                 stored_missing_value: None,
                 ..column.clone()
             };
-            push_column(table, copy)?;
+            if inherited.remove(&template.position(position)) {
+                let own = &mut table.columns[template.position(position)];
+                super::heirs::require_same_type(own, &copy)?;
+                own.not_null |= copy.not_null;
+                own.default = copy.default.or(own.default.take());
+            } else {
+                push_column(table, copy)?;
+            }
             if let Some(identity) = template.included(IDENTITY, &column.identity)
                 && let Some(oid) = self.owned_sequences(source.oid, Some(position)).pop()
                 && let Some(sequence) = self.table(oid)?.sequence()

@@ -105,11 +105,13 @@ fn object_dependencies(catalog: &Catalog, object: &Object) -> BTreeSet<Oid> {
     if let Definition::DefaultGrants(_, Some(schema)) = object.definition {
         oids.insert(schema);
     }
-    let roles = object
-        .grants
-        .keys()
-        .chain([&object.owner])
-        .chain(object.policy().into_iter().flat_map(|policy| &policy.roles));
+    oids.extend(
+        object
+            .options()
+            .iter()
+            .flat_map(|options| &options.inheritance.parents),
+    );
+    let roles = object.dependent_roles();
     oids.extend(
         roles
             .filter_map(|name| catalog.objects().role(name))

@@ -9,16 +9,19 @@ mod attachments;
 mod columns;
 mod constraints;
 mod create;
+mod databases;
 mod default_grants;
 mod dependents;
 mod domains;
 mod drop;
 mod format;
 mod grants;
+mod heirs;
 mod indexes;
 mod like;
 mod locks;
 mod objects;
+mod owners;
 mod partitions;
 mod placement;
 mod policies;
@@ -110,8 +113,13 @@ impl Editor {
             Ddl::CreateRelation {
                 name,
                 if_not_exists,
+                is_unlogged,
                 definition,
-            } => return self.create_relation(name, *if_not_exists, definition).await,
+            } => {
+                return self
+                    .create_relation(name, *if_not_exists, *is_unlogged, definition)
+                    .await;
+            }
             Ddl::CreateIndex(definition) => self.create_index(definition).await?,
             Ddl::Index(command) => Box::pin(self.change_index(command)).await?,
             Ddl::Alter {
@@ -148,7 +156,7 @@ impl Editor {
                 ))
                 .await?
             }
-            Ddl::Grant(grant) => self.grant(grant).await?,
+
             Ddl::Comment {
                 kind,
                 name,
@@ -185,6 +193,10 @@ impl Editor {
 
     async fn save(&mut self, mut table: Table) -> Result<()> {
         Box::pin(self.lock_definition(&table)).await?;
+        let types_of =
+            |table: &Table| Vec::from_iter(table.visible_columns().map(|(_, column)| column.ty));
+        let old_types = self.catalog().table(table.oid).map(|old| types_of(old));
+        self.require_type_usage(&old_types.unwrap_or_default(), &types_of(&table))?;
         // New storage holds only complete rows.
         if self
             .catalog()
@@ -242,6 +254,8 @@ impl Editor {
             owner,
             grants: Default::default(),
             revoked_from_owner: Default::default(),
+            detailed_grants: Vec::new(),
+            is_private_type: false,
             comment: None,
             relation,
             definition,
@@ -251,20 +265,15 @@ impl Editor {
     async fn save_object(&mut self, object: Object) -> Result<()> {
         self.use_second_format().await?;
         self.allow_types(object.types()).await?;
-        if !object.revoked_from_owner.is_empty() {
-            self.use_fourth_format("revoking a privilege from an owner")
-                .await?;
+        if let Some(feature) = object.fourth_format_feature() {
+            self.use_fourth_format(feature).await?;
         }
-        if object
-            .options()
-            .is_some_and(|options| options.attachments.is_some())
-        {
-            self.use_fourth_format("this partition").await?;
-        }
-        if object.role().is_some_and(|role| role.generation > 0) {
-            self.use_fourth_format("using the name of a deleted user")
-                .await?;
-        }
+        let old_types = self
+            .catalog()
+            .objects()
+            .get(object.oid)
+            .map(|old| old.types());
+        self.require_type_usage(&old_types.unwrap_or_default(), &object.types())?;
         Box::pin(self.lock_object(&object)).await?;
         self.touch(object.relation).await?;
         self.transaction().put(

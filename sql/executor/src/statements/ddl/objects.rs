@@ -5,7 +5,6 @@ use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::internal::{EXTENSIONS, Error, Result, Type};
 
-use super::grants::transfer;
 use super::{Editor, find_constraint};
 use crate::syntax::{Name, ObjectKind, Role, text};
 
@@ -69,24 +68,29 @@ impl Editor {
             Node::DropRoleStmt(drop) => self.drop_roles(drop).await,
             Node::GrantRoleStmt(grant) => self.grant_roles(grant).await,
             Node::CreateExtensionStmt(create) => self.create_extension(create).await,
-            Node::GrantStmt(grant) => self.grant_on_objects(grant).await,
+            Node::GrantStmt(grant) => self.grant(grant).await,
+            Node::AlterExtensionStmt(update) => self.update_extension(update).await,
+            Node::DropOwnedStmt(drop) => self.drop_owned(drop).await,
+            Node::ReassignOwnedStmt(change) => self.reassign_owned(change).await,
+            Node::AlterRoleSetStmt(change) => self.alter_role_settings(change).await,
+            Node::AlterDatabaseSetStmt(change) => self.alter_database_settings(change).await,
+            Node::AlterDatabaseStmt(change) => self.alter_database(change).await,
+            Node::AlterOwnerStmt(change) if change.object_type == "OBJECT_DATABASE" => {
+                self.set_database_owner(change).await
+            }
             Node::AlterDefaultPrivilegesStmt(change) => self.alter_default_grants(change).await,
             Node::CommentStmt(comment) => self.comment_on_object(comment).await,
             Node::RenameStmt(rename) => self.rename_object(rename).await,
             Node::DropStmt(drop) => self.drop_named(drop).await,
             Node::AlterOwnerStmt(change) => {
-                let mut object = self
+                let object = self
                     .owned_of_kind(&change.object_type, &change.object)
                     .await?;
-                transfer(
-                    &mut object.owner,
-                    &mut object.grants,
-                    &self
-                        .context
-                        .new_owner(&Role::from(&change.newowner))
-                        .await?,
-                );
-                self.save_object(object).await
+                let owner = self
+                    .context
+                    .new_owner(&Role::from(&change.newowner))
+                    .await?;
+                self.set_owner(object.oid, &owner).await
             }
             Node::AlterObjectSchemaStmt(change) => {
                 let object = self
@@ -112,20 +116,8 @@ impl Editor {
     pub(super) async fn owned_of_kind(&self, kind: &str, object: &Node) -> Result<Object> {
         let catalog = self.catalog();
         match (kind.trim_start_matches("OBJECT_"), object) {
-            (kind, Node::ObjectWithArgs(routine)) => self.owned_routine(kind, routine),
-            (kind @ ("TYPE" | "DOMAIN"), _) => {
-                let found = self.owned_type(&if let Node::TypeName(name) = object {
-                    Name::from_parts(&name.names)
-                } else {
-                    Name::of(object)
-                }?)?;
-                ensure!(
-                    kind == "TYPE" || found.domain().is_some(),
-                    WRONG_OBJECT_TYPE,
-                    "\"{}\" is not a domain",
-                    found.name
-                );
-                Ok(found)
+            (kind @ ("TYPE" | "DOMAIN"), _) | (kind, Node::ObjectWithArgs(_)) => {
+                self.require_owner(&self.find_of_kind(kind, object)?)
             }
             (kind @ ("TRIGGER" | "POLICY"), _) => Name::with_member(object)
                 .and_then(|(table, name)| self.owned_member(&kind.to_lowercase(), &table, &name)),
@@ -153,6 +145,23 @@ impl Editor {
                 self.database_object().await
             }
         }
+    }
+
+    /// Finds a routine or type of any owner.
+    pub(super) fn find_of_kind(&self, kind: &str, object: &Node) -> Result<Object> {
+        let name = match object {
+            Node::ObjectWithArgs(routine) => return self.find_routine(kind, routine),
+            Node::TypeName(name) => Name::from_parts(&name.names)?,
+            _ => Name::of(object)?,
+        };
+        let found = self.find_type(&name)?;
+        ensure!(
+            kind == "TYPE" || found.domain().is_some(),
+            WRONG_OBJECT_TYPE,
+            "\"{}\" is not a domain",
+            found.name
+        );
+        Ok(found)
     }
 
     /// The object that holds the database's privileges. If there is none, it is a new one that has
@@ -222,6 +231,10 @@ impl Editor {
                 object.name
             );
         } else if object.is_type() {
+            if catalog.objects().get(object.oid).is_none() {
+                self.default_access_list(&object.owner, 'T', &object.schema)
+                    .store_in(&mut object);
+            }
             self.require_unused_type_name(&object.schema, &object.name)?;
             ensure!(
                 catalog.name_owner(&object.schema, &object.name).is_none(),
@@ -259,6 +272,7 @@ impl Editor {
             rename_type.trim_start_matches("OBJECT_"),
             relation.as_ref().map(Name::from),
         ) {
+            ("ROLE", _) => return self.rename_role(subname, newname).await,
             ("ATTRIBUTE", Some(name)) => {
                 return self.rename_attribute(&name, subname, newname).await;
             }
@@ -335,6 +349,30 @@ impl Editor {
                 .await
             }
         }
+    }
+
+    /// Each extension has only one version.
+    async fn update_extension(&self, update: &ast::AlterExtensionStmt) -> Result<()> {
+        let name = &update.extname;
+        if name != PLPGSQL {
+            self.owned_of_kind("EXTENSION", &Node::String(name.clone()))
+                .await?;
+        }
+        let version = EXTENSIONS
+            .iter()
+            .find(|(known, _)| known == name)
+            .map_or("1.0", |(_, version)| version);
+        for option in &update.options {
+            ensure!(
+                text(&option.arg)? == version,
+                FEATURE_NOT_SUPPORTED,
+                "a version of {name} other than {version} is not supported"
+            );
+        }
+        self.notice(format!(
+            "version \"{version}\" of extension \"{name}\" is already installed"
+        ));
+        Ok(())
     }
 
     async fn create_extension(&mut self, create: &ast::CreateExtensionStmt) -> Result<()> {

@@ -86,7 +86,7 @@ impl Editor {
         );
         if !roles.is_empty() {
             let names = self
-                .grantees(&roles.iter().map(Role::from).collect::<Vec<_>>(), false)
+                .role_names(roles.iter().map(Role::from).collect::<Vec<_>>(), false)
                 .await?;
             policy.roles = if names.iter().any(|name| name == PUBLIC) {
                 vec![PUBLIC.to_owned()]

@@ -6,14 +6,11 @@
 //! Before the name is used again, everything under it passes to a new role that cannot log in.
 //! Nothing is lost, and the views and functions of the deleted user keep their privileges.
 
-use std::collections::BTreeSet;
-
-use sql_planner::metadata::Grants;
-use sql_planner::objects::{Definition, Object, Role};
+use sql_planner::objects::{Definition, Role};
 use sql_types::Result;
 
 use super::Editor;
-use crate::catalog::Property;
+
 use crate::foundation::layout;
 use crate::foundation::names::retired_role_name;
 
@@ -86,45 +83,5 @@ impl Editor {
             });
         }
         self.save_object(object).await.map(|()| retired_role)
-    }
-
-    async fn rename_everywhere(&mut self, old: &str, new: &str) -> Result<()> {
-        let catalog = self.catalog();
-        let rename = |owner: &mut String, grants: &mut Grants| {
-            if owner == old {
-                new.clone_into(owner);
-            }
-            if let Some(privileges) = grants.remove(old) {
-                grants.insert(new.to_owned(), privileges);
-            }
-        };
-        let holders: BTreeSet<_> = catalog.find(&Property::Role(old.to_owned())).collect();
-        for oid in holders {
-            if let Some(schema) = catalog.schema_by_oid(oid) {
-                let mut schema = schema.clone();
-                rename(&mut schema.owner, &mut schema.grants);
-                self.save_schema(schema).await?;
-            } else if let Some(object) = catalog.objects().get(oid) {
-                let mut object = Object::clone(object);
-                rename(&mut object.owner, &mut object.grants);
-                match &mut object.definition {
-                    Definition::Policy(policy) => policy
-                        .roles
-                        .iter_mut()
-                        .filter(|role| *role == old)
-                        .for_each(|role| new.clone_into(role)),
-                    Definition::Role(role) => {
-                        let was_member = role.members.remove(old);
-                        role.members.extend(was_member.then(|| new.to_owned()));
-                    }
-                    _ => {}
-                }
-                self.save_object(object).await?;
-            } else {
-                self.update(oid, |table| rename(&mut table.owner, &mut table.grants))
-                    .await?;
-            }
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Creating and changing the roles of a database, which only superusers may do.
+//! Creating and changing the roles of a database, which needs a superuser or `CREATEROLE`.
 
 use sql_planner::objects::{self, Definition, Object};
 use sql_syntax::ast::{self, Node};
@@ -6,29 +6,47 @@ use sql_types::{Error, Result};
 
 use super::Editor;
 use crate::catalog::Property;
+use crate::evaluation::defaults::SharedChange;
 use crate::foundation::lock;
-use crate::foundation::names::{MONITOR, PUBLIC};
+use crate::foundation::names::{DATABASE_OWNER, PREDEFINED_ROLES, PUBLIC};
 use crate::syntax::Role;
 
 const ACL_HINT: &str = "A superuser is a user of the server whom ACL SETUSER allows everything.";
 
 impl Editor {
-    fn require_superuser(&self) -> Result<()> {
+    /// `CREATEROLE` does not reach a superuser, or a role that can become one.
+    fn require_manager_of(&self, name: &str) -> Result<()> {
+        let context = &self.context;
+        if context.is_superuser() {
+            return Ok(());
+        }
+        let creates_roles = context
+            .role_definition(context.user())
+            .is_some_and(|role| role.creates_roles);
+        let is_privileged = context.is_superuser_role(name)
+            || context.catalog().objects().roles().any(|role| {
+                context.is_superuser_role(&role.name) && context.is_member(name, &role.name)
+            });
         ensure!(
-            self.context.is_superuser(),
+            creates_roles && !is_privileged,
             INSUFFICIENT_PRIVILEGE,
-            "permission denied: only a superuser can manage roles"
+            "permission denied to manage role \"{name}\""
         );
         Ok(())
     }
 
-    /// A role to change and save. A user of the server has no definition until it needs one.
+    /// A role that the user may change, to change and save.
     pub(super) async fn role(&self, role: &Role) -> Result<Object> {
-        self.require_superuser()?;
         let name = self.context.role_name(role).await?;
-        match self.catalog().objects().role(&name) {
+        self.require_manager_of(&name)?;
+        self.role_object(&name).await
+    }
+
+    /// A user of the server has no definition until it needs one.
+    async fn role_object(&self, name: &str) -> Result<Object> {
+        match self.catalog().objects().role(name) {
             Some(known) => Ok(Object::clone(known)),
-            None => self.new_role(&name, name != MONITOR).await,
+            None => self.new_role(name, !PREDEFINED_ROLES.contains(&name)).await,
         }
     }
 
@@ -50,7 +68,15 @@ impl Editor {
 
     pub(super) async fn create_role(&mut self, create: &ast::CreateRoleStmt) -> Result<()> {
         let name = &create.role;
-        self.require_superuser()?;
+        self.require_manager_of(name)?;
+        self.require_unused_role_name(name).await?;
+        let role = self
+            .new_role(name, create.stmt_type == "ROLESTMT_USER")
+            .await?;
+        self.configure_role(role, &create.options, true).await
+    }
+
+    async fn require_unused_role_name(&mut self, name: &str) -> Result<()> {
         ensure!(
             !name.starts_with("pg_") && name != PUBLIC,
             RESERVED_NAME,
@@ -76,16 +102,61 @@ impl Editor {
             DUPLICATE_OBJECT,
             "role \"{name}\" already exists"
         );
-        self.configure_role(
-            self.new_role(name, create.stmt_type == "ROLESTMT_USER")
-                .await?,
-            &create.options,
-            true,
-        )
-        .await
+        Ok(())
+    }
+
+    pub(super) async fn rename_role(&mut self, old: &str, new: &str) -> Result<()> {
+        let role = self.role(&Role::Named(old.to_owned())).await?;
+        self.require_local_role(old).await?;
+        ensure!(
+            old != self.context.user(),
+            FEATURE_NOT_SUPPORTED,
+            "current user cannot be renamed"
+        );
+        self.require_unused_role_name(new).await?;
+        self.rename_everywhere(old, new).await?;
+        self.change_shared(SharedChange::RoleName {
+            old: old.to_owned(),
+            new: Some(new.to_owned()),
+        })?;
+        let mut renamed = Object {
+            name: new.to_owned(),
+            ..role
+        };
+        if let Definition::Role(role) = &mut renamed.definition {
+            role.generation = self.context.session().instance.storage.generation(new);
+        }
+        self.save_object(renamed).await
+    }
+
+    /// Only a role that this database has created can lose its name.
+    async fn require_local_role(&self, name: &str) -> Result<()> {
+        let users = self.context.users().await?;
+        ensure!(
+            users.iter().all(|user| user.name != name),
+            OBJECT_IN_USE,
+            "role \"{name}\" is a user of the server, which ACL DELUSER deletes"
+        );
+        ensure!(
+            !PREDEFINED_ROLES.contains(&name),
+            DEPENDENT_OBJECTS_STILL_EXIST,
+            "role \"{name}\" is required by the database system"
+        );
+        Ok(())
     }
 
     pub(super) async fn alter_role(&mut self, change: &ast::AlterRoleStmt) -> Result<()> {
+        let only_changes_members = change
+            .options
+            .iter()
+            .all(|option| option.defname == "rolemembers");
+        let is_reserved = PREDEFINED_ROLES.contains(&change.role.rolename.as_str());
+        ensure!(
+            only_changes_members || !is_reserved,
+            RESERVED_NAME,
+            "role name \"{}\" is reserved",
+            change.role.rolename
+        );
         self.configure_role(
             self.role(&Role::from(&change.role)).await?,
             &change.options,
@@ -117,11 +188,21 @@ impl Editor {
             match (option.defname.as_str(), &option.arg) {
                 ("inherit", Node::Boolean(flag)) => role.inherits = *flag,
                 ("canlogin", Node::Boolean(flag)) => role.can_login = *flag,
-                ("bypassrls", Node::Boolean(flag)) => role.bypasses_row_security = *flag,
-                (
-                    "superuser" | "createdb" | "createrole" | "isreplication",
-                    Node::Boolean(false),
-                ) => {}
+                ("bypassrls", Node::Boolean(flag)) => {
+                    ensure!(
+                        self.context.is_superuser() || *flag == role.bypasses_row_security,
+                        INSUFFICIENT_PRIVILEGE,
+                        "only a superuser can change BYPASSRLS"
+                    );
+                    role.bypasses_row_security = *flag;
+                }
+                ("createdb", Node::Boolean(flag)) => role.creates_databases = *flag,
+                ("createrole", Node::Boolean(flag)) => role.creates_roles = *flag,
+                // `pg_dumpall` spells out what is true of every role here.
+                ("superuser" | "isreplication", Node::Boolean(false)) => {}
+                ("superuser", _) if self.context.is_superuser_role(&object.name) => {}
+                ("connectionlimit", Node::Number(limit)) if limit == "-1" => {}
+                ("validUntil", Node::String(time)) if time == "infinity" => {}
                 ("password", Node::String(text)) if !text.is_empty() => password = Some(text),
                 ("password", _)
                     if self
@@ -135,8 +216,10 @@ impl Editor {
                     return Err(Error::unsupported("removing a password")
                         .with_hint("Use ACL SETUSER with resetpass."));
                 }
-                ("addroleto", _) => memberships.extend(listed.map(|group| (group, own()))),
-                ("rolemembers", _) => memberships.extend(listed.map(|member| (own(), member))),
+                ("addroleto", _) => memberships.extend(listed.map(|group| (group, own(), false))),
+                (kind @ ("rolemembers" | "adminmembers"), _) => {
+                    memberships.extend(listed.map(|member| (own(), member, kind == "adminmembers")))
+                }
                 (name, _) => {
                     return Err(Error::unsupported(format!(
                         "the role option {}",
@@ -151,8 +234,9 @@ impl Editor {
         }
         let name = object.name.clone();
         self.save_object(object).await?;
-        for (group, member) in memberships {
-            self.set_membership(&group, &member, adds_members).await?;
+        for (group, member, is_admin) in memberships {
+            self.set_membership(&group, &member, adds_members, is_admin)
+                .await?;
         }
         if let Some(password) = password {
             self.set_password(&name, password).await
@@ -185,12 +269,31 @@ impl Editor {
     }
 
     pub(super) async fn grant_roles(&mut self, grant: &ast::GrantRoleStmt) -> Result<()> {
+        let mut is_admin = false;
+        for option in &grant.opt {
+            ensure!(
+                option.defname == "admin",
+                FEATURE_NOT_SUPPORTED,
+                "the membership option {} is not supported",
+                option.defname.to_uppercase()
+            );
+            is_admin = !grant.is_grant || option.arg == Node::Boolean(true);
+        }
+        if let Some(grantor) = &grant.grantor {
+            let name = self.context.existing_role(&Role::from(grantor)).await?;
+            ensure!(
+                self.context.is_superuser() || name == self.context.user(),
+                INSUFFICIENT_PRIVILEGE,
+                "must be superuser to set grantor"
+            );
+        }
         for group in &grant.granted_roles {
             for member in &grant.grantee_roles {
                 self.set_membership(
                     &Role::Named(group.priv_name.clone()),
                     &Role::from(member),
                     grant.is_grant,
+                    is_admin,
                 )
                 .await?;
             }
@@ -198,8 +301,26 @@ impl Editor {
         Ok(())
     }
 
-    async fn set_membership(&mut self, group: &Role, member: &Role, is_member: bool) -> Result<()> {
-        let mut object = self.role(group).await?;
+    /// With `is_admin`, granting adds the admin option, and revoking takes only that.
+    async fn set_membership(
+        &mut self,
+        group: &Role,
+        member: &Role,
+        is_member: bool,
+        is_admin: bool,
+    ) -> Result<()> {
+        let group = self.context.role_name(group).await?;
+        if self.context.is_superuser_role(&group)
+            || !self.context.administers(self.context.user(), &group)
+        {
+            self.require_manager_of(&group)?;
+        }
+        ensure!(
+            group != DATABASE_OWNER,
+            FEATURE_NOT_SUPPORTED,
+            "role \"{group}\" cannot have explicit members"
+        );
+        let mut object = self.role_object(&group).await?;
         let member = match member {
             // A deleted user of the server can still be listed.
             Role::Named(name)
@@ -219,11 +340,13 @@ impl Editor {
             object.name
         );
         if let Definition::Role(role) = &mut object.definition {
-            _ = if is_member {
-                role.members.insert(member)
+            if is_member {
+                role.admins.extend(is_admin.then(|| member.clone()));
+                role.members.insert(member);
             } else {
-                role.members.remove(&member)
-            };
+                role.admins.remove(&member);
+                role.members.retain(|name| is_admin || *name != member);
+            }
         }
         self.save_object(object).await
     }
@@ -234,11 +357,11 @@ impl Editor {
             let Some(Object { oid, name, .. }) = self.skip_if(drop.missing_ok, found)? else {
                 continue;
             };
-            let users = self.context.users().await?;
+            self.require_local_role(&name).await?;
             ensure!(
-                users.iter().all(|user| user.name != name),
+                name != self.context.user(),
                 OBJECT_IN_USE,
-                "role \"{name}\" is a user of the server, which ACL DELUSER deletes"
+                "current user cannot be dropped"
             );
             ensure!(
                 !self.has_dependents(&name),
@@ -247,29 +370,12 @@ impl Editor {
             );
             self.revoke_memberships(&name).await?;
             self.drop_all(vec![oid], false).await?;
+            self.change_shared(SharedChange::RoleName {
+                old: name,
+                new: None,
+            })?;
         }
         Ok(())
-    }
-
-    /// Whether a role owns anything, has privileges or is named in a policy.
-    pub(super) fn has_dependents(&self, name: &str) -> bool {
-        let catalog = self.context.catalog();
-        let naming = Property::Role(name.to_owned());
-        let is_named = |object: &Object| {
-            object.owner == name
-                || object
-                    .policy()
-                    .is_some_and(|own| own.roles.iter().any(|role| role == name))
-        };
-        self.is_grantee(name)
-            || catalog
-                .tables_with(&naming)
-                .any(|table| table.owner == name)
-            || catalog
-                .find(&naming)
-                .filter_map(|oid| catalog.schema_by_oid(oid))
-                .any(|schema| schema.owner == name)
-            || catalog.objects_with(&naming).any(|object| is_named(object))
     }
 
     /// Removes a role from all that it is a member of.
@@ -284,6 +390,7 @@ impl Editor {
             if let Definition::Role(role) = &mut object.definition
                 && role.members.remove(name)
             {
+                role.admins.remove(name);
                 self.save_object(object).await?;
             }
         }

@@ -2,7 +2,7 @@
 
 use sql_planner::binder::{Place, bind_type, define_scalar};
 use sql_planner::internal::Catalog as _;
-use sql_planner::metadata::{Privilege, Table};
+use sql_planner::metadata::Table;
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
@@ -13,7 +13,7 @@ use sql_types::internal::{
 
 use super::Editor;
 use super::objects::{call_label, label, noun};
-use crate::catalog::Property;
+
 use crate::evaluation::wasm;
 use crate::foundation::settings;
 use crate::statements::routines;
@@ -58,7 +58,7 @@ impl Editor {
             .collect())
     }
 
-    pub(super) fn owned_routine(&self, kind: &str, name: &ast::ObjectWithArgs) -> Result<Object> {
+    pub(super) fn find_routine(&self, kind: &str, name: &ast::ObjectWithArgs) -> Result<Object> {
         let types = name.objargs.iter().filter_map(|ty| {
             if let Node::TypeName(ty) = ty {
                 Some(bind_type(ty, &*self.context).map(|(ty, _)| ty))
@@ -103,20 +103,7 @@ impl Editor {
             "{} is not of the kind {word}",
             label(object)
         );
-        self.require_owner(object)
-    }
-
-    pub(super) fn owned_routines_in(&self, schema: &str, kind: &str) -> Result<Vec<Object>> {
-        self.context.require_schema(schema, Privilege::Usage)?;
-        let fits = |routine: &Routine| {
-            kind == "ROUTINE" || (kind == "PROCEDURE") == (routine.kind == RoutineKind::Procedure)
-        };
-        let members = self
-            .context
-            .catalog()
-            .objects_with(&Property::Schema(schema.to_owned()))
-            .filter(|object| object.routine().is_some_and(fits));
-        members.map(|object| self.require_owner(object)).collect()
+        Ok(Object::clone(object))
     }
 
     fn parameters<'a>(
@@ -207,10 +194,6 @@ impl Editor {
     }
 
     pub(super) async fn create_routine(&mut self, create: &ast::CreateFunctionStmt) -> Result<()> {
-        reject(&[(
-            create.sql_body.given().is_some(),
-            "a routine body written as RETURN or BEGIN ATOMIC",
-        )])?;
         let parameters = self.parameters(&create.parameters)?;
         let implied = match &parameters
             .iter()
@@ -332,20 +315,13 @@ impl Editor {
             .filter_map(|object| Some((object, object.routine()?)));
         let Some((object, old)) = same_name.find(|(_, old)| old.signature() == routine.signature())
         else {
-            let object = self
+            let mut object = self
                 .new_object(&schema, &name.name, None, Definition::Routine(routine))
                 .await?;
             let oid = object.oid;
-            let grants = self.default_grants(&object.owner, 'f', &schema);
-            let revoked_from_owner = self.default_revocations(&object.owner, 'f');
-            return self
-                .save_under_new_name(Object {
-                    grants,
-                    revoked_from_owner,
-                    ..object
-                })
-                .await
-                .map(|()| oid);
+            self.default_access_list(&object.owner, 'f', &schema)
+                .store_in(&mut object);
+            return self.save_under_new_name(object).await.map(|()| oid);
         };
         let object = self.require_owner(object)?;
         ensure!(
@@ -391,8 +367,9 @@ impl Editor {
     }
 
     pub(super) async fn alter_routine(&mut self, change: &ast::AlterFunctionStmt) -> Result<()> {
-        let mut object =
-            self.owned_routine(change.objtype.trim_start_matches("OBJECT_"), &change.func)?;
+        let mut object = self.require_owner(
+            &self.find_routine(change.objtype.trim_start_matches("OBJECT_"), &change.func)?,
+        )?;
         if let Definition::Routine(routine) = &mut object.definition {
             self.configure_routine(routine, &change.actions)?;
         }

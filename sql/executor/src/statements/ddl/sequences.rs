@@ -84,13 +84,13 @@ impl Editor {
             })
             .into();
         let oid = table.oid;
-        let revoked = self.default_revocations(&table.owner, 'S');
+
         self.save(Table {
             kind: TableKind::Sequence(sequence),
             ..table
         })
         .await?;
-        self.set_revoked_from_owner(oid, revoked).await
+        self.apply_default_grants(oid, 'S').await
     }
 
     /// Moves the counter to new storage, so that a rollback restores the old one.

@@ -214,6 +214,8 @@ impl Editor {
     ) -> Result<()> {
         let catalog = self.catalog();
         let mut pending = Vec::new();
+        // These need no privileges of their own.
+        let mut heirs = BTreeSet::new();
         for (name, recurses) in names.iter().rev() {
             let table = self.context.require_relation(name)?;
             ensure!(
@@ -221,6 +223,15 @@ impl Editor {
                 WRONG_OBJECT_TYPE,
                 "cannot truncate only a partitioned table"
             );
+            for heir in catalog
+                .objects()
+                .descendants(table.oid)
+                .into_iter()
+                .filter(|_| *recurses)
+            {
+                heirs.insert(heir);
+                pending.push(catalog.require(heir)?.clone());
+            }
             pending.push(table);
         }
         let mut included: BTreeSet<_> = pending
@@ -235,8 +246,10 @@ impl Editor {
                 "\"{}\" is not a table",
                 table.name
             );
-            self.context
-                .require_privilege(&table, &[Privilege::Truncate])?;
+            if !heirs.contains(&table.oid) {
+                self.context
+                    .require_privilege(&table, &[Privilege::Truncate])?;
+            }
             let family = catalog.family(table.oid);
             for (child, ..) in family
                 .iter()

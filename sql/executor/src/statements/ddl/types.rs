@@ -20,6 +20,10 @@ const FIELDS_MAX: usize = 10_000;
 
 impl Editor {
     pub(super) fn owned_type(&self, name: &Name) -> Result<Object> {
+        self.require_owner(&self.find_type(name)?)
+    }
+
+    pub(super) fn find_type(&self, name: &Name) -> Result<Object> {
         let names = ast::Names(name.schema.iter().chain([&name.name]).cloned().collect());
         let (ty, _) = bind_type(
             &ast::TypeName {
@@ -30,12 +34,12 @@ impl Editor {
             &*self.context,
         )?;
         let found = self.context.catalog().objects().get(ty.oid());
-        self.require_owner(found.ok_or_else(|| {
+        found.map(|object| Object::clone(object)).ok_or_else(|| {
             error!(
                 WRONG_OBJECT_TYPE,
                 "type {ty} is built in or belongs to another object"
             )
-        })?)
+        })
     }
 
     pub(super) fn require_unused_type_name(&self, schema: &str, name: &str) -> Result<()> {

@@ -55,14 +55,14 @@ impl CopyIn {
             WRONG_OBJECT_TYPE,
             "cannot copy to {kind} \"{name}\""
         );
-        context.require_privilege(&table, &[Privilege::Insert])?;
+        let positions = copied_columns(&table, columns)?;
+        context.require_column_privilege(&table, Privilege::Insert, &positions)?;
         context.require_writable("COPY FROM")?;
         ensure!(
             !context.is_restricted(context.user(), &table),
             FEATURE_NOT_SUPPORTED,
             "COPY FROM is not supported with row-level security"
         );
-        let positions = copied_columns(&table, columns)?;
         let fields = positions.iter().map(|&position| {
             let column = &table.columns[position];
             let (ty, typmod) = column.ty.base_with(column.typmod);

@@ -150,6 +150,7 @@ impl Insert {
         )?;
         let mut returning = Returning {
             handoff,
+            width: update.map_or(0, |_| 2 * (self.rules.table.key_position() + 1)),
             ..Returning::new(context, &self.returning)
         };
         let upsert = self

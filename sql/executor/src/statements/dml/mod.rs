@@ -44,6 +44,9 @@ use crate::foundation::Row;
 /// Counts affected rows and evaluates `RETURNING` on them.
 struct Returning<'a> {
     exprs: &'a [Expr],
+    /// A shorter row is filled up with NULLs. After `ON CONFLICT DO UPDATE`, only an updated row is
+    /// followed by the proposed one, from which `xmax` is computed.
+    width: usize,
     count: u64,
     rows: Vec<Row>,
     budget: Budget,
@@ -55,6 +58,7 @@ impl<'a> Returning<'a> {
     fn new(context: &Context, exprs: &'a [Expr]) -> Self {
         Self {
             exprs,
+            width: 0,
             count: 0,
             rows: Vec::new(),
             budget: context.budget(),
@@ -65,7 +69,11 @@ impl<'a> Returning<'a> {
     async fn add(&mut self, context: &Context, row: &[Datum]) -> Result<()> {
         self.count += 1;
         if !self.exprs.is_empty() {
-            let values = context.values(self.exprs, row).await?;
+            let mut row = std::borrow::Cow::Borrowed(row);
+            if row.len() < self.width {
+                row.to_mut().resize(self.width, Datum::Null);
+            }
+            let values = context.values(self.exprs, &row).await?;
             if let Some(handoff) = &self.handoff {
                 handoff.send(values).await;
             } else {

@@ -161,6 +161,23 @@ impl Modify {
         Ok((returning.count, returning.rows))
     }
 
+    /// Runs one statement on a table and on those that inherit from it.
+    pub(crate) async fn run_all(parts: &[Self], context: &Context) -> Result<(u64, Vec<Row>)> {
+        parts
+            .iter()
+            .for_each(|part| context.guard(part.rules.table.oid));
+        let mut total = 0;
+        let mut returned = Vec::new();
+        let mut budget = context.budget();
+        for part in parts {
+            let (count, rows) = part.run(context, None).await?;
+            rows.iter().try_for_each(|row| budget.charge_row(row))?;
+            total += count;
+            returned.extend(rows);
+        }
+        Ok((total, returned))
+    }
+
     async fn search_and_change(
         &self,
         context: &Context,

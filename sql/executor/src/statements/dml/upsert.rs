@@ -122,7 +122,9 @@ impl<'a> Upsert<'a> {
                 visible_value(writer, &key)?.ok_or_else(restart)?,
                 |_| true,
             )?;
-            let both = [old, proposed.row.clone()]
+            let mut excluded = proposed.row.clone();
+            excluded[rules.table.key_position()] = proposed.key[..].into();
+            let both = [old, excluded]
                 .map(|row| convert(row, &rules.table, &named.table))
                 .concat();
             if context.passes(update.filter.as_ref(), &both).await? {

@@ -83,11 +83,7 @@ fn program(context: &Context, object: &Arc<Object>, routine: &Routine) -> Result
     } else if cache.len() == CACHED_PROGRAMS_MAX {
         cache.clear();
     }
-    let program = Arc::new(parser::parse(
-        &routine.body,
-        routine.language,
-        &context.session().memory,
-    )?);
+    let program = Arc::new(parser::parse(&routine.body, routine.language, context)?);
     cache.insert(object.oid, (object.clone(), program.clone()));
     Ok(program)
 }
@@ -265,7 +261,7 @@ pub(crate) fn run_block(
     body: &str,
     control: Option<&mut dyn Control>,
 ) -> Result<()> {
-    let program = parser::parse(body, Language::PlPgSql, &context.session().memory)?;
+    let program = parser::parse(body, Language::PlPgSql, context)?;
     let mut interpreter = Interpreter::new(
         enter(context)?,
         Frame::new(context, "inline_code_block", Language::PlPgSql),
@@ -281,7 +277,7 @@ pub(crate) fn run_block(
 /// Checks the body of a new routine, as far as that is possible without running it.
 pub(crate) fn validate(context: &Context, object: &Arc<Object>) -> Result<()> {
     let (_, routine) = context.catalog().require_routine(object.oid)?;
-    let program = parser::parse(&routine.body, routine.language, &context.session().memory)?;
+    let program = parser::parse(&routine.body, routine.language, context)?;
     if routine
         .parameters
         .iter()

@@ -11,6 +11,7 @@ use sql_types::Result;
 
 use self::input::Input;
 use super::program::{Block, Cursor, Declaration, DeclaredType, Program, Source, Sql, Step, Steps};
+use crate::evaluation::Context;
 use crate::syntax::memory::reserve;
 use crate::syntax::{self, Statement};
 
@@ -24,7 +25,14 @@ struct Parser<'a> {
     depth: usize,
 }
 
-pub(super) fn parse(body: &str, language: Language, memory: &Memory) -> Result<Program> {
+pub(super) fn parse(body: &str, language: Language, context: &Context) -> Result<Program> {
+    let database = &context.catalog().database().name;
+    sql_syntax::in_database(database, || {
+        parse_body(body, language, &context.session().memory)
+    })
+}
+
+fn parse_body(body: &str, language: Language, memory: &Memory) -> Result<Program> {
     let _memory = reserve(body, memory)?;
     let parsed = match language {
         Language::Sql => syntax::parse(body).map(|statements| {
@@ -324,7 +332,7 @@ mod tests {
         let memory = Memory::new(1 << 30);
         let mut rng = StdRng::seed_from_u64(1);
         assert_eq!(
-            parse(BODY, Language::PlPgSql, &memory)
+            parse_body(BODY, Language::PlPgSql, &memory)
                 .unwrap()
                 .body
                 .steps
@@ -336,7 +344,7 @@ mod tests {
             *body.choose_mut(&mut rng).unwrap() = words.choose(&mut rng).unwrap();
             body.truncate(rng.random_range(1..3 * body.len()));
             assert!(
-                parse(&body.join(" "), Language::PlPgSql, &memory)
+                parse_body(&body.join(" "), Language::PlPgSql, &memory)
                     .err()
                     .is_none_or(|error| error.code != "XX000"),
                 "{body:?}"
@@ -349,7 +357,7 @@ mod tests {
         let body = "begin ".repeat(NESTING_MAX + 1);
         let parsing = std::thread::Builder::new().stack_size(sql_planner::STACK_SIZE);
         let code = parsing.spawn(move || {
-            parse(&body, Language::PlPgSql, &Memory::new(1 << 30))
+            parse_body(&body, Language::PlPgSql, &Memory::new(1 << 30))
                 .err()
                 .unwrap()
                 .code

@@ -210,7 +210,10 @@ impl Interpreter<'_> {
                     .map(|value| self.evaluate(value))
                     .collect::<Result<Vec<_>>>()?;
                 let _reserved = reserve(&text, &self.scope.memory)?;
-                let statements = syntax::parse(&text)?;
+                let statements =
+                    sql_syntax::in_database(&self.scope.catalog.database().name, || {
+                        syntax::parse(&text)
+                    })?;
                 let consumer = if statements.len() == 1 {
                     consumer
                 } else {
