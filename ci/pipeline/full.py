@@ -185,7 +185,8 @@ def search(server: Job) -> list[Job]:
 
 def sql(server: Job) -> list[Job]:
     applications = Job("sql/applications", "bash ci/sql/applications/run", (server, builds.sql_program()))
-    return [*suites.scripts("sql", suites.sql_needs(server)), applications]
+    servers = Job("sql/servers", "bash ci/sql/applications/run_servers", (server, builds.sql_program()))
+    return [*suites.scripts("sql", suites.sql_needs(server)), applications, servers]
 
 
 def distributed_sql(server: Job) -> list[Job]:
