@@ -28,6 +28,8 @@ POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")
 PARTITIONS = int(os.environ.get("SQL_PARTITIONS", "0"))
 # If it is set, our queries run in stages even on one server.
 IS_DISTRIBUTED = "SQL_DISTRIBUTED" in os.environ
+# If it is set, new databases have this locale on both servers, such as en_US.UTF-8. Our SQL process reads it too.
+LOCALE = os.environ.get("SQL_LOCALE")
 Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
 
@@ -139,10 +141,11 @@ class SqlServer(Endpoint):
 
 
 class Postgres(Endpoint):
-    """Debian's PostgreSQL with C collation. `settings` are NAME=VALUE; `fsync` is off unless they turn it on."""
+    """Debian's PostgreSQL. `settings` are NAME=VALUE; `fsync` is off unless they turn it on. The default locale is like ours."""
 
-    def __init__(self, *settings: str) -> None:
+    def __init__(self, *settings: str, locale: str | None = LOCALE) -> None:
         super().__init__(reserve_ports(), "postgres")
+        self.locale = locale
         self.settings = ["fsync=off", "timezone=UTC", f"listen_addresses={LOOPBACK}", "unix_socket_directories=", *settings]
         self._cleanup = contextlib.ExitStack()
 
@@ -152,10 +155,20 @@ class Postgres(Endpoint):
             folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="corewheel-postgres-"))
             if owner:
                 shutil.chown(folder, owner)
-            initdb = [f"{POSTGRES_BIN}/initdb", "-D", folder, "-U", self.user, "--auth=trust", "--locale=C", "--encoding=UTF8", "--no-sync"]
-            subprocess.run(initdb, user=owner, cwd=folder, stdout=subprocess.DEVNULL, check=True)
+            environment = dict(os.environ)
+            locale = ["--locale=C", "--lc-ctype=C.UTF-8"]
+            if self.locale:
+                # The system need not have the locale.
+                environment["LOCPATH"] = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="corewheel-locale-"))
+                os.chmod(environment["LOCPATH"], 0o755)
+                compiled = f"{environment['LOCPATH']}/{self.locale}"
+                subprocess.run(["localedef", "-i", self.locale.partition(".")[0], "-f", "UTF-8", compiled], check=True)
+                locale = ["--locale=C", f"--lc-collate={self.locale}", f"--lc-ctype={self.locale}"]
+            initdb = [f"{POSTGRES_BIN}/initdb", "-D", folder, "-U", self.user, "--auth=trust", *locale, "--encoding=UTF8", "--no-sync"]
+            subprocess.run(initdb, user=owner, cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True)
             command = [f"{POSTGRES_BIN}/postgres", "-D", folder, "-p", str(self.port), *(f"--{setting}" for setting in self.settings)]
-            self.process = cleanup.enter_context(subprocess.Popen(command, user=owner, cwd=folder, stderr=subprocess.DEVNULL))
+            process = subprocess.Popen(command, user=owner, cwd=folder, env=environment, stderr=subprocess.DEVNULL)
+            self.process = cleanup.enter_context(process)
             cleanup.callback(self.process.send_signal, signal.SIGQUIT)
             self.wait_ready().close()
             self._cleanup = cleanup.pop_all()

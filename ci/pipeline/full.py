@@ -186,7 +186,11 @@ def search(server: Job) -> list[Job]:
 def sql(server: Job) -> list[Job]:
     applications = Job("sql/applications", "bash ci/sql/applications/run", (server, builds.sql_program()))
     servers = Job("sql/servers", "bash ci/sql/applications/run_servers", (server, builds.sql_program()))
-    return [*suites.scripts("sql", suites.sql_needs(server)), applications, servers]
+    in_locale = [
+        Job(f"sql/en_us_{name}", f"SQL_LOCALE=en_US.UTF-8 python3 ci/sql/{name}.py --quick", suites.sql_needs(server))
+        for name in ("scalars", "queries", "analytics")
+    ]
+    return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, applications, servers]
 
 
 def distributed_sql(server: Job) -> list[Job]:

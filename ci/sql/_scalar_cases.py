@@ -182,6 +182,7 @@ get_byte(<bytea>, <n>)
 encode(<bytea>, '{hex base64 escape}')
 decode(encode(convert_to(repeat(<text>, 19), 'UTF8'), 'base64'), '{base64 escape}')
 convert_from(<bytea>, 'UTF8')
+length(convert(convert_to(<text>, 'UTF8'), 'UTF8', 'LATIN1'), 'LATIN1')
 <string> {LIKE ILIKE !~~} <like>
 <text> LIKE <like> ESCAPE 'a'
 <text> SIMILAR TO <like>

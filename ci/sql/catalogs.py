@@ -100,7 +100,7 @@ BUILTINS = [
     (# GIN's classes for scalars belong to an extension.
     """SELECT opcmethod, opcname, opcintype, opcdefault FROM pg_opclass WHERE opcname ~ '^(int4|text|jsonb|array|range)_(p.*)?ops'
         AND NOT (opcmethod = 2742 AND opcname IN ('int4_ops', 'text_ops'))""", 15),
-    ("SELECT oid, collname, collprovider, collencoding, collcollate, collctype FROM pg_collation", 3),
+    ("SELECT oid, collname, collprovider, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000", 3),
     ("SELECT rngtypid, rngsubtype, opcname FROM pg_range JOIN pg_opclass c ON c.oid = rngsubopc", 6),
     (
         """SELECT word, catcode, catdesc FROM pg_get_keywords()

@@ -21,7 +21,7 @@ MANUAL = Path("/usr/share/doc/postgresql-doc-15/html")
 LISTS = Path(__file__).with_name("inventory")
 MISSING = LISTS / "missing_functions.txt"
 # The extensions that are compared, and their pages of the manual.
-EXTENSIONS = {"hstore": "hstore", "ltree": "ltree", "pg_trgm": "pgtrgm", "uuid-ossp": "uuid-ossp"}
+EXTENSIONS = {"hstore": "hstore", "ltree": "ltree", "pg_trgm": "pgtrgm", "unaccent": "unaccent", "uuid-ossp": "uuid-ossp"}
 # The results of these pages' functions describe one server, so only their types are compared.
 SERVER_PAGES = {"functions-admin", "functions-info"}
 # Neither are the results of these the same twice.

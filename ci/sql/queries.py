@@ -12,7 +12,6 @@ from sql._query_generator import Generator
 
 UNSUPPORTED = {
     "select * from a order by i fetch first 1 row with ties": "WITH TIES",
-    'select t collate "en_US" from a': "en_US",
     "select (select max(a.i)) from a": "enclosing query",
     "select cmin from a": "cmin",
     "select * from w for update": "row locking",

@@ -38,6 +38,10 @@ class ReleasedData(unittest.TestCase):
             REVOKE ALL ON s.t FROM PUBLIC; GRANT ALL ON s.t TO CURRENT_USER; SELECT strpos(name, 'a') FROM s.t""")
         statements = [
             "CREATE INDEX ON s.t (strpos(name, 'a'))",
+            "CREATE TABLE s.typed (path jsonpath, at timetz)",
+            'CREATE TABLE s.collated (name text COLLATE "de-x-icu")',
+            "CREATE INDEX ON s.t (get_bit(data, 0))",
+            "CREATE DATABASE english LOCALE 'en_US.UTF-8'",
             "CREATE VIEW s.new AS SELECT max(data) FROM s.t",
             *(f"REVOKE ALL ON {target} FROM CURRENT_USER" for target in ("s.t", "FUNCTION s.f", "SCHEMA s")),
             "ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM CURRENT_USER",
@@ -48,6 +52,7 @@ class ReleasedData(unittest.TestCase):
         wait_for("the new level", lambda: outcome(session, statements[0]) == "CREATE INDEX")
         for sql in statements[1:]:
             session.execute(sql)
+        self.assertEqual(outcome(session, "SELECT upper('é'), 'É'::citext = 'é', 'a' < 'B'"), [("é", False, False)])
 
     def archives(self, name: str) -> list[Path]:
         found = sorted(RELEASES.glob(f"*/{name}"))

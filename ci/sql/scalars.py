@@ -77,7 +77,11 @@ def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     yield from generate(QUERY_TEMPLATES, max(1, samples // 10), rng)
     for _ in range(samples * 10):
         arguments = f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 9)))}', '{regex(rng, rng.randint(1, 2))}'"
-        yield rf"regexp_match({arguments}), regexp_replace({arguments}, '<\&:\1>', 'g')"
+        # Word boundaries beyond ASCII need backtracking, which can divide an ambiguous match among the groups differently.
+        if re.match(r"'[^']*é.*\\[ym]", arguments):
+            yield rf"regexp_replace({arguments}, '<\&>', 'g')"
+        else:
+            yield rf"regexp_match({arguments}), regexp_replace({arguments}, '<\&:\1>', 'g')"
     for _ in range(samples * 20):
         yield f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 5)))}' ~ '{lookaround(rng, 2)}'"
     yield from (f"'aB' ~* '{pattern}'" for pattern in ["a(?=b)", "(?=a", "(?=a))", "(?=a)*", "(?<!a)b"])

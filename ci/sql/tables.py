@@ -39,7 +39,6 @@ INDEXES = [
 ]
 UNSUPPORTED = {
     "CREATE TABLE x OF y": "typed table",
-    'CREATE TABLE x (a text COLLATE "en_US")': "collation",
     "CREATE RULE x AS ON INSERT TO x DO NOTHING": "CREATE RULE",
     "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",
     "CREATE EXTENSION postgis": "postgis",

@@ -113,6 +113,9 @@ pub struct Column {
     pub dropped: bool,
     /// Set by `COMMENT ON`.
     pub comment: Option<String>,
+    /// Its `COLLATE` clause. It needs feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<sql_types::internal::Collation>,
     /// The value in the rows that were stored before the column was added, in the form of
     /// [`Type::to_stored`]. The table's record lists these values apart from the columns.
     #[serde(skip)]
@@ -404,6 +407,7 @@ impl Column {
             generated: None,
             dropped: false,
             comment: None,
+            collation: None,
             stored_missing_value: None,
         }
     }

@@ -91,9 +91,10 @@ impl Datum {
                 out.extend(numeric_words(number).into_iter().flat_map(u16::to_be_bytes))
             }
             Datum::Text(text) if ty == Type::Char && text.is_empty() => out.push(0),
-            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => {
-                out.extend_from_slice(text.as_bytes())
-            }
+            Datum::Text(text)
+            | Datum::Bpchar(text)
+            | Datum::Citext(text)
+            | Datum::UnicodeCitext(text) => out.extend_from_slice(text.as_bytes()),
             Datum::Bytea(bytes) => out.extend_from_slice(bytes),
             Datum::Date(days) => out.extend(days.to_be_bytes()),
             Datum::Time(micros) | Datum::Timestamp(micros) => out.extend(micros.to_be_bytes()),

@@ -128,7 +128,7 @@ pub fn cast_volatility(from: Type, to: Type) -> Volatility {
                 .unwrap_or(ty)
                 .subtype()
                 .is_some_and(|bound| bound.category() == Category::DateTime)
-            || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig))
+            || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig | Type::RegDictionary))
     });
     // A label can be renamed.
     let prints_label = from.is_enum();
@@ -259,7 +259,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         }
         (_, Type::Citext) => {
             let text = cast(value, from, Type::Text, env)?;
-            Datum::Citext(text.as_str().unwrap_or_default().into())
+            env.letters().citext(text.as_str().unwrap_or_default())
         }
         (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => {
             cast(value, Type::Jsonb, to, env)?

@@ -15,7 +15,7 @@ use bigdecimal::num_bigint::{BigInt, Sign};
 
 pub use self::borrowed::{Borrowed, encode_scaled_key, take_borrowed};
 use crate::error::error;
-use crate::internal::{Datum, Error, Interval, Json, Numeric, Result};
+use crate::internal::{Datum, Error, Interval, Json, Letters, Numeric, Result};
 use crate::limits::check_depth;
 
 mod tag {
@@ -42,6 +42,7 @@ mod tag {
     pub(super) const JSONB: u8 = 38;
     pub(super) const ARRAY: u8 = 39;
     pub(super) const RECORD: u8 = 40;
+    pub(super) const UNICODE_CITEXT: u8 = 41;
 }
 
 const KEY_NULL_FIRST: u8 = 0x00;
@@ -105,11 +106,8 @@ pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut 
             }
             encode_key(&record::shape(array), false, false, tagged(KEY_SHAPE, out));
         }
-        Datum::Citext(text) => {
-            out.extend([tag::RECORD, tag::TEXT]);
-            bytes_key(text.to_ascii_lowercase().as_bytes(), out);
-            out.push(KEY_END);
-        }
+        Datum::Citext(text) => citext_key(text, Letters::Ascii, out),
+        Datum::UnicodeCitext(text) => citext_key(text, Letters::Unicode, out),
         Datum::Record(fields) => list_key(
             fields.iter().map(|field| &field.value),
             tagged(tag::RECORD, out),
@@ -149,6 +147,12 @@ fn bytes_key(bytes: &[u8], out: &mut Vec<u8>) {
             out.push(byte)
         }
     }
+    out.push(KEY_END);
+}
+
+fn citext_key(text: &str, letters: Letters, out: &mut Vec<u8>) {
+    out.extend([tag::RECORD, tag::TEXT]);
+    bytes_key(letters.lower(text).as_bytes(), out);
     out.push(KEY_END);
 }
 
@@ -259,6 +263,7 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         Datum::Array(items) => put_nested(tag::ARRAY, out, |out| encode_row(items, out)),
         Datum::Record(fields) => record::put_row(fields, out),
         Datum::Citext(text) => record::put_citext(text, out),
+        Datum::UnicodeCitext(text) => put_bytes(text.as_bytes(), tagged(tag::UNICODE_CITEXT, out)),
         Datum::ShapedArray(array) => record::put_shaped_array(array, out),
     }
 }
@@ -340,6 +345,7 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
             let spaces = take_varint::<u16>(payload)?.into();
             Datum::padded(str::from_utf8(payload).ok()?, spaces)
         }
+        tag::UNICODE_CITEXT => Datum::UnicodeCitext(str::from_utf8(payload).ok()?.into()),
         tag::BYTEA => (*payload).into(),
         tag::NUMERIC => {
             let scale: u16 = take_varint(payload)?;

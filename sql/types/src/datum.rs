@@ -50,8 +50,10 @@ pub enum Datum {
     Array(Arc<[Datum]>),
     /// A row value.
     Record(Arc<[Field]>),
-    /// `citext`, whose case does not count in comparisons.
+    /// `citext`, in which the case of ASCII letters does not count in comparisons.
     Citext(Arc<str>),
+    /// `citext` with other capitals, in a database where those have a case too.
+    UnicodeCitext(Arc<str>),
     /// An array with several dimensions, or with another lower bound than 1.
     ShapedArray(Arc<ShapedArray>),
 }
@@ -122,7 +124,10 @@ impl Datum {
     pub fn memory_size(&self) -> usize {
         let heap = match self {
             Datum::Numeric(number) => number.memory_size(),
-            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => text.len(),
+            Datum::Text(text)
+            | Datum::Bpchar(text)
+            | Datum::Citext(text)
+            | Datum::UnicodeCitext(text) => text.len(),
             Datum::Bytea(bytes) => bytes.len(),
             Datum::Jsonb(json) => json.memory_size(),
             Datum::Array(items) => items.iter().map(Datum::memory_size).sum(),
@@ -146,7 +151,7 @@ impl Datum {
     }
 
     pub(crate) fn as_citext(&self) -> Option<&str> {
-        if let Datum::Citext(text) = self {
+        if let Datum::Citext(text) | Datum::UnicodeCitext(text) = self {
             Some(text)
         } else {
             None

@@ -3,7 +3,9 @@
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use crate::internal::{DateStyle, Datum, Error, Function, IntervalStyle, Result, TimeZone, now};
+use crate::internal::{
+    DateStyle, Datum, Error, Function, IntervalStyle, Letters, Result, TimeZone, now,
+};
 
 /// The session in which an expression is evaluated.
 pub trait Env: Send + Sync {
@@ -31,6 +33,11 @@ pub trait Env: Send + Sync {
     /// The settings that change how values are printed.
     fn output_style(&self) -> OutputStyle {
         OutputStyle::default()
+    }
+
+    /// The letters of the database's locale.
+    fn letters(&self) -> Letters {
+        Letters::Ascii
     }
 
     /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the

@@ -1,8 +1,8 @@
 //! SQL values, casts, functions and encodings.
 //!
 //! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query.
-//! Values, result types and SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C
-//! locale; `ci/sql/scalars.py` compares them.
+//! Values, result types and SQLSTATEs are those of PostgreSQL 15 with UTF-8
+//! encoding; `ci/sql/scalars.py` compares them.
 //!
 //! The crate root has the released API. The server imports from `internal`, and `compat` converts
 //! between the two.
@@ -30,6 +30,7 @@ pub mod index;
 mod json;
 mod jsonpath;
 mod limits;
+mod locale;
 mod ltree;
 mod mac;
 mod memory;
@@ -85,6 +86,7 @@ pub mod internal {
         resolve_procedure, resolve_spread, resolve_symbol, signatures, type_category,
     };
     pub use crate::json::Json;
+    pub use crate::locale::{Collation, Letters, Locale};
     pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
     pub use crate::numeric::Numeric;
     pub use crate::partition_hash::{

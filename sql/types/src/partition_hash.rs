@@ -4,7 +4,7 @@
 use crate::binary::{numeric_words, range_flags};
 use crate::datetime::ZonedTime;
 use crate::hash::{hash, hash_bytes};
-use crate::internal::{Datum, Json, Numeric, Type};
+use crate::internal::{Datum, Json, Letters, Numeric, Type};
 use crate::network::Network;
 use crate::range::bounds;
 
@@ -80,6 +80,7 @@ fn hash_of_type(value: &Datum, ty: Type) -> u64 {
         Datum::Float(number) => hash_bytes(&number.to_le_bytes(), SEED),
         Datum::Numeric(number) => hash_numeric(number),
         Datum::Interval(interval) => hash(&Datum::Int(interval.span() as i64), SEED),
+        Datum::UnicodeCitext(text) => hash_bytes(Letters::Unicode.lower(text).as_bytes(), SEED),
         Datum::Citext(text) => hash_bytes(text.to_ascii_lowercase().as_bytes(), SEED),
         Datum::Bytea(_)
             if ty == Type::TimeTz

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::format::Format;
+use crate::functions::{dictionary_name, dictionary_oid};
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, TimeZone, Type};
 use crate::limits::truncate_name;
 use crate::network::Network;
@@ -79,6 +80,7 @@ impl Datum {
             _ if ty.is_oid() => match text.parse::<u32>() {
                 Ok(oid) => oid.into(),
                 Err(_) if text == "-" => 0.into(),
+                Err(_) if ty == Type::RegDictionary => dictionary_oid(text)?.into(),
                 Err(_) if ty == Type::RegConfig => Configuration::oid_of(text)?.into(),
                 Err(_)
                     if ty == Type::RegType
@@ -94,7 +96,7 @@ impl Datum {
             Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.to_string().into(),
-            Type::Citext => Datum::Citext(text.into()),
+            Type::Citext => env.letters().citext(text),
             Type::Hstore => crate::hstore::parse(text)?,
             Type::Int2Vector => Datum::collect(
                 text.split_ascii_whitespace()
@@ -156,7 +158,10 @@ impl Datum {
             Datum::Int(number) => _ = write!(out, "{number}"),
             Datum::Float(number) => out.push_str(&format_float(*number, ty)),
             Datum::Numeric(number) => _ = write!(out, "{number}"),
-            Datum::Text(text) | Datum::Bpchar(text) | Datum::Citext(text) => out.push_str(text),
+            Datum::Text(text)
+            | Datum::Bpchar(text)
+            | Datum::Citext(text)
+            | Datum::UnicodeCitext(text) => out.push_str(text),
             Datum::Bytea(bytes) => out.extend(["\\x", &hex::encode(bytes)]),
             Datum::Date(days) => out.push_str(&env.output_style().date.date(*days)),
             Datum::Time(micros) => out.push_str(&datetime::format_time(micros.unsigned_abs())),
@@ -198,7 +203,8 @@ fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
         {
             Some(ty.to_string())
         }
-        Type::RegConfig => Configuration::from_oid(oid)
+        Type::RegDictionary => dictionary_name(oid).map(String::from),
+        Type::RegConfig => Configuration::from_oid(oid, env.letters())
             .ok()
             .map(|(_, name)| name.into()),
         _ => env

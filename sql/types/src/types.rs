@@ -30,7 +30,7 @@ const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
 const UNSUPPORTED: &str = "aclitem cid circle line lseg path pg_lsn pg_snapshot polygon \
-    regcollation regdictionary regoper tid txid_snapshot xid xid8 xml event_trigger \
+    regcollation regoper tid txid_snapshot xid xid8 xml event_trigger \
     internal cstring anycompatiblerange anycompatiblemultirange";
 /// Each range type, the type of its bounds, and its multirange type.
 const RANGES: [(Type, Type, Type); 6] = [
@@ -224,6 +224,7 @@ types! {
     DateMultirange: "datemultirange", "datemultirange", 4535, 6155, -1, Range;
     TsMultirange: "tsmultirange", "tsmultirange", 4533, 6152, -1, Range;
     TsTzMultirange: "tstzmultirange", "tstzmultirange", 4534, 6153, -1, Range;
+    RegDictionary: "regdictionary", "regdictionary", 3769, 3770, 4, Number;
     Ltree: "ltree", "ltree", 13_504, 13_505, -1, Other;
     Lquery: "lquery", "lquery", 13_506, 13_507, -1, Other;
     LtxtQuery: "ltxtquery", "ltxtquery", 13_508, 13_509, -1, Other;
@@ -377,6 +378,13 @@ impl Type {
         matches!(self, Type::Text | Type::Varchar | Type::Bpchar | Type::Name)
     }
 
+    /// Whether a collation decides the order of it, or of its elements.
+    #[doc(hidden)]
+    pub fn is_collatable(self) -> bool {
+        let ty = self.base().element().unwrap_or(self).base();
+        ty.is_string() || ty == Type::Citext
+    }
+
     /// What separates the items of an array in its text.
     #[doc(hidden)]
     pub fn delimiter(self) -> char {
@@ -420,6 +428,7 @@ impl Type {
                 | Type::RegProcedure
                 | Type::RegOperator
                 | Type::RegConfig
+                | Type::RegDictionary
         )
     }
 

@@ -14,7 +14,7 @@ use sql_executor::internal::Row;
 use sql_planner::metadata::Oid;
 use sql_syntax::KeywordKind;
 use sql_types::index::hash_term;
-use sql_types::internal::{Datum, Type};
+use sql_types::internal::{Collation, Datum, Type};
 
 use super::{Declaration, Source, SystemTable, array, routines};
 
@@ -88,8 +88,8 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_collation",
         columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider \
             char, collisdeterministic bool=t,
-            collencoding int4=-1, collcollate text, collctype text, collversion text=null, \
-            colliculocale text=null",
+            collencoding int4=-1, collcollate text, collctype text, colliculocale text,
+            collversion text=null",
         source: Source::Builtin(collations, None),
     },
     Declaration {
@@ -128,18 +128,30 @@ pub(super) const TABLES: &[Declaration] = &[
 ];
 
 fn collations() -> Vec<Row> {
-    let named =
-        [(C_COLLATION, "C"), (951, "POSIX")].map(|(oid, name)| row![oid, name, "c", name, name]);
-    named
-        .into_iter()
-        .chain([row![
-            DEFAULT_COLLATION,
-            "default",
-            "d",
-            Datum::Null,
-            Datum::Null
-        ]])
-        .collect()
+    let named = Collation::all().map(|collation| {
+        let icu = collation.icu_locale();
+        let provider = if icu.is_some() { "i" } else { "c" };
+        let locale = icu
+            .is_none()
+            .then(|| collation.name().replace("ucs_basic", "C"));
+        row![
+            collation.oid(),
+            collation.name(),
+            provider,
+            locale.clone(),
+            locale,
+            icu
+        ]
+    });
+    let default = row![
+        DEFAULT_COLLATION,
+        "default",
+        "d",
+        Datum::Null,
+        Datum::Null,
+        Datum::Null
+    ];
+    named.chain([default]).collect()
 }
 
 /// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc`

@@ -398,7 +398,7 @@ fn attributes(selection: &Selection) -> Vec<Row> {
                         .iter()
                         .filter(|parent| parent.column(&column.name).is_some())
                         .count() as i64,
-                collation,
+                column.collation.map_or(collation, |own| own.oid().into()),
                 privileges::of_column(selection.context, table.oid, position),
                 alignment,
                 is_by_value,

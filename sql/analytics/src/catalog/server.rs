@@ -22,10 +22,10 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_DATABASE,
         name: "pg_database",
-        columns: "oid oid, datname name, datdba oid, encoding int4=6, datlocprovider char=c, \
+        columns: "oid oid, datname name, datdba oid, encoding int4=6, datlocprovider char, \
             datistemplate bool=f, datallowconn bool=t,
-            datconnlimit int4=-1, dattablespace oid=1663, datcollate text=C, datctype text=C, \
-            daticulocale text=null,
+            datconnlimit int4=-1, dattablespace oid=1663, datcollate text, datctype text, \
+            daticulocale text,
             datcollversion text=null, datacl _text, datfrozenxid int8=0, datminmxid int8=0",
         source: Source::Engine(|selection| Box::pin(databases(selection.context))),
     },
@@ -121,16 +121,22 @@ fn setting(own: Description) -> Row {
 
 async fn databases(context: &Context) -> Result<Vec<Row>> {
     let own = context.catalog().database_access_list();
-    let rows = context.databases().await?.into_iter().map(|database| {
+    let mut rows = Vec::new();
+    for database in context.databases().await? {
         let is_own = database.oid == context.catalog().database().oid;
-        row![
+        let locale = context.locale_of(database.oid).await?;
+        rows.push(row![
             database.oid,
             database.name,
             user_oid(&database.owner),
+            if locale.icu.is_some() { "i" } else { "c" },
+            locale.collate,
+            locale.ctype,
+            locale.icu,
             privileges::to_value(&own, &[Temporary, Connect]).filter(|_| is_own)
-        ]
-    });
-    Ok(rows.collect())
+        ]);
+    }
+    Ok(rows)
 }
 
 fn extensions(context: &Context) -> Vec<Row> {

@@ -28,7 +28,7 @@ impl Catalog {
         if version == 0 {
             return Ok(Self {
                 version: Some(version),
-                ..Self::new(self.database.clone())
+                ..Self::new(self.database.clone(), self.locale.clone())
             });
         }
         let log = self.log.read(transaction).await?;

@@ -23,6 +23,7 @@ use sql_planner::metadata::{
 };
 use sql_planner::objects::{Object, Objects, Routine, counted};
 use sql_types::internal::{ARRAY_OID_OFFSET, Result, Type, TypeArena};
+use sql_types::internal::{Collation, Letters, Locale};
 
 use self::index::Properties;
 pub use self::index::Property;
@@ -42,6 +43,7 @@ pub struct Catalog {
     /// Unique in the process. Cached plans are valid for one generation.
     pub(crate) generation: u64,
     database: Database,
+    locale: Arc<Locale>,
     schemas: RedBlackTreeMapSync<Oid, Schema>,
     schema_names: RedBlackTreeMapSync<String, Oid>,
     tables: RedBlackTreeMapSync<Oid, Arc<Table>>,
@@ -90,7 +92,7 @@ fn next_generation() -> u64 {
 
 impl Catalog {
     /// The catalog of a database on which no DDL has run.
-    pub(crate) fn new(database: Database) -> Self {
+    pub(crate) fn new(database: Database, locale: Arc<Locale>) -> Self {
         let public = Schema {
             oid: PUBLIC_SCHEMA,
             name: "public".to_owned(),
@@ -102,6 +104,7 @@ impl Catalog {
             version: Default::default(),
             generation: next_generation(),
             database,
+            locale,
             schemas: Default::default(),
             schema_names: Default::default(),
             tables: Default::default(),
@@ -127,12 +130,19 @@ impl Catalog {
         }
     }
 
+    /// The locale of the database.
+    #[doc(hidden)]
+    pub fn locale(&self) -> &Arc<Locale> {
+        &self.locale
+    }
+
     /// The same definitions, without what has been computed from them.
     fn copy(&self) -> Self {
         Self {
             version: self.version,
             generation: next_generation(),
             database: self.database.clone(),
+            locale: self.locale.clone(),
             schemas: self.schemas.clone(),
             schema_names: self.schema_names.clone(),
             tables: self.tables.clone(),
@@ -604,6 +614,14 @@ impl sql_planner::internal::Catalog for Catalog {
 
     fn objects(&self) -> &Objects {
         &self.objects
+    }
+
+    fn collation(&self) -> Collation {
+        self.locale.collation
+    }
+
+    fn letters(&self) -> Letters {
+        self.locale.letters()
     }
 
     fn types(&self) -> &TypeArena {

@@ -455,11 +455,14 @@ mod tests {
             columns: vec![column],
             ..Table::default()
         };
-        let catalog = Catalog::new(Database {
-            oid: 1,
-            name: "shop".to_owned(),
-            owner: "ann".to_owned(),
-        });
+        let catalog = Catalog::new(
+            Database {
+                oid: 1,
+                name: "shop".to_owned(),
+                owner: "ann".to_owned(),
+            },
+            Default::default(),
+        );
         let relations = Relations {
             catalog: &catalog,
             system_tables: &NoSystemTables,

@@ -440,6 +440,14 @@ impl sql_planner::internal::Catalog for Context {
         ))
     }
 
+    fn collation(&self) -> sql_types::internal::Collation {
+        self.catalog().locale().collation
+    }
+
+    fn letters(&self) -> sql_types::internal::Letters {
+        self.catalog().locale().letters()
+    }
+
     fn check_storable(&self, function: &Function) -> Result<()> {
         if function.needs_level_6() {
             self.require_level_6(&format!("storing this call of {}", function.name))

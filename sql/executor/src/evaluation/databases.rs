@@ -17,9 +17,11 @@ use sql_types::Result;
 
 use super::Instance;
 use super::defaults::SharedChange;
+use super::locales::locale_key;
 use super::locks::database::exclude_sessions;
 use crate::foundation::layout;
 use crate::foundation::names::retired_role_name;
+use crate::syntax::LocaleOptions;
 
 const DEFAULT_DATABASE: &str = "postgres";
 
@@ -112,7 +114,12 @@ impl Instance {
         Ok(databases)
     }
 
-    pub(crate) async fn create_database(&self, name: &str, owner: String) -> Result<()> {
+    pub(crate) async fn create_database(
+        &self,
+        name: &str,
+        owner: String,
+        locale: &LocaleOptions,
+    ) -> Result<()> {
         let (transaction, key, existing) = self.lock_name(name).await?;
         ensure!(
             existing.is_none() && name != DEFAULT_DATABASE,
@@ -130,6 +137,8 @@ impl Instance {
             name: name.to_owned(),
             owner,
         };
+        self.choose_locale(&transaction, database.oid, locale)
+            .await?;
         transaction.put(
             key,
             layout::encode_record(&Record {
@@ -229,6 +238,7 @@ impl Instance {
             );
         }
         transaction.delete(key)?;
+        transaction.delete(locale_key(oid))?;
         // A cancellation must not leave the data of a database that is no longer listed.
         let instance = self.clone();
         let deletion = tokio::spawn(async move {

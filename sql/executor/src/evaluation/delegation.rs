@@ -173,7 +173,7 @@ impl Instance {
                 origin: Origin::Session,
             },
         )?;
-        let database = self.open_known(database);
+        let database = self.open_known(database).await?;
         let transaction = database.store.reader_at(snapshot);
         let catalog = self.catalog(&database, &transaction).await?;
         let scope = Scope::of_new_session(self, database, (user, 0), settings, transaction);

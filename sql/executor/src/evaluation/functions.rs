@@ -52,6 +52,10 @@ impl Env for Context {
         self.settings.style
     }
 
+    fn letters(&self) -> sql_types::internal::Letters {
+        self.catalog().locale().letters()
+    }
+
     fn call_routine(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
         let fetcher = if function.volatility == Volatility::Volatile {
             self.fetcher()

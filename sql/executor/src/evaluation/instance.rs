@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::metadata::{Database, Oid, Table};
 use sql_storage::{Storage, Transaction};
+use sql_types::internal::Locale;
 use sql_types::internal::{MemoryPool, Result};
 
 use super::callbacks::Callbacks;
@@ -135,10 +136,22 @@ impl Instance {
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
-        Ok(self.open_known(self.database(name).await?))
+        self.open_known(self.database(name).await?).await
     }
 
-    pub(crate) fn open_known(&self, database: Database) -> Arc<OpenDatabase> {
+    pub(crate) async fn open_known(&self, database: Database) -> Result<Arc<OpenDatabase>> {
+        let cached = lock(&self.open)
+            .iter()
+            .find(|known| known.oid == database.oid)
+            .map(|known| lock(&known.catalog).locale().clone());
+        let locale = match cached {
+            Some(locale) => locale,
+            None => Arc::new(Box::pin(self.locale(database.oid)).await?),
+        };
+        Ok(self.open_with(database, locale))
+    }
+
+    fn open_with(&self, database: Database, locale: Arc<Locale>) -> Arc<OpenDatabase> {
         let oid = database.oid;
         let mut all = lock(&self.open);
         let known = all
@@ -152,7 +165,7 @@ impl Instance {
             .and_then(|known| known.open.upgrade())
             .unwrap_or_else(|| {
                 let catalog = known.map_or_else(
-                    || Arc::new(Mutex::new(Arc::new(Catalog::new(database)))),
+                    || Arc::new(Mutex::new(Arc::new(Catalog::new(database, locale)))),
                     |known| known.catalog,
                 );
                 Arc::new(OpenDatabase {

@@ -22,6 +22,7 @@ mod domains;
 pub(crate) mod explain;
 mod functions;
 pub(crate) mod instance;
+pub(crate) mod locales;
 pub(crate) mod locks;
 pub(crate) mod notifications;
 mod placement;

@@ -123,7 +123,7 @@ impl Context {
             return Ok(None);
         }
         let instance = &self.session().instance;
-        let open = instance.open_known(database);
+        let open = instance.open_known(database).await?;
         let catalog = instance
             .catalog(&open, &open.store.begin(Isolation::ReadCommitted))
             .await?;

@@ -47,6 +47,8 @@ pub(crate) const CATALOG_LOG: u32 = 2;
 /// The state of continuous views.
 pub(crate) const CONTINUOUS: u32 = 3;
 pub(crate) const PLACEMENT: u32 = 4;
+/// In the list of databases.
+pub(crate) const LOCALES: u32 = 6;
 pub(crate) const PREFIX_BYTES: usize = 4;
 /// Starts the value of an index entry that has columns. No encoded key starts with it.
 const COVERING: u8 = 0xFF;

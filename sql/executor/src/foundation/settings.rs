@@ -505,6 +505,15 @@ impl Settings {
         Ok(())
     }
 
+    pub(crate) fn describe_locale(&mut self, locale: &sql_types::internal::Locale) -> Result<()> {
+        for values in [&mut self.current, &mut self.after_commit, &mut self.initial] {
+            let values = Arc::make_mut(values);
+            values.store("lc_collate", &locale.collate)?;
+            values.store("lc_ctype", &locale.ctype)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn set_identity(&mut self, identity: Identity, local: bool) -> Result<()> {
         if !local {
             Arc::make_mut(&mut self.after_commit).store_identity(identity.clone())?;

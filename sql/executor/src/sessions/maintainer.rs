@@ -116,9 +116,8 @@ impl Maintainer {
             progress.pin = (!has_given_up)
                 .then(|| transaction.pin_history(position.source_storage, position.revision));
         }
-        let catalog = instance
-            .catalog(&instance.open_known(self.database.clone()), transaction)
-            .await?;
+        let database = instance.open_known(self.database.clone()).await?;
+        let catalog = instance.catalog(&database, transaction).await?;
         let mut is_settled = true;
         let mut due = HashMap::<_, Vec<_>>::new();
         for position in &all {

@@ -123,8 +123,14 @@ impl Session {
         database: Database,
         login: Login,
     ) -> Result<Self> {
-        let session =
-            Self::start(instance, instance.open_known(database), login, &[], None).await?;
+        let session = Self::start(
+            instance,
+            instance.open_known(database).await?,
+            login,
+            &[],
+            None,
+        )
+        .await?;
         session.require_connect_privilege().await.map(|()| session)
     }
 
@@ -153,8 +159,9 @@ impl Session {
             ..
         } = login;
         let presets = instance.presets.get().map_or(&[][..], Vec::as_slice);
-        let settings = Settings::new(&user, instance.limits.statement_timeout_ms, presets)?
+        let mut settings = Settings::new(&user, instance.limits.statement_timeout_ms, presets)?
             .with_startup_values(defaults, &options)?;
+        settings.describe_locale(lock(&database.catalog).locale())?;
         instance.storage.check_feature_level().await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;

@@ -63,8 +63,12 @@ impl Session {
                 (self.require_block("LOCK TABLE"), "")
             }
             Utility::DiscardTemporary => (self.discard_temporary().await, "DISCARD TEMP"),
-            Utility::CreateDatabase { name, owner } => (
-                self.create_database(name, owner.as_ref()).await,
+            Utility::CreateDatabase {
+                name,
+                owner,
+                locale,
+            } => (
+                self.create_database(name, owner.as_ref(), locale).await,
                 "CREATE DATABASE",
             ),
             Utility::DropDatabase {
@@ -215,7 +219,12 @@ impl Session {
         Ok(context)
     }
 
-    async fn create_database(&self, name: &str, owner: Option<&Role>) -> Result<()> {
+    async fn create_database(
+        &self,
+        name: &str,
+        owner: Option<&Role>,
+        locale: &crate::syntax::LocaleOptions,
+    ) -> Result<()> {
         let context = self.database_creator("CREATE DATABASE").await?;
         let owner = context
             .existing_role(owner.unwrap_or(&Role::Current))
@@ -228,7 +237,7 @@ impl Session {
         context
             .session()
             .instance
-            .create_database(name, owner)
+            .create_database(name, owner, locale)
             .await
     }
 

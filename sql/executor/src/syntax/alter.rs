@@ -125,7 +125,8 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
         ("ColumnDefault", default) => ColumnChange::Default(given(default)),
         ("SetNotNull" | "DropNotNull", _) => ColumnChange::NotNull(subtype == "SetNotNull"),
         ("AlterColumnType", Node::ColumnDef(column)) => ColumnChange::Type(
-            Box::new(create::column_type(&column)?),
+            Box::new(column.type_name.clone()),
+            create::column_collation(&column)?,
             given(column.raw_default),
         ),
         ("AddIdentity", Node::Constraint(identity)) => ColumnChange::AddIdentity(

@@ -1,9 +1,10 @@
 //! The definitions of tables, views and indexes.
 
-use sql_planner::binder::check_collation;
+use sql_planner::binder::find_collation;
 use sql_planner::metadata::{Identity, ReferentialAction};
 use sql_planner::objects::{Deferral, OnCommit};
 use sql_syntax::ast::{self, Node};
+use sql_types::internal::Collation;
 use sql_types::{Error, Result, Type};
 
 use super::options::{check_storage, is_enabled, sequence_options, view_options};
@@ -174,12 +175,9 @@ pub(crate) fn column_reference(name: &str) -> Node {
     }))
 }
 
-pub(super) fn column_type(definition: &ast::ColumnDef) -> Result<ast::TypeName> {
-    definition
-        .coll_clause
-        .iter()
-        .try_for_each(|collate| check_collation(&collate.collname))?;
-    Ok(definition.type_name.clone())
+pub(super) fn column_collation(definition: &ast::ColumnDef) -> Result<Option<Collation>> {
+    let clause = definition.coll_clause.as_ref();
+    clause.map_or(Ok(None), |clause| find_collation(&clause.collname))
 }
 
 fn serial_type(name: &ast::TypeName) -> Option<Type> {
@@ -212,8 +210,9 @@ pub(crate) fn column(
             },
             vec![ValueSource::Sequence(None, Vec::new())],
         ),
-        None => (column_type(&definition)?, Vec::new()),
+        None => (definition.type_name.clone(), Vec::new()),
     };
+    let collation = column_collation(&definition)?;
     let name = definition.colname;
     let mut nullable = false;
     let mut not_null = false;
@@ -247,6 +246,7 @@ pub(crate) fn column(
     Ok(ColumnDefinition {
         name,
         ty,
+        collation,
         not_null,
         source: sources.pop(),
     })

@@ -1,6 +1,6 @@
 //! Indexes, exclusion constraints and `REINDEX`.
 
-use sql_planner::binder::check_collation;
+use sql_planner::binder::find_collation;
 use sql_syntax::ast::{self, DefElem, DropBehavior, Node, SortByDir, SortByNulls};
 use sql_types::{Error, Result};
 
@@ -123,7 +123,7 @@ fn shape(
         );
     }
     let keys = keys.into_iter().map(|key| {
-        check_collation(&key.collation)?;
+        find_collation(&key.collation)?;
         let descending = key.ordering == SortByDir::Descending;
         Ok(KeyDefinition {
             expr: if key.name.is_empty() {

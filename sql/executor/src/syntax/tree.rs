@@ -7,6 +7,7 @@ use sql_planner::objects::{Deferral, OnCommit};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
 use sql_types::Type;
+use sql_types::internal::Collation;
 
 use super::{CopyOptions, ExplainOptions};
 
@@ -134,6 +135,7 @@ pub(crate) enum Utility {
     CreateDatabase {
         name: String,
         owner: Option<Role>,
+        locale: LocaleOptions,
     },
     RenameDatabase {
         old: String,
@@ -296,6 +298,7 @@ pub(crate) struct ColumnDefinition {
     pub(crate) name: String,
     /// It has no name in the definition of a partition.
     pub(crate) ty: ast::TypeName,
+    pub(crate) collation: Option<Collation>,
     pub(crate) not_null: bool,
     pub(crate) source: Option<ValueSource>,
 }
@@ -461,9 +464,17 @@ pub(crate) enum ColumnChange {
     Rename(String),
     NotNull(bool),
     Default(Option<ast::Node>),
-    Type(Box<ast::TypeName>, Option<ast::Node>),
+    Type(Box<ast::TypeName>, Option<Collation>, Option<ast::Node>),
     DropExpression,
     AddIdentity(Identity, Vec<SequenceOption>),
     SetIdentity(Option<Identity>, Vec<SequenceOption>),
     DropIdentity { if_exists: bool },
+}
+
+/// The locale options of `CREATE DATABASE`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct LocaleOptions {
+    pub(crate) collate: Option<String>,
+    pub(crate) ctype: Option<String>,
+    pub(crate) icu: Option<String>,
 }

@@ -277,6 +277,9 @@ fn direction(fetch: &ast::FetchStmt) -> Direction {
 
 fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
     let mut owner = None;
+    let mut locale = super::LocaleOptions::default();
+    let mut common = None;
+    let mut is_icu = false;
     for option in create
         .options
         .iter()
@@ -285,9 +288,13 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
         let value = text(&option.arg)?;
         match (option.defname.as_str(), value.to_lowercase().as_str()) {
             ("owner", _) => owner = Some(Role::Named(value)),
+            ("locale", _) => common = Some(value),
+            ("lc_collate", _) => locale.collate = Some(value),
+            ("lc_ctype", _) => locale.ctype = Some(value),
+            ("icu_locale", _) => locale.icu = Some(value),
+            ("locale_provider", "icu") => is_icu = true,
             ("encoding", "utf8" | "utf-8" | "unicode")
             | ("template", "template0" | "template1")
-            | ("locale" | "lc_collate" | "lc_ctype", "c" | "posix")
             | ("locale_provider", "libc")
             | ("tablespace", "pg_default")
             | ("connection_limit", "-1")
@@ -302,9 +309,17 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
             }
         }
     }
+    ensure!(
+        is_icu == locale.icu.is_some(),
+        INVALID_OBJECT_DEFINITION,
+        "ICU_LOCALE and LOCALE_PROVIDER icu must be given together"
+    );
+    locale.collate = locale.collate.or(common.clone());
+    locale.ctype = locale.ctype.or(common);
     Ok(Utility::CreateDatabase {
         name: create.dbname,
         owner,
+        locale,
     })
 }
 

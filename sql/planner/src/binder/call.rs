@@ -8,6 +8,7 @@ use sql_types::internal::{
 
 use super::Binder;
 use super::coerce::types_of;
+use super::collation::{uncollated, unmarked};
 use super::routines::Call;
 use super::scope::Clause;
 use crate::internal::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
@@ -99,7 +100,7 @@ impl Binder<'_> {
         };
         let Call {
             function: mut resolved,
-            args: bound,
+            args: mut bound,
             ..
         } = match (
             self.in_clause(clause, |binder| binder.resolve(function, false)),
@@ -130,6 +131,9 @@ impl Binder<'_> {
                     .map(|()| Expr::new(ExprKind::Call(resolved.clone()), bound, resolved.ret));
             }
         }
+        let ty = resolved.ret;
+        let collation = self.derive(&bound)?.as_column();
+        let is_collated = self.collate_choice(&mut resolved, &mut bound)?;
         let call = self.in_clause(clause, |binder| {
             let filter = filter
                 .given()
@@ -143,10 +147,17 @@ impl Binder<'_> {
                 filter,
             })
         })?;
-        match over {
-            Some(window) => self.window(call, window),
-            None => self.aggregate(call),
+        let result = match over {
+            Some(window) => self.window(call, window)?,
+            None => self.aggregate(call)?,
+        };
+        if let Some(id) = result.as_column() {
+            self.columns[id].collation = collation;
         }
+        if is_collated {
+            return self.chosen_text(result, ty);
+        }
+        Ok(result)
     }
 
     /// Returns the arguments in the order of the function's parameters.
@@ -294,9 +305,9 @@ impl Binder<'_> {
                 ) && arg.args[0] == *key
             };
             if !call.order.iter().all(|key| {
-                call.args
-                    .iter()
-                    .any(|arg| *arg == key.expr || is_cast_of(arg, &key.expr))
+                call.args.iter().any(|arg| {
+                    unmarked(arg) == uncollated(&key.expr) || is_cast_of(arg, uncollated(&key.expr))
+                })
             }) {
                 let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in \
                     argument list";
@@ -340,8 +351,9 @@ impl Binder<'_> {
         };
         let nulls_first = item.sortby_nulls == SortByNulls::First
             || (item.sortby_nulls == SortByNulls::Default && descending);
+        let expr = self.comparable(expr, "ordering")?;
         Ok(SortKey {
-            expr: self.comparable(expr, "ordering")?,
+            expr: self.collated(vec![expr])?.remove(0),
             descending,
             nulls_first,
         })

@@ -1,8 +1,8 @@
 //! Inserts casts and infers parameter types.
 
 use sql_types::internal::{
-    CastContext, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast,
-    cast_is_noop, common_type, sqlstate,
+    CastContext, Datum, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop,
+    common_type, sqlstate,
 };
 
 use super::Binder;
@@ -67,7 +67,7 @@ impl Binder<'_> {
             match cast.eval(
                 &[],
                 &Context {
-                    env: &DefaultEnv,
+                    env: &self.catalog.letters(),
                     parameters: &[],
                 },
             ) {

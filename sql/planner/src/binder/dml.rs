@@ -10,7 +10,7 @@ use sql_types::internal::{FunctionKind, function_kind};
 use super::query::{Selection, has_tail, row_width};
 use super::scope::{Clause, Item, Scope, as_wildcard};
 use super::target::Destination;
-use super::{Binder, check_collation};
+use super::{Binder, find_collation};
 use crate::effects::Subject;
 use crate::internal::{
     AccessKind, Assignment, BoundStatement, Comparison, ConflictTarget, ConflictUpdate, Delete,
@@ -431,7 +431,7 @@ impl Binder<'_> {
     }
 
     fn conflict_key(&mut self, key: &ast::IndexElem) -> Result<Expr> {
-        check_collation(&key.collation)?;
+        find_collation(&key.collation)?;
         if key.ordering != ast::SortByDir::Default
             || key.nulls_ordering != ast::SortByNulls::Default
         {

@@ -4,6 +4,7 @@
 
 mod call;
 mod coerce;
+mod collation;
 mod dml;
 mod fields;
 mod from;
@@ -36,8 +37,10 @@ use std::sync::Arc;
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
 
+use self::collation::Derived;
+pub use self::collation::{find_collation, require_collatable};
+pub use self::names::column_name;
 pub(crate) use self::names::value_function;
-pub use self::names::{check_collation, column_name};
 use self::notes::Notes;
 pub(crate) use self::query::has_tail;
 use self::scope::{Clause, Level};
@@ -107,6 +110,16 @@ pub trait Catalog {
         _through_view: Option<&Table>,
     ) -> Result<Option<Vec<Arc<Object>>>> {
         Ok(None)
+    }
+
+    /// The default collation of the database.
+    fn collation(&self) -> sql_types::internal::Collation {
+        sql_types::internal::Collation::BYTES
+    }
+
+    /// The letters of the database's locale.
+    fn letters(&self) -> sql_types::internal::Letters {
+        Default::default()
     }
 
     /// Fails if some node of the cluster could not bind a stored definition that calls this
@@ -371,6 +384,7 @@ fn reject(features: &[(bool, &str)]) -> Result<()> {
 struct ColumnInfo {
     typmod: i32,
     origin: Option<(u32, i16)>,
+    collation: Derived,
 }
 
 #[derive(Default)]
@@ -518,6 +532,7 @@ impl<'a> Binder<'a> {
         self.new_column_with(ColumnInfo {
             typmod: NO_TYPMOD,
             origin: None,
+            collation: Derived::Default,
         })
     }
 

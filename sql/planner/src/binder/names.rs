@@ -1,7 +1,6 @@
-//! The names of result columns, functions, operators and collations.
+//! The names of result columns, functions and operators.
 
 use sql_syntax::ast::{self, AExprKind, MinMaxOp, Node as Ast, SubLinkType};
-use sql_types::{Error, Result};
 
 use crate::internal::{Expr, ExprKind};
 
@@ -69,12 +68,4 @@ pub(crate) fn value_function(function: &ast::SqlValueFunction) -> String {
         .trim_start_matches("SVFOP_")
         .trim_end_matches("_N")
         .to_ascii_lowercase()
-}
-
-/// Accepts the collations that order by code point, as all text does here.
-pub fn check_collation(name: &ast::Names) -> Result<()> {
-    match name.name() {
-        "" | "default" | "C" | "POSIX" | "ucs_basic" => Ok(()),
-        name => Err(Error::unsupported(format_args!("collation \"{name}\""))),
-    }
 }

@@ -8,6 +8,7 @@ use sql_types::internal::{
 };
 
 use super::coerce::types_of;
+use super::collation::without_clauses;
 
 use super::query::Selection;
 use super::scalar::{array, fields, is_row_constructor, negate_if};
@@ -156,13 +157,23 @@ impl Binder<'_> {
         let Some(comparison) =
             Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison())
         else {
-            return self.apply(function, args);
+            let mut call = self.apply(function, args)?;
+            if call.ty == Type::Bool {
+                call.args = without_clauses(call.args);
+            }
+            return Ok(call);
         };
-        let args = args
+        let args: Vec<_> = args
             .into_iter()
             .zip(&function.args)
             .map(|(arg, ty)| self.coerce_operand(arg, *ty))
             .collect::<Result<_>>()?;
+        let args = if matches!(symbol, "=" | "<>") {
+            self.derive(&args)?;
+            without_clauses(args)
+        } else {
+            self.collated(args)?
+        };
         Ok(Expr::new(ExprKind::Compare(comparison), args, Type::Bool))
     }
 
@@ -354,14 +365,14 @@ impl Binder<'_> {
         {
             array = self.coerce(array, types[1].array()?)?;
         }
-        let test = negate_if(
-            negated,
-            self.operator(
-                symbol,
-                vec![Expr::column(0, types[0]), Expr::column(1, types[1])],
-            )?,
-        );
-        let kind = if let ExprKind::Compare(comparison) = test.kind {
+        let operands = vec![
+            self.test_operand(0, types[0], [&left, &array])?,
+            self.test_operand(1, types[1], [&left, &array])?,
+        ];
+        let test = negate_if(negated, self.operator(symbol, operands)?);
+        let kind = if let ExprKind::Compare(comparison) = test.kind
+            && test.args[0].as_column().is_some()
+        {
             ExprKind::CompareAny(comparison)
         } else {
             ExprKind::Any(Box::new(test))
@@ -401,8 +412,12 @@ impl Binder<'_> {
             operands.push(self.coerce_operand(operand, types[0])?);
             item.expr = self.coerce_operand(value, types[1])?;
             pairs.push((
-                Expr::column(position, types[0]),
-                Expr::column(width + position, types[1]),
+                self.test_operand(position, types[0], [&operands[position], &item.expr])?,
+                self.test_operand(
+                    width + position,
+                    types[1],
+                    [&operands[position], &item.expr],
+                )?,
             ));
         }
         let test = negate_if(negated, self.compare_rows(symbol, pairs)?);

@@ -77,6 +77,7 @@ impl Binder<'_> {
                     "WITHIN GROUP",
                     vec![args[position].clone(), args[direct + position].clone()],
                 )?;
+                let pair = self.collated(pair)?;
                 args[position] = pair[0].clone();
                 args[direct + position] = pair[1].clone();
             }

@@ -81,6 +81,11 @@ impl Binder<'_> {
 
     /// Allocates a result column for a value.
     pub(super) fn describe(&mut self, name: String, expr: &Expr) -> OutputColumn {
+        // A mismatch is an error only where text is compared.
+        let collation = self
+            .derive([expr])
+            .unwrap_or(super::Derived::Conflict)
+            .as_column();
         let info = match expr.kind {
             ExprKind::Column(id) => self.columns[id],
             ExprKind::Cast {
@@ -89,10 +94,12 @@ impl Binder<'_> {
             } => ColumnInfo {
                 typmod,
                 origin: None,
+                collation,
             },
             _ => ColumnInfo {
                 typmod: NO_TYPMOD,
                 origin: None,
+                collation,
             },
         };
         OutputColumn {
@@ -162,6 +169,9 @@ impl Binder<'_> {
                 row[position] = self.coerce(value, ty)?;
             }
             ids.push(self.new_column());
+            self.columns[ids[position]].collation = self
+                .derive(rows.iter().map(|row| &row[position]))?
+                .as_column();
             items.push(Item::new(
                 format!("column{}", position + 1),
                 Expr::column(ids[position], ty),
@@ -212,6 +222,7 @@ impl Binder<'_> {
             if !all || name != "UNION" {
                 self.comparable(Expr::column(id, ty), "equality")?;
             }
+            self.columns[id].collation = self.derive([&first.expr, &second.expr])?.as_column();
             operation.columns.push(id);
             operation.sides[0].push(self.coerce(first.expr, ty)?);
             operation.sides[1].push(self.coerce(second.expr, ty)?);

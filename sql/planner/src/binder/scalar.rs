@@ -5,7 +5,7 @@ use sql_types::internal::{Datum, Error, Result, Type, number_literal, sqlstate};
 
 use super::query::check_width;
 use super::scope::{Clause, as_wildcard};
-use super::{Binder, check_collation, reject, value_function};
+use super::{Binder, reject, value_function};
 use crate::internal::{Expr, ExprKind};
 
 /// The protocol counts parameters in 16 bits.
@@ -117,14 +117,21 @@ impl Binder<'_> {
             }
             Ast::MinMaxExpr(extreme) => {
                 let args = self.exprs(&extreme.args)?;
-                self.call(
+                let mut call = self.call(
                     if extreme.op == MinMaxOp::Greatest {
                         "greatest"
                     } else {
                         "least"
                     },
                     args,
-                )
+                )?;
+                if let ExprKind::Call(function) = &mut call.kind
+                    && self.collate_choice(function, &mut call.args)?
+                {
+                    let ty = std::mem::replace(&mut call.ty, Type::Bytea);
+                    return self.chosen_text(call, ty);
+                }
+                Ok(call)
             }
             Ast::AArrayExpr(list) if list.elements.is_empty() => Err(Error::new(
                 sqlstate::INDETERMINATE_DATATYPE,
@@ -249,21 +256,6 @@ impl Binder<'_> {
             self.note_cast(expr.location(), value.ty, ty);
         }
         self.explicit_cast(value, (ty, typmod))
-    }
-
-    fn collate(&mut self, collate: &ast::CollateClause) -> Result<Expr> {
-        let expr = self.expr(&collate.arg)?;
-        check_collation(&collate.collname)?;
-        if expr.ty != Type::Unknown
-            && !Some(expr.ty.element().unwrap_or(expr.ty))
-                .is_some_and(|ty| ty.is_string() || ty == Type::Citext)
-        {
-            return Err(Error::new(
-                sqlstate::DATATYPE_MISMATCH,
-                format!("collations are not supported by type {}", expr.ty),
-            ));
-        }
-        Ok(expr)
     }
 
     fn case(&mut self, case: &ast::CaseExpr) -> Result<Expr> {

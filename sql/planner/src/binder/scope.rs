@@ -240,6 +240,7 @@ impl Binder<'_> {
             .extend(numbered.map(|(column, number)| ColumnInfo {
                 typmod: column.ty.base_with(column.typmod).1,
                 origin: Some((table.oid, number)),
+                collation: super::Derived::of_column(column),
             }));
         self.new_column();
         let items = table.visible_columns().map(|(position, column)| Item {

@@ -118,6 +118,7 @@ impl Binder<'_> {
             ColumnInfo {
                 typmod: NO_TYPMOD,
                 origin: None,
+                collation: super::Derived::Default,
             },
         );
         let mut destination = match self.heir.clone() {
@@ -136,6 +137,7 @@ impl Binder<'_> {
             self.columns[position] = ColumnInfo {
                 typmod: column.ty.base_with(column.typmod).1,
                 origin: Some((destination.table.oid, position as i16 + 1)),
+                collation: super::Derived::of_column(column),
             };
         }
         let scope = destination.scope(

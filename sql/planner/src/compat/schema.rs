@@ -279,6 +279,7 @@ impl Released for Column {
             generated: self.generated.clone(),
             dropped: self.dropped,
             comment: self.comment.clone(),
+            collation: None,
             stored_missing_value: None,
         };
         if let Some(text) = self

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::{EnvAdapter, Released, all_from_internal};
 use crate::codec::record::{citext_field, shaped_array, shaped_array_fields};
+use crate::locale::Letters;
 use crate::{Env, Interval, Json, Numeric, Result, Type, internal};
 
 /// A SQL value. Its [`Type`] is kept separately.
@@ -114,6 +115,11 @@ impl Released for Datum {
                 ty: Type::Citext,
                 ..citext_field(text)
             }]),
+            internal::Datum::UnicodeCitext(text) => record(&[internal::Field {
+                name: text.clone(),
+                ty: Type::Citext,
+                value: Letters::Unicode.lower(text).into(),
+            }]),
             internal::Datum::ShapedArray(array) => record(&shaped_array_fields(array)),
         }
     }
@@ -122,9 +128,15 @@ impl Released for Datum {
 fn record_to_internal(fields: &[Field]) -> internal::Datum {
     // In a row, a field of the type `citext` would hold a record or NULL.
     if let [field] = fields
-        && let (Type::Citext, Datum::Text(_)) = (field.ty, &field.value)
+        && let (Type::Citext, Datum::Text(lower)) = (field.ty, &field.value)
     {
-        return internal::Datum::Citext(field.name.clone());
+        let is_ascii = **lower == Letters::Ascii.lower(&field.name);
+        let letters = if is_ascii {
+            Letters::Ascii
+        } else {
+            Letters::Unicode
+        };
+        return letters.citext(&field.name);
     }
     let fields: Arc<[internal::Field]> = fields.iter().map(Field::to_internal).collect();
     shaped_array(&fields).unwrap_or(internal::Datum::Record(fields))

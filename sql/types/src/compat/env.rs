@@ -70,6 +70,10 @@ impl internal::Env for EnvAdapter<'_> {
         self.0.internal_env().output_style()
     }
 
+    fn letters(&self) -> internal::Letters {
+        self.0.internal_env().letters()
+    }
+
     fn call_routine(
         &self,
         function: &internal::Function,

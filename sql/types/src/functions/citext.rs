@@ -19,7 +19,7 @@ pub(super) fn register(r: &mut Registry) {
         call(
             c,
             "strpos",
-            &[0, 1].map(|index| text(c, index).to_ascii_lowercase().into()),
+            &[0, 1].map(|index| c.env.letters().lower(text(c, index)).into()),
         )
     });
     r.scalar("replace(citext, citext, citext) text in:citext", |c| {
@@ -46,14 +46,14 @@ pub(super) fn register(r: &mut Registry) {
             "translate",
             &[
                 text(c, 0).into(),
-                from.to_ascii_lowercase().into(),
+                c.env.letters().lower(from).into(),
                 to.clone(),
             ],
         )?;
         call(
             c,
             "translate",
-            &[partial, from.to_ascii_uppercase().into(), to.clone()],
+            &[partial, c.env.letters().upper(from).into(), to.clone()],
         )
     });
 }

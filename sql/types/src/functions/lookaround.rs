@@ -14,7 +14,7 @@ use regex_automata::util::primitives::StateID;
 use super::backtrack::Backtracker;
 use super::regex::{MAX_AUTOMATON_BYTES, invalid, too_complex};
 use crate::env::Progress;
-use crate::internal::{Env, Result};
+use crate::internal::{Env, Letters, Result};
 use crate::limits::check_size;
 
 /// The tokens that begin a constraint.
@@ -29,7 +29,8 @@ pub(super) struct Lookaround {
     pub(super) captures: usize,
     /// Whether the shortest match is preferred.
     pub(super) is_lazy: bool,
-    ignores_case: bool,
+    /// The letters whose case is ignored.
+    folded: Option<Letters>,
 }
 
 pub(super) struct Expression {
@@ -69,7 +70,7 @@ struct Constraint {
 }
 
 impl Lookaround {
-    pub(super) fn new(mode: &str, tokens: &[String], ignores_case: bool) -> Result<Self> {
+    pub(super) fn new(mode: &str, tokens: &[String], folded: Option<Letters>) -> Result<Self> {
         if tokens
             .iter()
             .filter(|token| OPENERS.contains(&token.as_str()))
@@ -92,7 +93,7 @@ impl Lookaround {
             constraints: compiler.constraints,
             captures: compiler.captures,
             is_lazy: compiler.is_lazy == Some(true),
-            ignores_case,
+            folded,
         })
     }
 
@@ -106,9 +107,12 @@ impl Lookaround {
 
     /// The length of the start of `rest` that repeats a captured text.
     pub(super) fn repeats(&self, captured: &str, rest: &str) -> Option<usize> {
-        let start = rest.get(..captured.len())?;
-        (start == captured || (self.ignores_case && start.eq_ignore_ascii_case(captured)))
-            .then_some(start.len())
+        let fold = |next: char| self.folded.map_or(next, |letters| letters.to_lower(next));
+        let mut chars = rest.chars();
+        let is_same = captured
+            .chars()
+            .all(|own| chars.next().map(fold) == Some(fold(own)));
+        is_same.then_some(rest.len() - chars.as_str().len())
     }
 }
 

@@ -45,6 +45,7 @@ mod submatch;
 mod system;
 mod template;
 mod trigram;
+mod unicode;
 mod vector;
 mod zoned_time;
 
@@ -56,6 +57,7 @@ pub use resolve::{
     Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_procedure,
     resolve_spread, resolve_symbol,
 };
+pub(crate) use unicode::{dictionary_name, dictionary_oid};
 
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
 use crate::limits::check_size;
@@ -64,7 +66,7 @@ use crate::limits::check_size;
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 11] = [
+pub const EXTENSIONS: [(&str, &str); 12] = [
     ("btree_gin", "1.3"),
     ("btree_gist", "1.7"),
     ("citext", "1.6"),
@@ -74,6 +76,7 @@ pub const EXTENSIONS: [(&str, &str); 11] = [
     ("pg_trgm", "1.6"),
     ("pgcrypto", "1.3"),
     ("tsm_system_rows", "1.0"),
+    ("unaccent", "1.1"),
     ("uuid-ossp", "1.1"),
     ("vector", "0.8.0"),
 ];

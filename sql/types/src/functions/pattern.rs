@@ -22,8 +22,8 @@ pub(super) fn register(r: &mut Registry) {
             c,
             like(
                 c,
-                &c.text(0)?.to_ascii_lowercase(),
-                &c.text(1)?.to_ascii_lowercase(),
+                &c.env.letters().lower(c.text(0)?),
+                &c.env.letters().lower(c.text(1)?),
             )?,
         )
     });
@@ -34,18 +34,18 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("~* !~*(T, text) bool for text bpchar name", |c| {
         outcome(
             c,
-            Regex::cached(c.text(1)?, "i", c.env)?.is_match(c.text(0)?, c.env)?,
+            compiled(c, c.text(1)?, "i")?.is_match(c.text(0)?, c.env)?,
         )
     });
     r.scalar("~~ !~~ ~~* !~~*(citext, T) bool for citext text", |c| {
         let [text, pattern] =
-            [0, 1].map(|index| c.output(index).unwrap_or_default().to_ascii_lowercase());
+            [0, 1].map(|index| c.env.letters().lower(&c.output(index).unwrap_or_default()));
         outcome(c, like(c, &text, &pattern)?)
     });
     r.scalar("~ !~ ~* !~*(citext, T) bool for citext text", |c| {
         outcome(
             c,
-            Regex::cached(&c.output(1).unwrap_or_default(), "i", c.env)?
+            compiled(c, &c.output(1).unwrap_or_default(), "i")?
                 .is_match(c.args[0].as_citext().unwrap_or_default(), c.env)?,
         )
     });
@@ -68,7 +68,7 @@ pub(super) fn register(r: &mut Registry) {
     });
     r.set("regexp_matches(text, text, text?) _text", |c| {
         let text = c.text(0)?;
-        let regex = Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""), c.env)?;
+        let regex = compiled(c, c.text(1)?, c.optional_text(2).unwrap_or(""))?;
         Ok(super::array::unnest(Datum::collect(
             regex
                 .matches(text, 0, c.env)
@@ -206,7 +206,7 @@ fn chosen_span(c: &Call, flags_index: usize) -> Result<Option<Range<usize>>> {
 
 fn substring(c: &Call, pattern: &str) -> Result<Datum> {
     let text = c.text(0)?;
-    let found = Regex::cached(pattern, "", c.env)?
+    let found = compiled(c, pattern, "")?
         .matches(text, 0, c.env)
         .next()
         .transpose()?;
@@ -331,12 +331,18 @@ fn flags<'a>(c: &Call<'a>, index: usize) -> Result<&'a str> {
     Ok(flags)
 }
 
+/// A pattern for the text in the first argument.
+fn compiled(c: &Call, pattern: &str, flags: &str) -> Result<Rc<Regex>> {
+    let text = c.args[0].as_str().or(c.args[0].as_citext());
+    Regex::cached(pattern, flags, text.unwrap_or_default(), c.env.letters())
+}
+
 fn single(c: &Call) -> Result<Rc<Regex>> {
-    Regex::cached(c.text(1)?, flags(c, 2)?, c.env)
+    compiled(c, c.text(1)?, flags(c, 2)?)
 }
 
 fn global(c: &Call, flags_index: usize) -> Result<Rc<Regex>> {
-    Regex::cached(c.text(1)?, &format!("g{}", flags(c, flags_index)?), c.env)
+    compiled(c, c.text(1)?, &format!("g{}", flags(c, flags_index)?))
 }
 
 /// The captured groups, or the whole match if the pattern has none.
@@ -352,7 +358,7 @@ fn replace(c: &Call, flags: &str, from: usize, only: Option<usize>) -> Result<Da
     let text = c.text(0)?;
     let mut out = String::new();
     let mut copied = 0;
-    let regex = Regex::cached(c.text(1)?, flags, c.env)?;
+    let regex = compiled(c, c.text(1)?, flags)?;
     let needed = only.map_or(usize::MAX, |number| number + 1);
     for (number, found) in regex.matches(text, from, c.env).take(needed).enumerate() {
         let found = found?;

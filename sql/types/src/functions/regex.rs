@@ -6,7 +6,7 @@
 //! lookahead, lookbehind or back references goes to `lookaround` and `backtrack` instead.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::str::Chars;
@@ -17,12 +17,31 @@ use super::backtrack::Backtracker;
 use super::lookaround::{Lookaround, OPENERS, back_reference};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
-use crate::internal::{Env, Error, Result};
+use crate::internal::{Env, Error, Letters, Result};
 
 const CACHED_PER_THREAD: usize = 16;
 const MAX_PATTERN_BYTES: usize = 32 << 10;
 pub(super) const MAX_AUTOMATON_BYTES: usize = 2 << 20;
 const MAX_GROUPS: usize = 100;
+/// The automata of more would be too large, so they are restricted to the characters of one text.
+const UNICODE_CLASSES_MAX: usize = 8;
+/// The named classes, and what each has beyond ASCII.
+const CLASSES: [(&str, &str); 14] = [
+    ("alnum", r"\p{Alphabetic}\p{Nd}"),
+    ("alpha", r"\p{Alphabetic}\p{Nd}"),
+    ("ascii", ""),
+    ("blank", r"\p{Zs}--[\xa0\u2007\u202f]"),
+    ("cntrl", r"\p{Cc}"),
+    ("digit", ""),
+    ("graph", r"^\p{Cc}\p{Cn}\p{Z}"),
+    ("lower", r"\p{Lowercase}"),
+    ("print", r"^\p{Cc}\p{Cn}"),
+    ("punct", r"\p{P}\p{S}"),
+    ("space", r"\p{Z}--[\xa0\u2007\u202f]"),
+    ("upper", r"\p{Uppercase}"),
+    ("word", r"\p{Alphabetic}\p{Nd}"),
+    ("xdigit", ""),
+];
 
 thread_local! {
     static CACHE: RefCell<VecDeque<Rc<Regex>>> = RefCell::default();
@@ -51,9 +70,18 @@ impl Matcher {
         );
         let is_irregular =
             |token: &String| OPENERS.contains(&token.as_str()) || back_reference(token).is_some();
-        if tokens.iter().any(is_irregular) {
-            return Lookaround::new(translation.mode(), tokens, translation.ignore_case)
-                .map(Self::Lookaround);
+        // A DFA cannot find the boundaries of Unicode words.
+        let is_boundary = |token: &String| token.starts_with("(?u:");
+        if tokens
+            .iter()
+            .any(|token| is_irregular(token) || is_boundary(token))
+        {
+            return Lookaround::new(
+                &translation.mode(),
+                tokens,
+                translation.ignore_case.then_some(translation.letters),
+            )
+            .map(Self::Lookaround);
         }
         translation.compile().map(Self::Library)
     }
@@ -75,15 +103,39 @@ pub(super) fn unsupported(feature: impl Display) -> Error {
 }
 
 impl Regex {
-    pub(crate) fn cached(pattern: &str, flags: &str, _env: &dyn Env) -> Result<Rc<Regex>> {
+    /// The result can search only `text`, because classes of characters are compiled for as few
+    /// as that needs.
+    pub(crate) fn cached(
+        pattern: &str,
+        flags: &str,
+        text: &str,
+        letters: Letters,
+    ) -> Result<Rc<Regex>> {
+        // Unicode's classes are large, and make no difference to ASCII text.
+        let letters = if text.is_ascii() {
+            Letters::Ascii
+        } else {
+            letters
+        };
         CACHE.with_borrow_mut(|cache| {
-            if let Some(regex) = cache
-                .iter()
-                .find(|regex| regex.pattern == pattern && regex.flags == flags)
-            {
+            let is_wanted = |regex: &&Rc<Regex>| {
+                let translation = &regex.translation;
+                regex.pattern == pattern
+                    && regex.flags == flags
+                    && translation.letters == letters
+                    && translation.alphabet.as_ref().is_none_or(|known| {
+                        text.chars()
+                            .all(|next| next.is_ascii() || known.contains(&next))
+                    })
+            };
+            if let Some(regex) = cache.iter().find(is_wanted) {
                 return Ok(regex.clone());
             }
-            let translation = Translation::new(pattern, flags)?;
+            let mut translation = Translation::new(pattern, flags, letters, None)?;
+            if translation.unicode_classes() > UNICODE_CLASSES_MAX {
+                let alphabet = text.chars().filter(|next| !next.is_ascii()).collect();
+                translation = Translation::new(pattern, flags, letters, Some(alphabet))?;
+            }
             let matcher = Matcher::new(&translation)?;
             cache.truncate(CACHED_PER_THREAD - 1);
             cache.push_front(Rc::new(Regex {
@@ -147,7 +199,7 @@ impl Regex {
         env.check_interrupt()?;
         let submatcher = self
             .submatcher
-            .get_or_init(|| Submatcher::new(self.translation.mode(), &self.translation.tokens));
+            .get_or_init(|| Submatcher::new(&self.translation.mode(), &self.translation.tokens));
         submatcher
             .as_ref()
             .map_err(Error::clone)?
@@ -169,16 +221,28 @@ struct Translation {
     /// No character is special.
     is_literal: bool,
     groups: usize,
+    letters: Letters,
+    /// If present, the only characters beyond ASCII that the named classes can have.
+    alphabet: Option<BTreeSet<char>>,
 }
 
 impl Translation {
-    fn new(pattern: &str, flags: &str) -> Result<Self> {
+    fn new(
+        pattern: &str,
+        flags: &str,
+        letters: Letters,
+        alphabet: Option<BTreeSet<char>>,
+    ) -> Result<Self> {
         ensure!(
             pattern.len() <= MAX_PATTERN_BYTES,
             PROGRAM_LIMIT_EXCEEDED,
             "regular expression is longer than {MAX_PATTERN_BYTES} bytes"
         );
-        let mut this = Self::default();
+        let mut this = Self {
+            letters,
+            alphabet,
+            ..Self::default()
+        };
         for flag in flags.chars().filter(|flag| *flag != 'g') {
             this.set_option(flag)?.ok_or_else(|| {
                 error!(
@@ -238,20 +302,71 @@ impl Translation {
         Ok(Some(()))
     }
 
-    fn mode(&self) -> &'static str {
-        match (self.has_line_anchors, self.stops_at_lines) {
-            (true, true) => "(?m)",
-            (true, false) => "(?ms)",
-            (false, true) => "",
-            (false, false) => "(?s)",
+    fn mode(&self) -> String {
+        let flags = [
+            (self.has_line_anchors, "(?m)"),
+            (!self.stops_at_lines, "(?s)"),
+            (self.ignore_case && self.letters == Letters::Unicode, "(?i)"),
+        ];
+        flags
+            .iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, flag)| *flag)
+            .collect()
+    }
+
+    /// At least the number of Unicode classes in the automaton, in which a bound repeats what is
+    /// before it.
+    fn unicode_classes(&self) -> usize {
+        self.tokens.iter().fold(0, |count: usize, token| {
+            let bounds = token
+                .strip_prefix('{')
+                .unwrap_or_default()
+                .split([',', '}']);
+            let copies = bounds
+                .filter_map(|bound| bound.parse().ok())
+                .max()
+                .unwrap_or(1);
+            count
+                .saturating_mul(copies)
+                .saturating_add(token.matches("&&").count())
+        })
+    }
+
+    /// A named class, as an item of a bracket expression.
+    fn class(&self, name: &str) -> String {
+        let beyond_ascii = CLASSES
+            .iter()
+            .find(|(own, _)| *own == name)
+            .map_or("", |(_, others)| others);
+        if self.letters == Letters::Ascii || beyond_ascii.is_empty() {
+            return format!("[:{name}:]");
         }
+        let alphabet = match &self.alphabet {
+            Some(known) => known
+                .iter()
+                .flat_map(|next| next.escape_unicode())
+                .collect(),
+            None => "[:^ascii:]".to_owned(),
+        };
+        format!("[:{name}:][[{beyond_ascii}]&&[{alphabet}]]")
+    }
+
+    fn class_escape(&self, chars: &mut Chars) -> Option<String> {
+        let classes = [("d", "D", "digit"), ("s", "S", "space"), ("w", "W", "word")];
+        classes.iter().find_map(|(letter, negated, name)| {
+            let negation = eat(chars, letter)
+                .then_some("")
+                .or_else(|| eat(chars, negated).then_some("^"))?;
+            Some(format!("[{negation}{}]", self.class(name)))
+        })
     }
 
     fn compile(&self) -> Result<meta::Regex> {
         let config = meta::Config::new().nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
         meta::Builder::new()
             .configure(config)
-            .build(&[self.mode(), &self.tokens.concat()].concat())
+            .build(&[self.mode(), self.tokens.concat()].concat())
             .map_err(|cause| {
                 match cause.syntax_error() {
                     // The earlier lines quote the translation, which the user did not write.
@@ -304,8 +419,8 @@ impl Translation {
         Ok(text + if eat(chars, "?") { "?" } else { "" })
     }
 
-    /// A class of characters. Case is folded here, because the library would fold non-ASCII letters
-    /// too.
+    /// A class of characters. The case of ASCII letters is folded here, because the library would
+    /// fold the others too.
     fn range(&self, first: char, last: char) -> String {
         let letters = (first..=last.min('z'))
             .filter(|letter| self.ignore_case && letter.is_ascii_alphabetic());
@@ -329,7 +444,12 @@ impl Translation {
             ("M", r"\>"),
         ];
         if let Some((_, constraint)) = CONSTRAINTS.iter().find(|(letter, _)| eat(chars, letter)) {
-            return Ok(format!("(?-u:{constraint})"));
+            let is_unicode =
+                self.letters == Letters::Unicode && !matches!(*constraint, r"\A" | r"\z");
+            return Ok(format!(
+                "(?{}u:{constraint})",
+                if is_unicode { "" } else { "-" }
+            ));
         }
         // Several digits are octal, unless there are that many groups.
         let rest = chars.as_str();
@@ -342,7 +462,7 @@ impl Translation {
             *chars = tail.chars();
             return Ok(format!("\\{digits}"));
         }
-        class_escape(chars).map_or_else(
+        self.class_escape(chars).map_or_else(
             || character_escape(chars).map(|literal| self.range(literal, literal)),
             Ok,
         )
@@ -362,26 +482,18 @@ impl Translation {
     }
 
     fn bracket_item(&self, chars: &mut Chars) -> Result<String> {
-        const CLASSES: &str =
-            "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
         let plain = |chars: &mut Chars| {
             chars
                 .next()
                 .ok_or_else(|| invalid("brackets [] not balanced"))
         };
         if eat(chars, "[:") {
-            let name = CLASSES
-                .split(' ')
-                .find(|name| eat(chars, &format!("{name}:]")))
+            let (name, _) = CLASSES
+                .iter()
+                .find(|(name, _)| eat(chars, &format!("{name}:]")))
                 .ok_or_else(|| invalid("invalid character class"))?;
-            return Ok(format!(
-                "[:{}:]",
-                if self.ignore_case && matches!(name, "lower" | "upper") {
-                    "alpha"
-                } else {
-                    name
-                }
-            ));
+            let has_both_cases = self.ignore_case && matches!(*name, "lower" | "upper");
+            return Ok(self.class(if has_both_cases { "alpha" } else { name }));
         } else if let Some(closer) = [".", "="]
             .iter()
             .find(|mark| eat(chars, &format!("[{mark}")))
@@ -393,7 +505,7 @@ impl Translation {
             return Ok(self.range(element, element));
         }
         let is_escaped = eat(chars, "\\");
-        if is_escaped && let Some(class) = class_escape(chars) {
+        if is_escaped && let Some(class) = self.class_escape(chars) {
             return Ok(class);
         }
         let first = if is_escaped {
@@ -421,21 +533,6 @@ fn eat(chars: &mut Chars, prefix: &str) -> bool {
         .strip_prefix(prefix)
         .inspect(|rest| *chars = rest.chars())
         .is_some()
-}
-
-fn class_escape(chars: &mut Chars) -> Option<String> {
-    let classes = [
-        ("d", "digit"),
-        ("s", "space"),
-        ("w", "word"),
-        ("D", "^digit"),
-        ("S", "^space"),
-        ("W", "^word"),
-    ];
-    classes
-        .iter()
-        .find(|(letter, _)| eat(chars, letter))
-        .map(|(_, name)| format!("[[:{name}:]]"))
 }
 
 fn character_escape(chars: &mut Chars) -> Result<char> {

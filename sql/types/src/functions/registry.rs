@@ -194,6 +194,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
         super::money::register(r);
         super::multirange::register(r);
         super::resolve::register(r);
+        super::unicode::register(r);
         super::vector::register(r);
         super::zoned_time::register(r);
     });

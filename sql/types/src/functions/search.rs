@@ -247,6 +247,7 @@ fn configuration(c: &Call) -> Result<Configuration> {
     Ok(Configuration::from_oid(
         c.optional_int(0)
             .map_or_else(|| default_configuration(c), Ok)?,
+        c.env.letters(),
     )?
     .0)
 }

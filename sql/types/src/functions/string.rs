@@ -1,4 +1,4 @@
-//! Functions on text and bytes. As in the C locale, only ASCII letters have a case.
+//! Functions on text and bytes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::Digest;
 
 use super::Call;
-use super::registry::{Body, Registry};
+use super::registry::Registry;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::internal::{Result, Type, quote_ident, quote_literal, utf8};
@@ -152,21 +152,22 @@ fn register_inspection(r: &mut Registry) {
 
 fn register_editing(r: &mut Registry) {
     r.scalar("lower(text) text", |c| {
-        Ok(c.text(0)?.to_ascii_lowercase().into())
+        Ok(c.env.letters().lower(c.text(0)?).into())
     });
     r.scalar("upper(text) text", |c| {
-        Ok(c.text(0)?.to_ascii_uppercase().into())
+        Ok(c.env.letters().upper(c.text(0)?).into())
     });
     r.scalar("initcap(text) text", |c| {
         let pairs = " "
             .chars()
             .chain(c.text(0)?.chars())
             .zip(c.text(0)?.chars());
+        let letters = c.env.letters();
         let cased = pairs.map(|(before, next)| {
-            if before.is_ascii_alphanumeric() {
-                next.to_ascii_lowercase()
+            if letters.is_alphanumeric(before) {
+                letters.to_lower(next)
             } else {
-                next.to_ascii_uppercase()
+                letters.to_upper(next)
             }
         });
         Ok(cased.collect::<String>().into())
@@ -274,7 +275,16 @@ fn register_bytes(r: &mut Registry) {
         // This also refuses a zero byte.
         Ok(utf8(text.as_bytes())?.into())
     });
-    r.add("length(bytea, name) int4", Body::Unsupported);
+    r.level_6(|r| {
+        r.scalar("convert(bytea, name, name) bytea", |c| {
+            let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
+            Ok(charset(c.text(2)?)?.encode(&text)?[..].into())
+        });
+        r.scalar("length(bytea, name) int4", |c| {
+            let text = charset(c.text(1)?)?.decode(c.bytes(0)?)?;
+            Ok((text.chars().count() as i64).into())
+        });
+    });
 }
 
 fn charset(name: &str) -> Result<crate::internal::Charset> {

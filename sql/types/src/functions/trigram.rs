@@ -1,6 +1,6 @@
 //! The functions and operators of `pg_trgm`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use super::Call;
 use super::registry::Registry;
@@ -10,12 +10,21 @@ use crate::trigram::{Trigram, threshold, words};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("show_trgm(text) _text in:pg_trgm", |c| {
-        let all = BTreeSet::from_iter(words(c.text(0)?)?.concat());
-        Ok(Datum::Array(
-            all.iter()
-                .map(|trigram| String::from_utf8_lossy(trigram).into_owned().into())
-                .collect(),
-        ))
+        let mut all = words(c.text(0)?, c.env.letters())?.concat();
+        // PostgreSQL sorts them as signed bytes.
+        all.sort_by_key(|trigram| trigram.map(u8::cast_signed));
+        all.dedup();
+        let texts = all.iter().map(|trigram| {
+            if trigram
+                .iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || *byte == b' ')
+            {
+                String::from_utf8_lossy(trigram).into()
+            } else {
+                format!("0x{}", hex::encode(trigram)).into()
+            }
+        });
+        Ok(Datum::Array(texts.collect()))
     });
     r.scalar("show_limit() float4 stable in:pg_trgm", |c| {
         threshold(c.env, "similarity").map(Datum::Float)
@@ -55,8 +64,8 @@ fn score(c: &Call) -> Result<(&'static str, f32)> {
         "%>>" | "<->>>" => ("strict_word_similarity", 1),
         _ => ("similarity", 0),
     };
-    let wanted = HashSet::<Trigram>::from_iter(words(c.text(first)?)?.concat());
-    let text = words(c.text(1 - first)?)?;
+    let wanted = HashSet::<Trigram>::from_iter(words(c.text(first)?, c.env.letters())?.concat());
+    let text = words(c.text(1 - first)?, c.env.letters())?;
     // The best stretch of these units counts.
     let units = match measure {
         "similarity" => vec![text.concat()],

@@ -15,7 +15,7 @@ pub use self::cells::lock_cells;
 use crate::codec::encode_key;
 use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
-use crate::internal::{Datum, Env, Result, Type};
+use crate::internal::{Datum, Env, Letters, Result, Type};
 
 pub type Term = Vec<u8>;
 
@@ -202,7 +202,7 @@ impl OperatorClass {
     }
 
     /// NULL has no terms.
-    pub fn terms(self, value: &Datum, ty: Type) -> Result<BTreeSet<Term>> {
+    pub fn terms(self, value: &Datum, ty: Type, letters: Letters) -> Result<BTreeSet<Term>> {
         Ok(match self {
             _ if value.is_null() => BTreeSet::new(),
             Self::Hash => [hash_term([value])].into(),
@@ -210,7 +210,7 @@ impl OperatorClass {
             Self::Array => documents::array_terms(value),
             Self::Json | Self::JsonPath => documents::json_terms(value, self == Self::Json),
             Self::Lexemes => text::lexeme_terms(value)?,
-            Self::Trigrams => text::trigram_terms(value)?,
+            Self::Trigrams => text::trigram_terms(value, letters)?,
             Self::Interval => [cells::interval_term(value, ty)?].into(),
             Self::Plane => [cells::plane_term(value)].into(),
             Self::Path | Self::Paths => paths::terms(value),

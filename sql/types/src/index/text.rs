@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Search, TERM_BYTES_MAX, Term};
-use crate::internal::{Datum, Env, Result};
+use crate::internal::{Datum, Env, Letters, Result};
 use crate::search::{Operator, Query, Vector};
-use crate::trigram::{threshold, words};
+use crate::trigram::{threshold, trigrams, words};
 
 pub(super) fn lexeme_terms(vector: &Datum) -> Result<BTreeSet<Term>> {
     Ok(Vector::parse(vector.as_str().unwrap_or_default())?
@@ -35,8 +35,8 @@ pub(super) fn lexeme_search(query: &Datum) -> Result<Search> {
     Query::parse(query.as_str().unwrap_or_default(), None).map(|query| search(&query))
 }
 
-pub(super) fn trigram_terms(text: &Datum) -> Result<BTreeSet<Term>> {
-    Ok(words(characters(text))?
+pub(super) fn trigram_terms(text: &Datum, letters: Letters) -> Result<BTreeSet<Term>> {
+    Ok(words(characters(text), letters)?
         .into_iter()
         .flatten()
         .map(Term::from)
@@ -52,9 +52,9 @@ fn characters(text: &Datum) -> &str {
 pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> Result<Search> {
     let is_pattern = operator.starts_with("~~");
     let terms = if is_pattern {
-        pattern_terms(characters(operand))
+        pattern_terms(characters(operand), env.letters())
     } else {
-        trigram_terms(operand)?
+        trigram_terms(operand, env.letters())?
     };
     let fraction = match operator {
         "%" => threshold(env, "similarity")?,
@@ -73,31 +73,27 @@ pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> 
 
 /// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the
 /// pattern shows that it starts or ends.
-fn pattern_terms(pattern: &str) -> BTreeSet<Term> {
+fn pattern_terms(pattern: &str, letters: Letters) -> BTreeSet<Term> {
     let mut terms = BTreeSet::new();
-    let mut word = b"  ".to_vec();
-    let mut bytes = pattern.bytes();
+    let mut word = String::from("  ");
+    let mut chars = pattern.chars();
     loop {
-        let next = bytes.next();
-        let is_wildcard = matches!(next, Some(b'%' | b'_'));
-        let literal = if next == Some(b'\\') {
-            bytes.next()
+        let next = chars.next();
+        let is_wildcard = matches!(next, Some('%' | '_'));
+        let literal = if next == Some('\\') {
+            chars.next()
         } else {
             next
         };
-        if let Some(letter) = literal.filter(u8::is_ascii_alphanumeric) {
-            word.push(letter.to_ascii_lowercase());
+        if let Some(letter) = literal.filter(|literal| letters.is_alphanumeric(*literal)) {
+            word.push(letters.to_lower(letter));
             continue;
         }
-        word.extend((!is_wildcard && word != b"  ").then_some(b' '));
-        terms.extend(word.windows(3).map(Term::from));
+        word.extend((!is_wildcard && word != "  ").then_some(' '));
+        terms.extend(trigrams(&word).into_iter().map(Term::from));
         if next.is_none() {
             return terms;
         }
-        word = if is_wildcard {
-            Vec::new()
-        } else {
-            b"  ".to_vec()
-        };
+        word = if is_wildcard { "" } else { "  " }.to_owned();
     }
 }

@@ -4,7 +4,7 @@ use super::lexer::{Token, syntax_error, tokenize};
 use super::{Chain, LAST_LEVEL, Path, Predicate, Start, Step, regex_options};
 use crate::error::{ensure, error};
 use crate::functions::Regex;
-use crate::internal::{DefaultEnv, Error, Json, Result, Type};
+use crate::internal::{Error, Json, Letters, Result, Type};
 
 /// Of nested expressions and of the operators and steps in a row, together. Evaluation recurses
 /// for each.
@@ -210,7 +210,7 @@ impl Parser<'_> {
             .chars()
             .filter(|flag| written.contains(*flag))
             .collect();
-        Regex::cached(&pattern, &regex_options(&flags), &DefaultEnv)?;
+        Regex::cached(&pattern, &regex_options(&flags), "", Letters::Ascii)?;
         let text = left.value()?;
         Ok(Parsed::Predicate(Predicate::LikeRegex {
             text,

@@ -64,11 +64,15 @@ impl<'a> Evaluator<'a> {
                 pattern,
                 flags,
             } => {
-                let regex = Regex::cached(pattern, &regex_options(flags), self.env)?;
+                let options = regex_options(flags);
+                let letters = self.env.letters();
                 let texts = self.operand(text, scope)?;
                 self.any(&texts, |this, text| {
                     text.string()
-                        .map(|text| regex.is_match(text, this.env))
+                        .map(|text| {
+                            Regex::cached(pattern, &options, text, letters)?
+                                .is_match(text, this.env)
+                        })
                         .transpose()
                 })
             }

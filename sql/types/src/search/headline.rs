@@ -106,7 +106,7 @@ pub(crate) fn headline(
     let options = Options::parse(options)?;
     let terms = query.terms();
     let mut progress = Progress::new(env);
-    let words = Vec::from_iter(word_ranges(text));
+    let words = Vec::from_iter(word_ranges(&configuration.without_symbols(text)));
     let mut matches = Vec::new();
     for word in &words {
         progress.step()?;

@@ -1,10 +1,13 @@
-//! Splits text into words and reduces them to lexemes. As in the C locale, every non-ASCII
+//! Splits text into words and reduces them to lexemes. In the C locale, every non-ASCII
 //! character is a letter without case.
+
+use std::borrow::Cow;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
 use crate::Result;
 use crate::error::error;
+use crate::locale::{Letters, is_mark};
 
 const WORD_BYTES_MAX: usize = 2046;
 /// The English stop words of the Snowball project, without contractions.
@@ -17,15 +20,21 @@ const STOP_WORDS: &str = "a about above after again against all am an and any ar
     what when where which while who whom why will with you your yours yourself yourselves";
 
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Configuration {
+enum Language {
     Simple,
     English,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct Configuration {
+    language: Language,
+    letters: Letters,
+}
+
 impl Configuration {
-    const ALL: [(Self, u32, &str); 2] = [
-        (Self::Simple, 3748, "simple"),
-        (Self::English, 13_200, "english"),
+    const ALL: [(Language, u32, &str); 2] = [
+        (Language::Simple, 3748, "simple"),
+        (Language::English, 13_200, "english"),
     ];
 
     pub(crate) fn oid_of(name: &str) -> Result<u32> {
@@ -39,25 +48,35 @@ impl Configuration {
         })
     }
 
-    pub(crate) fn from_oid(oid: i64) -> Result<(Self, &'static str)> {
+    pub(crate) fn from_oid(oid: i64, letters: Letters) -> Result<(Self, &'static str)> {
         let found = Self::ALL.iter().find(|known| i64::from(known.1) == oid);
-        found.map(|known| (known.0, known.2)).ok_or_else(|| {
-            error!(
-                UNDEFINED_OBJECT,
-                "text search configuration with OID {oid} does not exist"
-            )
-        })
+        found
+            .map(|&(language, _, name)| (Self { language, letters }, name))
+            .ok_or_else(|| {
+                error!(
+                    UNDEFINED_OBJECT,
+                    "text search configuration with OID {oid} does not exist"
+                )
+            })
     }
 
     /// One item for each position. A stop word is `None`.
-    pub(super) fn lexemes(self, mut text: &str) -> impl Iterator<Item = Option<String>> {
-        let tokens = std::iter::from_fn(move || (!text.is_empty()).then(|| next_tokens(&mut text)))
-            .flatten();
+    pub(super) fn lexemes(self, text: &str) -> impl Iterator<Item = Option<String>> {
+        let text = self.without_symbols(text);
+        let mut start = 0;
+        let tokens = std::iter::from_fn(move || {
+            let mut rest = Some(&text[start..]).filter(|rest| !rest.is_empty())?;
+            let tokens = next_tokens(&mut rest);
+            start = text.len() - rest.len();
+            Some(Vec::from_iter(
+                tokens.into_iter().map(|token| self.letters.lower(token)),
+            ))
+        });
         tokens
+            .flatten()
             .filter(|token| token.len() <= WORD_BYTES_MAX)
-            .map(move |token| {
-                let word = token.to_ascii_lowercase();
-                if self == Self::Simple
+            .map(move |word| {
+                if self.language == Language::Simple
                     || word.starts_with('-')
                     || !word.chars().all(|c| is_letter(c) || c == '-')
                 {
@@ -66,6 +85,22 @@ impl Configuration {
                 (!STOP_WORDS.split(' ').any(|stop| stop == word))
                     .then(|| Stemmer::create(Algorithm::English).stem(&word).into_owned())
             })
+    }
+
+    /// Replaces each byte of the non-ASCII characters that are not letters with a separator.
+    pub(super) fn without_symbols(self, text: &str) -> Cow<'_, str> {
+        if self.letters == Letters::Ascii || text.is_ascii() {
+            return text.into();
+        }
+        let mut out = String::with_capacity(text.len());
+        for next in text.chars() {
+            if next.is_ascii() || self.letters.is_alphanumeric(next) || is_mark(next) {
+                out.push(next);
+            } else {
+                out.extend(std::iter::repeat_n(' ', next.len_utf8()));
+            }
+        }
+        out.into()
     }
 }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use sql_types::index::{Term, hash_term};
-use sql_types::internal::{Datum, Result};
+use sql_types::internal::{Datum, Letters, Result};
 
 use super::BoundIndex;
 use crate::foundation::layout;
@@ -54,10 +54,10 @@ impl BoundIndex {
     }
 
     /// The keys of the entries for these values, without the row's key.
-    pub(crate) fn terms(&self, values: &[Datum]) -> Result<BTreeSet<Term>> {
+    pub(crate) fn terms(&self, values: &[Datum], letters: Letters) -> Result<BTreeSet<Term>> {
         let mut all = Vec::new();
         for (part, value) in values.iter().enumerate() {
-            let terms = self.classes[part].terms(value, self.keys[part].ty.base())?;
+            let terms = self.classes[part].terms(value, self.keys[part].ty.base(), letters)?;
             let group = (self.grouped_part() == Some(part))
                 .then(|| self.group_prefix(self.scalar_parts().map(|part| &values[part])));
             for prefix in [self.part_prefix(part)].into_iter().chain(group) {

@@ -498,7 +498,7 @@ fn require_independent_conversions(
 ) -> Result<()> {
     let mut converted = std::collections::BTreeSet::new();
     for action in actions {
-        if let Alteration::Column(name, ColumnChange::Type(_, using)) = action {
+        if let Alteration::Column(name, ColumnChange::Type(_, _, using)) = action {
             let inputs = using
                 .as_ref()
                 .map(|expr| sql_planner::binder::bind_scalar(expr, Some(table), None, context))

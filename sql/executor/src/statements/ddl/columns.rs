@@ -1,8 +1,10 @@
 //! Adding and changing columns.
 
+use sql_planner::binder::require_collatable;
 use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
 use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
+use sql_types::internal::Collation;
 use sql_types::internal::{Datum, Result, Type};
 
 use super::constraints::{require_comparable, require_immutable};
@@ -76,8 +78,29 @@ impl Editor {
         Ok(Column {
             typmod,
             not_null: definition.not_null,
+            collation: self.column_collation(ty, definition.collation)?,
             ..Column::new(&definition.name, ty)
         })
+    }
+
+    /// The declared collation, or else that of a domain. Release 0.2.0 accepted `C` without
+    /// recording it, and so does a cluster that may have such a node.
+    pub(super) fn column_collation(
+        &self,
+        ty: Type,
+        declared: Option<Collation>,
+    ) -> Result<Option<Collation>> {
+        if declared.is_some() {
+            require_collatable(ty)?;
+        }
+        let catalog = self.catalog();
+        let domain = catalog
+            .objects()
+            .get(ty.oid())
+            .and_then(|object| object.domain());
+        let collation = declared.or(domain.and_then(|table| table.columns[0].collation));
+        let is_level_6 = self.context.session().database.store.is_level_6();
+        Ok(collation.filter(|collation| is_level_6 || !collation.is_bytewise()))
     }
 
     pub(super) fn default_text(
@@ -211,15 +234,10 @@ impl Editor {
                 require_unused_column_name(&table, new)?;
                 table.columns[position].name.clone_from(new);
             }
-            ColumnChange::Type(ty, using) => {
-                return self
-                    .change_type(
-                        table,
-                        position,
-                        bind_type(ty, &*self.context)?,
-                        using.as_ref(),
-                    )
-                    .await;
+            ColumnChange::Type(ty, collation, using) => {
+                let ty = bind_type(ty, &*self.context)?;
+                table.columns[position].collation = self.column_collation(ty.0, *collation)?;
+                return self.change_type(table, position, ty, using.as_ref()).await;
             }
             ColumnChange::DropExpression => {
                 ensure!(

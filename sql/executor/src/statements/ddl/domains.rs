@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sql_planner::binder::{bind_type, check_collation};
+use sql_planner::binder::{bind_type, find_collation};
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Node};
@@ -38,10 +38,8 @@ impl Editor {
     pub(super) async fn create_domain(&mut self, create: &ast::CreateDomainStmt) -> Result<()> {
         let name = Name::from_parts(&create.domainname)?;
         let (ty, typmod) = bind_type(&create.type_name, &*self.context)?;
-        create
-            .coll_clause
-            .iter()
-            .try_for_each(|collate| check_collation(&collate.collname))?;
+        let clause = create.coll_clause.as_ref();
+        let declared = clause.map_or(Ok(None), |clause| find_collation(&clause.collname))?;
         ensure!(
             !ty.is_pseudo(),
             DATATYPE_MISMATCH,
@@ -56,6 +54,7 @@ impl Editor {
             columns: vec![Column {
                 typmod,
                 default,
+                collation: self.column_collation(ty, declared)?,
                 ..Column::new("value", ty)
             }],
             ..Table::default()

@@ -39,6 +39,7 @@ pub(super) fn inherit_columns(
                 table,
                 Column {
                     typmod: column.typmod,
+                    collation: column.collation,
                     ..Column::new(&column.name, column.ty)
                 },
             )?;

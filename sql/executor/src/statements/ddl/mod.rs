@@ -215,6 +215,13 @@ impl Editor {
         {
             self.use_second_format().await?;
         }
+        if table
+            .columns
+            .iter()
+            .any(|column| column.collation.is_some())
+        {
+            self.use_fourth_format("a collation").await?;
+        }
         self.allow_types(table.columns.iter().map(|column| column.ty).collect())
             .await?;
 
@@ -264,6 +271,14 @@ impl Editor {
 
     async fn save_object(&mut self, object: Object) -> Result<()> {
         self.use_second_format().await?;
+        if let Definition::Composite(table) | Definition::Domain(table, _) = &object.definition
+            && table
+                .columns
+                .iter()
+                .any(|column| column.collation.is_some())
+        {
+            self.use_fourth_format("a collation").await?;
+        }
         self.allow_types(object.types()).await?;
         if let Some(feature) = object.fourth_format_feature() {
             self.use_fourth_format(feature).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_planner::binder::{bind_scalar, bind_stored, check_collation};
+use sql_planner::binder::{bind_scalar, bind_stored, find_collation};
 use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_columns};
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
@@ -67,7 +67,7 @@ impl Editor {
         let mut keys = Vec::new();
         let mut has_postgres_hash = false;
         for part in &spec.part_params {
-            check_collation(&part.collation)?;
+            find_collation(&part.collation)?;
             let expr = if part.name.is_empty() {
                 part.expr.clone()
             } else {
@@ -101,6 +101,21 @@ impl Editor {
                 INVALID_OBJECT_DEFINITION,
                 "a partition key cannot be a constant or use a generated column"
             );
+            // Bounds are compared by their bytes.
+            let default = self.catalog().locale().collation;
+            let is_collated = |position: &usize| {
+                let column = &table.columns[*position];
+                !column.collation.unwrap_or(default).is_bytewise()
+            };
+            if strategy == Strategy::Range
+                && bound.ty.is_collatable()
+                && bound.columns().iter().any(is_collated)
+            {
+                return Err(sql_types::Error::unsupported(
+                    "a range partition key with a linguistic collation",
+                )
+                .with_hint("Declare the column with COLLATE \"C\"."));
+            }
             has_postgres_hash |= strategy == Strategy::Hash && !is_hashed_as_released(bound.ty);
             keys.push(key);
         }

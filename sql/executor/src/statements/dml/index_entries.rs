@@ -135,8 +135,11 @@ impl BoundIndex {
         old: Option<&IndexEntry>,
         new: Option<&IndexEntry>,
     ) -> Result<usize> {
-        let [before, after] = [old, new]
-            .map(|entry| entry.map_or(Ok(BTreeSet::new()), |entry| self.terms(&entry.values)));
+        let [before, after] = [old, new].map(|entry| {
+            entry.map_or(Ok(BTreeSet::new()), |entry| {
+                self.terms(&entry.values, context.catalog().locale().letters())
+            })
+        });
         let before = before?;
         let after = after?;
         let has_moved = old.map(|old| &old.key) != new.map(|new| &new.key);

@@ -180,7 +180,10 @@ impl Entries {
             return Ok(());
         } else if index.has_terms() {
             return index
-                .terms(&index.values(context, row)?)?
+                .terms(
+                    &index.values(context, row)?,
+                    context.catalog().locale().letters(),
+                )?
                 .iter()
                 .try_for_each(|term| self.rows.push(&[term, suffix].concat(), suffix));
         }

@@ -1,0 +1,78 @@
+"""Case, classes of characters and order in each kind of database locale, compared with PostgreSQL."""
+
+import contextlib
+import random
+import unittest
+from pathlib import Path
+from typing import ClassVar
+
+from psycopg.pq import Format
+
+from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome
+from judge.suite import run_classes
+from sql.tables import observe, script
+
+LOCALES = {
+    "bytes": "LOCALE 'C'",
+    "unicode": "LC_COLLATE 'C' LC_CTYPE 'C.UTF-8'",
+    "english": "LOCALE 'en_US.UTF-8'",
+    "swedish": "LOCALE_PROVIDER icu ICU_LOCALE 'sv-SE' LOCALE 'en_US.UTF-8'",
+}
+# Latin-1, Latin Extended-A, Greek, Cyrillic, Vietnamese, and dashes and quotes.
+BLOCKS = [(0xC0, 0x17F), (0x386, 0x3CE), (0x400, 0x45F), (0x1EA0, 0x1EF9), (0x2010, 0x201F)]
+
+
+class Locales(unittest.TestCase):
+    servers: ClassVar[list[Endpoint]]
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.servers = [cls.enterClassContext(SqlServer()), cls.enterClassContext(Postgres(locale="en_US.UTF-8"))]
+
+    def database(self, name: str, options: str) -> list[Connection]:
+        for server in self.servers:
+            with server.connect() as connection:
+                connection.execute(f"CREATE DATABASE {name} TEMPLATE template0 {options}")
+        return [self.enterContext(contextlib.closing(server.connect(dbname=name))) for server in self.servers]
+
+    def compare(self, sessions: list[Connection], statements: list[str]) -> None:
+        results = [(sql, *(observe(session, sql) for session in sessions)) for sql in statements]
+        differences = [f"\n{sql}\n  ours:       {ours}\n  PostgreSQL: {theirs}" for sql, ours, theirs in results if ours[0] != theirs[0]]
+        self.assertFalse(differences, "".join(differences))
+
+    def test_script(self) -> None:
+        for name, options in LOCALES.items():
+            with self.subTest(name):
+                self.compare(self.database(name, options), [sql for _, sql in script(Path(__file__).with_suffix(".sql"))])
+
+    def test_characters_and_order(self) -> None:
+        properties = r"c, lower(c), upper(c), c ~ '\w', unaccent(c), show_trgm(c)"
+        statements = [f"SELECT {properties} FROM generate_series({first}, {last}) n, chr(n) c" for first, last in BLOCKS]
+        rng = random.Random(1)
+        texts = ",".join('"' + "".join(rng.choices("aAábBcçeEé1 -.жЖ", k=rng.randint(1, 6))) + '"' for _ in range(500))
+        statements += [f"SELECT t FROM unnest('{{{texts}}}'::text[]) t ORDER BY t {clause}" for clause in ("", 'COLLATE "fr-x-icu"')]
+        self.compare(self.database("generated", LOCALES["english"]), ["CREATE EXTENSION unaccent; CREATE EXTENSION pg_trgm", *statements])
+
+    def test_defaults_binary_input_and_dumps(self) -> None:
+        with SqlServer() as server:
+            with server.connect() as session:
+                self.assertEqual(outcome(session, "SELECT upper('é'), 'a' < 'B'"), [("É", False)])
+                self.assertEqual(outcome(session, "CREATE DATABASE other LOCALE 'xx_YY'"), "42809")
+                session.execute('CREATE EXTENSION citext; CREATE TABLE t (a citext UNIQUE, b text COLLATE "en_US.utf8")')
+                session.execute("INSERT INTO t VALUES ('émile', 'B'), (NULL, 'a')")
+                duplicate = session.pgconn.exec_params(b"INSERT INTO t VALUES ($1)", ["Émile".encode()], None, [Format.BINARY])
+                self.assertIn(b"duplicate key", duplicate.error_message)
+                session.execute(f"CREATE DATABASE english {LOCALES['english']}")
+                ranged = outcome(session, 'CREATE TABLE r (a text COLLATE "en_US") PARTITION BY RANGE (a)')
+                self.assertEqual(ranged, "0A000")
+            server.restart()
+            with server.wait_ready("english") as session:
+                self.assertEqual(outcome(session, "SELECT 'a' < 'B'"), [(True,)])
+            server.tool("createdb", "restored")
+            server.tool("psql", "-v", "ON_ERROR_STOP=1", "restored", stdin=server.tool("pg_dump"))
+            with server.connect(dbname="restored") as session:
+                self.assertEqual(outcome(session, "SELECT b, a = 'ÉMILE' FROM t ORDER BY b"), [("a", None), ("B", True)])
+
+
+if __name__ == "__main__":
+    run_classes()

@@ -1,0 +1,263 @@
+//! Derives the collation of an expression, and applies it where text is ordered.
+//!
+//! Values compare by their bytes. Under another collation, a sort or an inequality compares the
+//! results of `collation_key` instead. Equality never needs that.
+
+use sql_syntax::ast;
+use sql_types::internal::{Collation, Error, Result, Type, resolve_function, sqlstate};
+
+use super::Binder;
+use super::coerce::types_of;
+use crate::internal::{Expr, ExprKind};
+use crate::metadata::Column;
+
+/// The call that stands for a `COLLATE` clause. It returns its first argument.
+const MARKER: &str = "collate";
+const KEY: &str = "collation_key";
+const CHOSEN: &str = "collation_text";
+
+/// What decides the collation of an expression, from the weakest.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Derived {
+    /// The database.
+    #[default]
+    Default,
+    Column(Collation),
+    /// Columns with different collations.
+    Conflict,
+    Clause(Collation),
+}
+
+/// The collation that a `COLLATE` clause names. `None` is that of the database.
+pub fn find_collation(name: &ast::Names) -> Result<Option<Collation>> {
+    match name.name() {
+        "" | "default" => Ok(None),
+        name => Collation::named(name).map(Some),
+    }
+}
+
+/// Fails unless a type can have a `COLLATE` clause.
+pub fn require_collatable(ty: Type) -> Result<()> {
+    if ty.is_collatable() {
+        return Ok(());
+    }
+    Err(Error::new(
+        sqlstate::DATATYPE_MISMATCH,
+        format!("collations are not supported by type {ty}"),
+    ))
+}
+
+impl Derived {
+    pub(super) fn of_column(column: &Column) -> Self {
+        column.collation.map_or(Self::Default, Self::Column)
+    }
+
+    fn merge(self, other: Self) -> Result<Self> {
+        Ok(match (self, other) {
+            (Self::Clause(a), Self::Clause(b)) if a != b => {
+                let (a, b) = (a.name(), b.name());
+                return Err(Error::new(
+                    sqlstate::COLLATION_MISMATCH,
+                    format!("collation mismatch between explicit collations \"{a}\" and \"{b}\""),
+                ));
+            }
+            (Self::Clause(_), _) | (_, Self::Default) => self,
+            (_, Self::Clause(_)) | (Self::Default, _) => other,
+            _ if self == other => self,
+            _ => Self::Conflict,
+        })
+    }
+
+    /// As the column of a subquery has it.
+    pub(super) fn as_column(self) -> Self {
+        match self {
+            Self::Clause(collation) => Self::Column(collation),
+            _ => self,
+        }
+    }
+}
+
+/// The first argument, if the expression is a call of this built-in function.
+fn operand_of<'e>(expr: &'e Expr, name: &str) -> Option<&'e Expr> {
+    match &expr.kind {
+        ExprKind::Call(function) if function.name == name => expr.args.first(),
+        _ => None,
+    }
+}
+
+/// The value whose order a sort key has.
+pub(super) fn uncollated(key: &Expr) -> &Expr {
+    unmarked(operand_of(key, KEY).unwrap_or(key))
+}
+
+/// Without a `COLLATE` clause, so that an indexed column stays recognizable.
+pub(super) fn unmarked(expr: &Expr) -> &Expr {
+    operand_of(expr, MARKER).map_or(expr, unmarked)
+}
+
+pub(super) fn without_clauses(values: Vec<Expr>) -> Vec<Expr> {
+    let plain = values
+        .into_iter()
+        .map(|value| operand_of(&value, MARKER).cloned().unwrap_or(value));
+    plain.collect()
+}
+
+fn call(name: &str, args: Vec<Expr>) -> Result<Expr> {
+    let function = resolve_function(name, &types_of(&args))?;
+    let ty = function.ret;
+    Ok(Expr::new(ExprKind::Call(function), args, ty))
+}
+
+fn call_with(name: &str, value: Expr, collation: Collation) -> Result<Expr> {
+    call(name, vec![value, Expr::literal(collation.oid(), Type::Oid)])
+}
+
+impl Binder<'_> {
+    pub(super) fn collate(&mut self, clause: &ast::CollateClause) -> Result<Expr> {
+        let value = self.expr(&clause.arg)?;
+        let default = self.catalog.collation();
+        let collation = find_collation(&clause.collname)?.unwrap_or(default);
+        if value.ty != Type::Unknown {
+            require_collatable(value.ty)?;
+        }
+        let is_plain = |derived: Derived| match derived {
+            Derived::Column(own) | Derived::Clause(own) => own.is_bytewise(),
+            _ => derived == Derived::Default,
+        };
+        let overrides_nothing = default.is_bytewise()
+            && self.columns.iter().all(|column| is_plain(column.collation))
+            && is_plain(self.derive([&value])?);
+        if collation.is_bytewise() && overrides_nothing {
+            return Ok(value);
+        }
+        let value = self.resolve_unknown(value)?;
+        let marked = call_with(MARKER, unmarked(&value).clone(), collation)?;
+        if let (ExprKind::Call(function), Some(_)) = (&marked.kind, &self.notes) {
+            self.catalog.check_storable(function)?;
+        }
+        Ok(marked)
+    }
+
+    pub(super) fn derive<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> Result<Derived> {
+        let mut derived = Derived::Default;
+        for value in values.into_iter().filter(|value| value.ty.is_collatable()) {
+            let of_column = |id: usize| match self.columns.get(id).map(|column| column.collation) {
+                Some(Derived::Default) | None if value.ty == Type::Name => {
+                    Derived::Column(Collation::BYTES)
+                }
+                known => known.unwrap_or_default(),
+            };
+            let own = match &value.kind {
+                ExprKind::Column(id) => of_column(*id),
+                ExprKind::Subquery(subquery) => subquery
+                    .query
+                    .columns
+                    .first()
+                    .map_or(Derived::Default, |column| of_column(column.id)),
+                ExprKind::Call(function) if function.name == MARKER => {
+                    let oid = value.args[1].as_literal().and_then(|oid| oid.as_int());
+                    oid.and_then(Collation::from_oid)
+                        .map_or(Derived::Default, Derived::Clause)
+                }
+                ExprKind::Call(function) if function.name == CHOSEN => {
+                    let choice = &value.args[0];
+                    match choice.as_column() {
+                        Some(id) => of_column(id),
+                        None => {
+                            let texts = choice.args.iter().flat_map(|pair| &pair.args);
+                            self.derive(texts.collect::<Vec<_>>())?
+                        }
+                    }
+                }
+                _ => self.derive(&value.args)?,
+            };
+            derived = derived.merge(own)?;
+        }
+        Ok(derived)
+    }
+
+    /// The collation by which values of one type are ordered. Other types than text have `C`.
+    pub(super) fn collation_of<'e>(
+        &self,
+        values: impl IntoIterator<Item = &'e Expr, IntoIter: Clone>,
+    ) -> Result<Collation> {
+        let values = values.into_iter();
+        match self.derive(values.clone())? {
+            Derived::Column(collation) | Derived::Clause(collation) => Ok(collation),
+            Derived::Conflict => Err(Error::new(
+                sqlstate::INDETERMINATE_COLLATION,
+                "could not determine which collation to use for string comparison",
+            )
+            .with_hint("Use the COLLATE clause to set the collation explicitly.")),
+            Derived::Default if values.clone().any(|value| value.ty.is_collatable()) => {
+                Ok(self.catalog.collation())
+            }
+            Derived::Default => Ok(Collation::BYTES),
+        }
+    }
+
+    /// Replaces values with others that compare as the collation orders them.
+    pub(super) fn collated(&self, values: Vec<Expr>) -> Result<Vec<Expr>> {
+        let collation = self.collation_of(&values)?;
+        let values = without_clauses(values);
+        if collation.is_bytewise() {
+            return Ok(values);
+        }
+        values
+            .into_iter()
+            .map(|value| call_with(KEY, value, collation))
+            .collect()
+    }
+
+    /// A column of the row that a nested test reads, with the collation of the values that it
+    /// compares. The position is not one of this query's columns.
+    pub(super) fn test_operand(
+        &self,
+        position: usize,
+        ty: Type,
+        values: [&Expr; 2],
+    ) -> Result<Expr> {
+        let column = Expr::column(position, ty);
+        if !ty.is_collatable() {
+            return Ok(column);
+        }
+        // Only an inequality needs a collation.
+        let collation = self.collation_of(values).unwrap_or(Collation::BYTES);
+        call_with(MARKER, column, collation)
+    }
+
+    /// Makes `min`, `max`, `least` or `greatest` choose by the collation of its arguments. Returns
+    /// whether it does, and [`Self::chosen_text`] must be applied to its result.
+    pub(super) fn collate_choice(
+        &self,
+        function: &mut sql_types::internal::Function,
+        args: &mut [Expr],
+    ) -> Result<bool> {
+        let is_choice = matches!(function.name, "min" | "max" | "least" | "greatest");
+        if !is_choice || function.ret.element().is_some() {
+            return Ok(false);
+        }
+        let collation = self.collation_of(&*args)?;
+        if collation.is_bytewise() {
+            return Ok(false);
+        }
+        for arg in args.iter_mut() {
+            *arg = call_with("collation_pair", arg.clone(), collation)?;
+        }
+        *function = resolve_function(function.name, &types_of(args))?;
+        Ok(true)
+    }
+
+    pub(super) fn chosen_text(&self, pair: Expr, ty: Type) -> Result<Expr> {
+        let text = call(CHOSEN, vec![pair])?;
+        let cast = ExprKind::Cast {
+            explicit: false,
+            typmod: sql_types::NO_TYPMOD,
+        };
+        Ok(if ty == Type::Text {
+            text
+        } else {
+            Expr::new(cast, vec![text], ty)
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Normalization, `unaccent`, and the functions by which the binder applies collations.
+
+use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
+use icu_properties::props::GeneralCategory;
+
+use super::Call;
+use super::registry::Registry;
+use crate::error::{ensure, error};
+use crate::internal::{Collation, Datum, Letters, Result, utf8};
+use crate::locale::category;
+
+/// The only dictionary.
+const UNACCENT_OID: u32 = 13_514;
+/// The characters that `unaccent` replaces although they have no decomposition into ASCII. Each is
+/// followed by its replacement.
+const REPLACEMENTS: &str = "ÆAE æae ÐD ðd ØO øo ÞTH þth ßss ẞSS ĐD đd ĦH ħh ıi ĸq ĿL ŀl ŁL łl ŉ'n \
+    ŊN ŋn ŒOE œoe ŦT ŧt ƀb ƁB ƇC ƈc ƉD ƊD ƐE ƑF ƒf ƓG ƗI ƘK ƙk ƚl ƝN ƤP ƥp ƬT ƭt ƲV ƳY ƴy ƵZ ƶz \
+    ǤG ǥg ȷj ɓb ɖd ɗd ɛe ɠg ɨi ɲn ʉu ʋv ЁЕ ёе ¡! ¿? ©(C) ®(R) «<< »>> ±+/- ×* ÷/ \u{ad}- ʹ' ʻ' ʼ' \
+    ‐- ‑- ‒- –- —- ―- −- ‖|| ‘' ’' ‚, ‛' “\" ”\" „,, ‟\" ′' ″\" ‹< ›> ⁄/ ₹Rs ₺TL 、, 。.";
+
+pub(super) fn register(r: &mut Registry) {
+    r.scalar("normalize(text, text?) text", |c| Ok(normalized(c)?.into()));
+    r.scalar("is_normalized(text, text?) bool", |c| {
+        Ok((normalized(c)? == c.text(0)?).into())
+    });
+    r.scalar(
+        "unaccent(text) text stable in:unaccent; unaccent(regdictionary, text) text stable \
+         in:unaccent",
+        |c| {
+            let mut out = String::new();
+            c.text(c.args.len() - 1)?
+                .chars()
+                .for_each(|next| unaccent(next, &mut out));
+            Ok(out.into())
+        },
+    );
+    register_collations(r);
+}
+
+/// Each takes the OID of a collation.
+fn register_collations(r: &mut Registry) {
+    r.scalar("collate(anyelement, oid) anyelement", |c| {
+        Ok(c.args[0].clone())
+    });
+    r.scalar("collation_key(anynonarray, oid) bytea", |c| {
+        Ok(sort_key(c, &c.args[0])?[..].into())
+    });
+    r.scalar("collation_key(anyarray, oid) _bytea", |c| {
+        c.args[0].map_items(|item| match item {
+            Datum::Null => Ok(Datum::Null),
+            _ => Ok(sort_key(c, item)?[..].into()),
+        })
+    });
+    // For `min` and its like, which return one of their arguments.
+    r.scalar("collation_pair(anynonarray, oid) bytea", |c| {
+        let text = c.output(0).unwrap_or_default();
+        Ok([&sort_key(c, &c.args[0])?, &b"\0"[..], text.as_bytes()].concat()[..].into())
+    });
+    r.scalar("collation_text(bytea) text", |c| {
+        let text = c.bytes(0)?.rsplit(|byte| *byte == 0).next();
+        utf8(text.unwrap_or_default()).map(Datum::from)
+    });
+}
+
+fn sort_key(c: &Call, value: &Datum) -> Result<Vec<u8>> {
+    let collation = Collation::from_oid(c.int(1)?).ok_or_else(|| c.function.misused())?;
+    match value {
+        Datum::Text(text) => collation.sort_key(text),
+        Datum::Bpchar(text) => collation.sort_key(text.trim_end_matches(' ')),
+        Datum::Citext(text) => collation.sort_key(&Letters::Ascii.lower(text)),
+        Datum::UnicodeCitext(text) => collation.sort_key(&Letters::Unicode.lower(text)),
+        _ => Err(c.function.misused()),
+    }
+}
+
+fn normalized(c: &Call) -> Result<String> {
+    let text = c.text(0)?;
+    let form = c.optional_text(1).unwrap_or("NFC");
+    let result = match form.to_ascii_uppercase().as_str() {
+        "NFC" => ComposingNormalizerBorrowed::new_nfc().normalize(text),
+        "NFKC" => ComposingNormalizerBorrowed::new_nfkc().normalize(text),
+        "NFD" => DecomposingNormalizerBorrowed::new_nfd().normalize(text),
+        "NFKD" => DecomposingNormalizerBorrowed::new_nfkd().normalize(text),
+        _ => {
+            return Err(error!(
+                INVALID_PARAMETER_VALUE,
+                "invalid normalization form: {form}"
+            ));
+        }
+    };
+    Ok(result.into_owned())
+}
+
+/// Latin and Greek letters lose their accents, and ligatures and full-width forms become ASCII.
+fn unaccent(character: char, out: &mut String) {
+    use GeneralCategory::{
+        LetterNumber, LowercaseLetter, OtherPunctuation, TitlecaseLetter, UppercaseLetter,
+    };
+    if character.is_ascii() {
+        return out.push(character);
+    } else if let Some(listed) = REPLACEMENTS
+        .split(' ')
+        .find_map(|entry| entry.strip_prefix(character))
+    {
+        return out.push_str(listed);
+    }
+    let is_accent = |mark: &char| ('\u{300}'..='\u{362}').contains(mark);
+    let stripped = |normalizer: DecomposingNormalizerBorrowed| {
+        String::from_iter(
+            normalizer
+                .normalize_iter([character].into_iter())
+                .filter(|part| !is_accent(part)),
+        )
+    };
+    let base = stripped(DecomposingNormalizerBorrowed::new_nfd());
+    let simplified = stripped(DecomposingNormalizerBorrowed::new_nfkd());
+    let has_ascii_form = ('\u{ff01}'..='\u{ff5e}').contains(&character)
+        || matches!(
+            category(character),
+            LowercaseLetter | UppercaseLetter | TitlecaseLetter | LetterNumber | OtherPunctuation
+        );
+    if base
+        .chars()
+        .all(|letter| matches!(letter, 'Α'..='Ω' | 'α'..='ω'))
+    {
+        out.push_str(&base);
+    } else if has_ascii_form && simplified.is_ascii() && simplified != " " {
+        out.push_str(&simplified);
+    } else {
+        out.push(character);
+    }
+}
+
+/// The input of `regdictionary`. The name can have the schema of the extension.
+pub(crate) fn dictionary_oid(name: &str) -> Result<u32> {
+    ensure!(
+        crate::parse_qualified_name(name)?
+            .last()
+            .is_some_and(|last| last == "unaccent"),
+        UNDEFINED_OBJECT,
+        "text search dictionary \"{name}\" does not exist"
+    );
+    Ok(UNACCENT_OID)
+}
+
+pub(crate) fn dictionary_name(oid: i64) -> Option<&'static str> {
+    (oid == i64::from(UNACCENT_OID)).then_some("unaccent")
+}

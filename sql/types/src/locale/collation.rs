@@ -1,0 +1,177 @@
+//! The collations, and the keys by which they sort. All are deterministic: texts are equal only if
+//! their bytes are, so equality, hashing and indexes do not depend on a collation.
+
+use std::sync::{LazyLock, OnceLock};
+
+use icu_collator::CollatorBorrowed;
+use icu_collator::options::{AlternateHandling, CollatorOptions, MaxVariable};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Letters, is_c_locale};
+use crate::error::error;
+use crate::{Error, Result};
+
+/// Add to the end, because OIDs follow this order.
+const REGIONS: &str = "ar_EG ar_SA bg_BG bn_BD ca_ES cs_CZ da_DK de_AT de_CH de_DE el_GR en_AU \
+    en_CA en_GB en_IE en_IN en_NZ en_SG en_US en_ZA es_AR es_CL es_CO es_ES es_MX et_EE fa_IR \
+    fi_FI fr_BE fr_CA fr_CH fr_FR he_IL hi_IN hr_HR hu_HU id_ID is_IS it_IT ja_JP ko_KR lt_LT \
+    lv_LV ms_MY nb_NO nl_BE nl_NL nn_NO pl_PL pt_BR pt_PT ro_RO ru_RU sk_SK sl_SI sr_RS sv_SE \
+    th_TH tr_TR uk_UA vi_VN zh_CN zh_HK zh_TW";
+const C_OID: u32 = 950;
+const POSIX_OID: u32 = 951;
+const FIRST_LISTED_OID: u32 = 14_000;
+
+/// An order of text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Collation(usize);
+
+struct Definition {
+    name: String,
+    /// Its language tag. Without one, text sorts by bytes.
+    tag: Option<String>,
+    collator: OnceLock<Result<CollatorBorrowed<'static>>>,
+}
+
+static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
+    let mut all: Vec<Definition> = Vec::new();
+    let mut add = |name: String, tag: Option<&str>| {
+        if all.iter().all(|known| known.name != name) {
+            all.push(Definition {
+                name,
+                tag: tag.map(str::to_owned),
+                collator: OnceLock::new(),
+            });
+        }
+    };
+    for name in ["C", "POSIX", "ucs_basic", "C.utf8"] {
+        add(name.into(), None);
+    }
+    add("und-x-icu".into(), Some("und"));
+    for region in REGIONS.split(' ') {
+        let tag = region.replace('_', "-");
+        add(region.into(), Some(&tag));
+        add(format!("{region}.utf8"), Some(&tag));
+        add(format!("{tag}-x-icu"), Some(&tag));
+        add(format!("{}-x-icu", &tag[..2]), Some(&tag[..2]));
+    }
+    all
+});
+
+impl Collation {
+    /// `C`
+    pub const BYTES: Self = Self(0);
+
+    /// Every collation except `default`, which stands for one of them.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..DEFINITIONS.len()).map(Self)
+    }
+
+    /// Finds one by its name in `pg_collation`.
+    pub fn named(name: &str) -> Result<Self> {
+        Self::all().find(|own| own.name() == name).ok_or_else(|| {
+            error!(
+                UNDEFINED_OBJECT,
+                "collation \"{name}\" for encoding \"UTF8\" does not exist"
+            )
+        })
+    }
+
+    /// That of a locale of the C library.
+    pub(super) fn of_locale(name: &str) -> Option<Self> {
+        if is_c_locale(name) {
+            return Some(Self::BYTES);
+        }
+        let (region, encoding) = name.split_once('.').unwrap_or((name, "utf8"));
+        let encoding = encoding.replace('-', "").to_ascii_lowercase();
+        Self::named(&format!("{region}.{encoding}")).ok()
+    }
+
+    /// Its name in `pg_collation`.
+    pub fn name(self) -> &'static str {
+        &DEFINITIONS[self.0].name
+    }
+
+    /// Its OID in `pg_collation`.
+    pub fn oid(self) -> u32 {
+        match self.name() {
+            "C" => C_OID,
+            "POSIX" => POSIX_OID,
+            _ => FIRST_LISTED_OID + self.0 as u32,
+        }
+    }
+
+    /// The inverse of [`Self::oid`].
+    pub fn from_oid(oid: i64) -> Option<Self> {
+        let listed = usize::try_from(oid - i64::from(FIRST_LISTED_OID)).ok();
+        let found = listed
+            .filter(|position| *position < DEFINITIONS.len())
+            .map(Self);
+        found.or_else(|| Self::all().find(|own| i64::from(own.oid()) == oid))
+    }
+
+    /// The language tag of a collation that PostgreSQL takes from ICU.
+    pub fn icu_locale(self) -> Option<&'static str> {
+        self.name().strip_suffix("-x-icu")
+    }
+
+    /// Whether it sorts as [`Datum`](crate::internal::Datum) does.
+    pub fn is_bytewise(self) -> bool {
+        DEFINITIONS[self.0].tag.is_none()
+    }
+
+    /// Bytes that sort as the text does. They are never stored, so the library can change them.
+    pub(crate) fn sort_key(self, text: &str) -> Result<Vec<u8>> {
+        let mut key = Vec::new();
+        if let Some(collator) = self.collator()? {
+            let Ok(()) = collator.write_sort_key_to(text, &mut key);
+            key.push(0);
+        }
+        if self.ignores_punctuation() {
+            // Among texts with the same letters, punctuation sorts before a letter in its place.
+            for character in text.chars() {
+                if Letters::Unicode.is_alphanumeric(character) {
+                    key.push(u8::MAX);
+                } else {
+                    key.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                }
+            }
+            key.push(0);
+        }
+        key.extend_from_slice(text.as_bytes());
+        Ok(key)
+    }
+
+    /// The C library compares letters and digits first. ICU does not.
+    fn ignores_punctuation(self) -> bool {
+        !self.is_bytewise() && self.icu_locale().is_none()
+    }
+
+    fn collator(self) -> Result<Option<&'static CollatorBorrowed<'static>>> {
+        let definition = &DEFINITIONS[self.0];
+        let Some(tag) = &definition.tag else {
+            return Ok(None);
+        };
+        let collator = definition.collator.get_or_init(|| {
+            let locale = icu_locale_core::Locale::try_from_str(tag).map_err(Error::internal)?;
+            let mut options = CollatorOptions::default();
+            if self.ignores_punctuation() {
+                options.alternate_handling = Some(AlternateHandling::Shifted);
+                options.max_variable = Some(MaxVariable::Symbol);
+            }
+            CollatorBorrowed::try_new(locale.into(), options).map_err(Error::internal)
+        });
+        collator.as_ref().map(Some).map_err(Error::clone)
+    }
+}
+
+impl Serialize for Collation {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for Collation {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::named(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
