@@ -161,7 +161,10 @@ mod tests {
             "$".to_owned() + &"+1".repeat(9000),
             "$".to_owned() + &".a".repeat(9000),
         ] {
-            assert_eq!(parser::parse(&text).err().unwrap().code, "54001");
+            // A test thread has far less stack than the server's threads.
+            let thread = std::thread::Builder::new().stack_size(32 << 20);
+            let parsing = thread.spawn(move || parser::parse(&text).err().unwrap());
+            assert_eq!(parsing.unwrap().join().unwrap().code, "54001");
         }
     }
 }
