@@ -23,6 +23,8 @@ mod vector;
 
 pub use index::Index;
 #[doc(hidden)]
+pub use index::graph::VectorGraph;
+#[doc(hidden)]
 pub use index::hnsw::GraphCursor;
 pub use info::describe;
 #[doc(hidden)]
@@ -49,3 +51,5 @@ pub use source::{Json, JsonKind, JsonValue, JsonVisitor};
 #[doc(hidden)]
 pub use store::{Args, Value};
 pub use store::{Error, Result};
+#[doc(hidden)]
+pub use vector::Metric;

@@ -9,10 +9,16 @@ pub(crate) const EF_RUNTIME_MAX: usize = 100_000;
 /// The limit in an index with the rules of level 3. Larger components can make a distance infinite.
 pub(crate) const LEVEL_3_COMPONENT_MAX: f32 = 1e16;
 
+/// How the distance of two vectors is measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Metric {
+pub enum Metric {
+    /// One minus the cosine of their angle.
     Cosine,
+    /// The sum of the absolute differences. Only SQL offers it.
+    L1,
+    /// The sum of the squared differences.
     L2,
+    /// One minus their inner product.
     InnerProduct,
 }
 
@@ -20,6 +26,7 @@ impl Metric {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Metric::Cosine => "COSINE",
+            Metric::L1 => "L1",
             Metric::L2 => "L2",
             Metric::InnerProduct => "IP",
         }
@@ -112,6 +119,7 @@ impl Encoded<'_> {
         match metric {
             // For unit vectors this is 1 - cos, and it is exactly zero for equal ones.
             Metric::Cosine => squares() / 2.0,
+            Metric::L1 => with_conversion!(self.element, sum(self, other, |a, b| (a - b).abs())),
             Metric::L2 => squares(),
             // An inner product that overflows in both directions is NaN.
             Metric::InnerProduct => (1.0

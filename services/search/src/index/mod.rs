@@ -5,6 +5,7 @@
 
 pub(crate) mod documents;
 pub(crate) mod extract;
+pub(crate) mod graph;
 pub(crate) mod hnsw;
 mod retries;
 mod slots;

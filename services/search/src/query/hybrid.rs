@@ -374,7 +374,7 @@ impl Hybrid {
             let similarity = row.cells[DISTANCE]
                 .number()
                 .map(|distance| match self.metric {
-                    Metric::L2 => 1.0 / (1.0 + distance),
+                    Metric::L1 | Metric::L2 => 1.0 / (1.0 + distance),
                     Metric::Cosine | Metric::InnerProduct => 1.0 - distance / 2.0,
                 });
             let score = match (self.fusion, similarity) {
