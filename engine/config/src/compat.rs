@@ -63,6 +63,7 @@ impl Settings {
                 "replica-announce-port" => extended.announced_port = parse(name, text)?,
                 "replica-announced" => extended.is_announced = text != "no",
                 "restore-point-every-s" => extended.restore_point_every_s = parse(name, text)?,
+                "sql-locale" => extended.sql_locale.clone_from(text),
                 "sql-memory-mb" => extended.sql_memory_mib = parse(name, text)?,
                 "stream-idmp-duration" => extended.idmp_window.seconds = parse(name, text)?,
                 "stream-idmp-maxsize" => extended.idmp_window.len = parse(name, text)?,
@@ -112,7 +113,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 29] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 30] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -135,6 +136,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 29] {
         tcp_backlog,
         otlp_metrics_every_s,
         restore_point_every_s,
+        sql_locale,
         sql_memory_mib,
         threads,
     } = extended;
@@ -190,6 +192,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 29] {
         ("replica-announce-port", announced_port.to_string()),
         ("replica-announced", flag(!is_announced, "no")),
         ("restore-point-every-s", restore_point_every_s.to_string()),
+        ("sql-locale", sql_locale),
         ("sql-memory-mb", sql_memory_mib.to_string()),
         ("stream-idmp-duration", idmp_window.seconds.to_string()),
         ("stream-idmp-maxsize", idmp_window.len.to_string()),

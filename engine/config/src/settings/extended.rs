@@ -60,6 +60,8 @@ pub struct ExtendedSettings {
     pub otlp_metrics_every_s: u32,
     /// Seconds between a sharded cluster's restore points; 0 disables them.
     pub restore_point_every_s: u32,
+    /// The locale of new SQL databases; empty for the default. Fixed at start.
+    pub sql_locale: String,
     /// The memory limit of the SQL process; 0 for automatic. Fixed at start.
     pub sql_memory_mib: u32,
     /// The requested number of workers; 0 for automatic. Fixed at start.
@@ -90,6 +92,7 @@ impl Default for ExtendedSettings {
             tcp_backlog: 4096,
             otlp_metrics_every_s: 0,
             restore_point_every_s: 60,
+            sql_locale: String::new(),
             sql_memory_mib: 0,
             threads: 0,
         }

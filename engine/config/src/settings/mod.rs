@@ -621,6 +621,7 @@ impl Settings {
             ("otlp-metrics-every-s", _) => table::OTLP_INTERVAL
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.otlp_metrics_every_s, &value)),
+            ("sql-locale", _) => self.put_extended(|to| &mut to.sql_locale, value),
             ("sql-memory-mb", _) => table::SQL_MEMORY
                 .check(value)
                 .and_then(|value| self.put_extended(|to| &mut to.sql_memory_mib, &value)),

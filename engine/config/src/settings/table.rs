@@ -883,6 +883,13 @@ pub static SETTINGS: &[Setting] = &[
         "How long an idle worker busy-polls before it sleeps. Trades CPU time for latency.",
     ),
     Setting {
+        name: "sql-locale",
+        summary: "Locale of new SQL databases. Without one, text sorts by code point.",
+        kind: Text("a locale, such as en_US.UTF-8"),
+        get: |s| s.extended().sql_locale,
+        set: None,
+    },
+    Setting {
         name: "sql-memory-mb",
         summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for \
             half of the available memory.",

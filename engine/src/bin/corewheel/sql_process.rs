@@ -54,6 +54,7 @@ impl SqlProgram {
             "memory_mib": Some(u64::from(settings.extended().sql_memory_mib))
                 .filter(|mib| *mib > 0)
                 .unwrap_or((available_bytes() / 2) >> 20),
+            "locale": settings.extended().sql_locale,
             "statement_timeout_s": number("sql-statement-timeout").unwrap_or(600),
         });
         Some(SqlProgram { path, setup })
