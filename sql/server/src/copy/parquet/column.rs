@@ -151,7 +151,7 @@ impl Source {
                 )?
             }
             (Stored::Bytes(_), Meaning::Decimal(_), _) => return Err(out_of_range()),
-            (Stored::Integer(days, _), _, Type::Date) if days.abs() == i32::MAX.into() => {
+            (Stored::Integer(days, _), _, Type::Date) if days.abs() == i128::from(i32::MAX) => {
                 Datum::Date(if days > 0 { i32::MAX } else { i32::MIN })
             }
             (Stored::Integer(days, _), _, Type::Date) => {
@@ -160,7 +160,7 @@ impl Source {
                 Datum::from_binary(&days.to_be_bytes(), Type::Date)?
             }
             (Stored::Integer(count, _), Meaning::Clock(_), ty)
-                if count.abs() == i64::MAX.into() && ty != Type::Time =>
+                if count.abs() == i128::from(i64::MAX) && ty != Type::Time =>
             {
                 Datum::Timestamp(if count > 0 { i64::MAX } else { i64::MIN })
             }
