@@ -28,7 +28,7 @@ POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")
 PARTITIONS = int(os.environ.get("SQL_PARTITIONS", "0"))
 # If it is set, our queries run in stages even on one server.
 IS_DISTRIBUTED = "SQL_DISTRIBUTED" in os.environ
-# If it is set, new databases have this locale on both servers, such as en_US.UTF-8. Our SQL process reads it too.
+# If it is set, new databases have this locale on both servers, such as en_US.UTF-8.
 LOCALE = os.environ.get("SQL_LOCALE")
 Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
@@ -114,6 +114,8 @@ class SqlServer(Endpoint):
         super().__init__(first + 1)
         self.http_port = first + 2
         ports = f"--sql-port {self.port} --http-port {self.http_port} --grpc-port off --cluster-ports off".split()
+        if LOCALE:
+            flags = ("--sql-locale", LOCALE, *flags)
         self.engine = Server([binary or os.environ["COREWHEEL"], "server"], port=first, extra=[*ports, *flags])
         self.engine.words += ["--dir", f"{self.engine.folder.name}/data"]
 
@@ -143,9 +145,9 @@ class SqlServer(Endpoint):
 class Postgres(Endpoint):
     """Debian's PostgreSQL. `settings` are NAME=VALUE; `fsync` is off unless they turn it on. The default locale is like ours."""
 
-    def __init__(self, *settings: str, locale: str | None = LOCALE) -> None:
+    def __init__(self, *settings: str, locale: str | None = LOCALE, programs: Path = POSTGRES_BIN) -> None:
         super().__init__(reserve_ports(), "postgres")
-        self.locale = locale
+        self.locale, self.programs = locale, programs
         self.settings = ["fsync=off", "timezone=UTC", f"listen_addresses={LOOPBACK}", "unix_socket_directories=", *settings]
         self._cleanup = contextlib.ExitStack()
 
@@ -164,9 +166,9 @@ class Postgres(Endpoint):
                 compiled = f"{environment['LOCPATH']}/{self.locale}"
                 subprocess.run(["localedef", "-i", self.locale.partition(".")[0], "-f", "UTF-8", compiled], check=True)
                 locale = ["--locale=C", f"--lc-collate={self.locale}", f"--lc-ctype={self.locale}"]
-            initdb = [f"{POSTGRES_BIN}/initdb", "-D", folder, "-U", self.user, "--auth=trust", *locale, "--encoding=UTF8", "--no-sync"]
+            initdb = [f"{self.programs}/initdb", "-D", folder, "-U", self.user, "--auth=trust", *locale, "--encoding=UTF8", "--no-sync"]
             subprocess.run(initdb, user=owner, cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True)
-            command = [f"{POSTGRES_BIN}/postgres", "-D", folder, "-p", str(self.port), *(f"--{setting}" for setting in self.settings)]
+            command = [f"{self.programs}/postgres", "-D", folder, "-p", str(self.port), *(f"--{setting}" for setting in self.settings)]
             process = subprocess.Popen(command, user=owner, cwd=folder, env=environment, stderr=subprocess.DEVNULL)
             self.process = cleanup.enter_context(process)
             cleanup.callback(self.process.send_signal, signal.SIGQUIT)

@@ -1,7 +1,7 @@
 """Checks the system catalogs, settings and statements that PostgreSQL 15's manual documents against that server.
 
-Each must agree, or be refused in the sections [catalogs], [settings] and [statements] of inventory/refused.txt, or be listed in
-inventory/missing_statements.txt. An entry of either file that is no longer needed fails the test, so they can only shrink.
+Each must agree, or be refused in the sections [catalogs], [settings] and [statements] of inventory/refused.txt. A refusal that
+is no longer needed fails the test.
 """
 
 import fnmatch
@@ -33,7 +33,7 @@ def refusals(section: str) -> list[str]:
     return [pattern for entry in entries for pattern in entry.partition(": ")[0].split()]
 
 
-def report(section: str, items: dict[str, str], missing: set[str], groups: dict[str, str]) -> list[str]:
+def report(section: str, items: dict[str, str], groups: dict[str, str]) -> list[str]:
     """`items` has each difference, or an empty string. A refusal may also match an item's group. Returns the faults."""
     patterns = refusals(section)
     unused = set(patterns)
@@ -44,11 +44,10 @@ def report(section: str, items: dict[str, str], missing: set[str], groups: dict[
         if difference and matching:
             unused -= matching
             refused += 1
-        elif difference and name not in missing:
+        elif difference:
             faults.append(f"{name}: {difference}")
     agreeing = {name for name, difference in items.items() if not difference}
-    print(f"{len(items)} {section}: {len(agreeing)} agree, {refused} are refused, {len(items) - len(agreeing) - refused} are missing")
-    faults += [f"{name} is no longer missing" for name in missing & agreeing]
+    print(f"{len(items)} {section}: {len(agreeing)} agree, {refused} are refused")
     return faults + [f"the refusal {pattern} matches nothing that differs" for pattern in unused]
 
 
@@ -73,7 +72,7 @@ def check_catalogs(ours: Connection, reference: Connection) -> list[str]:
             assert isinstance(expected, dict), expected
             lacking = actual if isinstance(actual, str) else sorted(expected.items() - actual.items())
             items[name] = str(lacking or "")
-    return report("catalogs", items, set(), {})
+    return report("catalogs", items, {})
 
 
 def check_settings(ours: Connection, reference: Connection) -> list[str]:
@@ -91,7 +90,7 @@ def check_settings(ours: Connection, reference: Connection) -> list[str]:
             [(value,)] = ours.execute(f"SHOW {name}").fetchall()
             result = outcome(ours, "SELECT set_config(%s, %s, true)", [name, value])
             items[name] = "" if result == [(value,)] or name.startswith("transaction_") else f"setting it gives {result}"
-    return report("settings", items, set(), groups)
+    return report("settings", items, groups)
 
 
 def run(connection: Connection, sql: str) -> object:
@@ -113,8 +112,7 @@ def check_statements(ours: Connection, reference: Connection) -> list[str]:
         actual, expected = (run(connection, sql) for connection in (ours, reference))
         assert not (isinstance(expected, str) and re.fullmatch(r"\d\w{4}", expected)), f"PostgreSQL fails with {expected}: {sql}"
         items[name] = "" if actual == expected else f"{actual} instead of {expected}"
-    missing = {line for line in (LISTS / "missing_statements.txt").read_text().splitlines() if not line.startswith("#")}
-    return report("statements", items, missing, {})
+    return report("statements", items, {})
 
 
 def main() -> None:

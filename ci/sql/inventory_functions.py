@@ -1,8 +1,7 @@
 """Calls PostgreSQL's documented functions and operators, and all its casts, on both servers.
 
 The reference manual gives the names and the examples, and a running PostgreSQL gives the signatures of each name. An item must agree,
-or be refused in inventory/refused.txt, or be listed in inventory/missing_functions.txt. That file can only shrink: an entry that agrees
-fails the test, and `--prune` removes it.
+or be refused in inventory/refused.txt. A refusal that is no longer needed fails the test.
 """
 
 import argparse
@@ -19,7 +18,6 @@ from sql.scalars import Answer, answer, select
 
 MANUAL = Path("/usr/share/doc/postgresql-doc-15/html")
 LISTS = Path(__file__).with_name("inventory")
-MISSING = LISTS / "missing_functions.txt"
 # The extensions that are compared, and their pages of the manual.
 EXTENSIONS = {"hstore": "hstore", "ltree": "ltree", "pg_trgm": "pgtrgm", "unaccent": "unaccent", "uuid-ossp": "uuid-ossp"}
 # The results of these pages' functions describe one server, so only their types are compared.
@@ -108,13 +106,16 @@ def functions(reference: Connection, manual: Manual) -> Iterator[Item]:
             else:
                 calls += [f'"{name}"({", ".join(arguments[: len(arguments) - omitted])})' for omitted in range(defaults + 1)]
         compares_values = manual.functions[name] not in SERVER_PAGES and not UNREPEATABLE.match(f"{name}()")
-        yield Item(f"{name}({', '.join(types)})", {name} | type_words([*types, result]), calls, compares_values)
+        # Only a trigger can call a trigger function.
+        compares_values = compares_values and result != "trigger"
+        words = {name, f"{name}({','.join(types)})"}
+        yield Item(f"{name}({', '.join(types)})", words | type_words([*types, result]), calls, compares_values)
 
 
 def operators(reference: Connection, manual: Manual) -> Iterator[Item]:
     for symbol, types in reference.execute(OPERATORS, [list(manual.operators)]):
         calls = [" ".join([*operands[:-1], symbol, operands[-1]]) for operands in argument_lists(types)]
-        yield Item(" ".join(["operator", *types[:-1], symbol, types[-1]]), type_words(types), calls)
+        yield Item(" ".join(["operator", *types[:-1], symbol, types[-1]]), {types[0] + symbol} | type_words(types), calls)
 
 
 def casts(reference: Connection) -> Iterator[Item]:
@@ -167,16 +168,16 @@ def described(connection: Connection, expression: str) -> Answer:
     return answer(prepared if prepared.error_message else connection.pgconn.describe_prepared(b""))
 
 
+def is_unknown(item: Item, ours: Connection) -> bool:
+    return isinstance(described(ours, item.expressions[0]), str)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quick", action="store_true", help="has no effect: the whole test is quick")
-    parser.add_argument("--prune", action="store_true", help="remove the entries of the missing list that now agree")
-    parser.add_argument("--verbose", action="store_true", help="also show how each missing item differs")
-    options = parser.parse_args()
+    parser.parse_args()
     manual, refusals = read_manual(), read_refusals()
     assert len(manual.functions) > 500 and len(manual.examples) > 500, "the manual's markup has changed"
-    listed = MISSING.read_text().splitlines()
-    missing = {line for line in listed if not line.startswith("#")}
     differences: dict[str, str] = {}
     needed_refusals: set[str] = set()
     refused = 0
@@ -187,19 +188,14 @@ def main() -> None:
         for item in items:
             if patterns := {pattern for pattern in refusals if is_match(item.words, pattern)}:
                 refused += 1
-                if not patterns <= needed_refusals and isinstance(described(ours, item.expressions[0]), str):
+                if not patterns <= needed_refusals and (is_unknown(item, ours) or difference(item, ours, reference)):
                     needed_refusals |= patterns
             elif found := difference(item, ours, reference):
                 differences[item.label] = found
     for label, found in differences.items():
-        if options.verbose or label not in missing:
-            print(f"{label}\n  {found}")
-    print(f"{len(items)} items: {len(items) - refused - len(differences)} agree, {refused} are refused, {len(differences)} are missing")
-    resolved = missing - differences.keys()
-    if options.prune:
-        MISSING.write_text("".join(f"{line}\n" for line in listed if line not in resolved))
-    assert differences.keys() <= missing, "the items above differ from PostgreSQL"
-    assert options.prune or not resolved, f"these agree now; run with --prune: {sorted(resolved)}"
+        print(f"{label}\n  {found}")
+    print(f"{len(items)} items: {len(items) - refused - len(differences)} agree, {refused} are refused, {len(differences)} differ")
+    assert not differences, "the items above differ from PostgreSQL"
     assert needed_refusals == set(refusals), f"these refusals match nothing that is refused: {set(refusals) - needed_refusals}"
 
 

@@ -11,7 +11,7 @@ from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome, part
 from sql._query_generator import Generator
 
 UNSUPPORTED = {
-    "select * from a order by i fetch first 1 row with ties": "WITH TIES",
+    "select * from a order by i fetch first 1 row with ties for update": "WITH TIES",
     "select (select max(a.i)) from a": "enclosing query",
     "select cmin from a": "cmin",
     "select * from w for update": "row locking",

@@ -23,12 +23,12 @@ from judge.suite import QUICK, run_classes
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
 # The fixtures of each storage format, with the suffix of their scripts.
-FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4"}
+FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4", "5": "_v5"}
 # The OIDs of the types that are not built in differ between servers.
 USER_TYPES = 10_000
 VALUES = {
     "a": ["-1", "0", "1", "2", "255", "256", "70000"],
-    "b": ["''", "'a'", "'a '", "'ab'", "'b'", "'é'"],
+    "b": ["''", "'a'", "'a '", "'ab'", "'b'", "'é'", "'B'"],
     "c": ["-1.5", "0", "1", "1.00", "1.01", "10", "'NaN'"],
 }
 INDEXES = [
@@ -36,6 +36,8 @@ INDEXES = [
     "ALTER TABLE r ADD PRIMARY KEY (a, b, c)",
     "ALTER TABLE r ADD PRIMARY KEY (b, a), ADD UNIQUE (c, a)",
     "CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (c) WHERE a > 0; CREATE INDEX ON r (b)",
+    'CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (a, b DESC); ALTER TABLE r ALTER b TYPE varchar COLLATE "sv-x-icu"',
+    'CREATE INDEX ON r (b COLLATE "sv-x-icu", a)',
 ]
 UNSUPPORTED = {
     "CREATE TABLE x OF y": "typed table",
@@ -221,11 +223,11 @@ class Tables(unittest.TestCase):
 
     def test_a_handler_for_all_errors_does_not_hide_a_missing_feature(self) -> None:
         connection = self.enterContext(self.ours.connect())
-        basic_syntax = "PERFORM 'a' ~ '(?b)a'"
+        named_element = "PERFORM 'a' ~ '[[.hyphen.]]'"
         for statement, condition, expected in [
-            (basic_syntax, "OTHERS", "0A000"),
+            (named_element, "OTHERS", "0A000"),
             ("PERFORM to_tsvector('french', 'a')", "OTHERS", "0A000"),
-            (basic_syntax, "feature_not_supported", "DO"),
+            (named_element, "feature_not_supported", "DO"),
             ("RAISE feature_not_supported", "OTHERS", "DO"),
             ("PERFORM 'NaN'::numeric::int", "OTHERS", "DO"),
         ]:
@@ -272,6 +274,9 @@ def record(archive: str) -> None:
         add_user(server)
         contents = f"{FIXTURE}/contents{FORMATS[Path(archive).name.removeprefix('v').removesuffix('.tar.xz')]}.sql"
         server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", contents)
+        # PostgreSQL cannot load these, so they have a database and a test of their own.
+        if (vectors := Path(contents.replace(".sql", "_vectors.sql"))).exists():
+            server.tool("psql", "-v", "ON_ERROR_STOP=1", "-f", str(vectors))
         server.engine.stop()
         subprocess.run(["tar", "-C", server.engine.folder.name, "--sparse", "-cJf", archive, "data"], check=True)
 

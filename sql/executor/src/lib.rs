@@ -64,7 +64,7 @@ pub mod internal {
     pub use crate::catalog::{Catalog, Property};
     pub use crate::evaluation::Rows;
     pub use crate::evaluation::context::Context;
-    pub use crate::evaluation::defaults::Defaults;
+    pub use crate::evaluation::defaults::{Defaults, LoginLimits};
     pub use crate::evaluation::delegation::{Delegation, Scheme};
     pub use crate::evaluation::explain::{
         Estimate, Measurement, PlanNode, PlanReport, expr_text, sort_key_text,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sql_types::codec;
-use sql_types::internal::{Datum, Result, Type, TypeArena, Volatility};
+use sql_types::internal::{Collation, Datum, Result, Type, TypeArena, Volatility};
 
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
@@ -21,7 +21,7 @@ use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
     pub oid: Oid,
-    /// Empty unless it is a type, routine or extension.
+    /// Empty unless it is a type, routine, operator or extension.
     pub schema: String,
     pub name: String,
     pub owner: String,
@@ -57,6 +57,8 @@ pub enum Definition {
     Options(RelationOptions),
     Role(Role),
     Extension,
+    /// It calls this routine, whose parameters are its operands.
+    Operator(Oid),
     /// Holds the comment of the database and its privileges.
     Database,
     /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in
@@ -240,6 +242,9 @@ pub struct RelationOptions {
     pub view: BTreeMap<String, String>,
     pub indexes: BTreeMap<Oid, IndexOptions>,
     pub constraint_comments: BTreeMap<Oid, String>,
+    /// By foreign key, the columns that its `ON DELETE` action sets, if it lists them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub delete_set_columns: BTreeMap<Oid, Vec<usize>>,
     /// Recorded for dumps. The relation is logged like any other.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unlogged: bool,
@@ -284,8 +289,31 @@ pub struct IndexOptions {
     /// For an exclusion constraint, the operator of each key part. Its constraint is a unique one,
     /// and the index is not unique.
     pub exclusion: Vec<String>,
-    /// Those of `WITH`, which have no effect.
+    /// Those of `WITH`. Only those of a vector index have an effect.
     pub parameters: Vec<(String, String)>,
+    /// By key part, its `COLLATE` clause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub declared_collations: BTreeMap<usize, Collation>,
+    /// The key parts that are stored as sort keys, and not in byte order.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub collations: BTreeMap<usize, Collation>,
+    /// The version of the collations with which the entries were made, if they depend on any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collation_version: Option<String>,
+}
+
+impl IndexOptions {
+    /// Whether this program would compute other entries than the stored ones.
+    pub fn has_other_collations(&self) -> bool {
+        let version = self.collation_version.as_deref();
+        version.is_some_and(|version| version != Collation::VERSION)
+    }
+
+    fn needs_fifth_format(&self) -> bool {
+        self.collation_version.is_some()
+            || !self.declared_collations.is_empty()
+            || matches!(self.method.as_deref(), Some("hnsw" | "ivfflat"))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -350,7 +378,8 @@ impl Object {
         routine: Routine -> Routine,
         trigger: Trigger -> Trigger,
         policy: Policy -> Policy,
-        role: Role -> Role
+        role: Role -> Role,
+        operator: Operator -> Oid
     );
     accessors!(
         options: Options -> RelationOptions,
@@ -395,6 +424,22 @@ impl Object {
         features
             .into_iter()
             .find_map(|(is_used, name)| is_used.then_some(name))
+    }
+
+    /// The same for the fifth format.
+    pub fn fifth_format_feature(&self) -> Option<&'static str> {
+        match &self.definition {
+            Definition::Operator(_) => Some("an operator"),
+            Definition::Options(own) if !own.delete_set_columns.is_empty() => {
+                Some("a referential action with a column list")
+            }
+            Definition::Options(own) => own
+                .indexes
+                .values()
+                .any(IndexOptions::needs_fifth_format)
+                .then_some("this index"),
+            _ => None,
+        }
     }
 
     /// The roles that it names as its owner, in its privileges or in a policy.

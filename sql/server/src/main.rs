@@ -58,6 +58,9 @@ struct Setup {
     query_memory_mib: usize,
     memory_mib: usize,
     statement_timeout_s: u64,
+    /// That of new databases, or empty.
+    #[serde(default)]
+    locale: String,
 }
 
 fn main() -> ExitCode {

@@ -79,6 +79,9 @@ impl Server {
                 .iter()
                 .map(|address| address.ip().to_string()),
         );
+        instance
+            .configure_locale(&setup.locale)
+            .map_err(|error| std::io::Error::other(format!("sql-locale: {error}")))?;
         instance.describe_server(vec![
             ("listen_addresses", hosts.join(",")),
             ("max_connections", setup.connections_max.to_string()),

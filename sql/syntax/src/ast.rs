@@ -380,7 +380,7 @@ nodes! {
         upperdatums: Vec<Node>,
     }
     PartitionSpec { strategy: String, part_params: Vec<PartitionElem> }
-    PartitionElem { name: String, expr: Node, collation: Names }
+    PartitionElem { name: String, expr: Node, collation: Names, opclass: Names }
     TriggerTransition { name: String, is_new: bool, is_table: bool }
     VacuumRelation { relation: RangeVar, va_cols: Names }
     ;
@@ -584,6 +584,7 @@ nodes! {
     AtAlterConstraint {
         conname: String,
         alter_deferrability: bool,
+        is_enforced: bool,
         deferrable: bool,
         initdeferred: bool,
     }
@@ -712,13 +713,19 @@ nodes! {
         fk_matchtype: String,
         fk_upd_action: String,
         fk_del_action: String,
+        fk_del_set_cols: Names,
         including: Names,
         exclusions: Vec<Node>,
         where_clause: Node,
         nulls_not_distinct: bool, indexname: String, location: Location,
     }
     CreatedbStmt { dbname: String, options: Vec<DefElem> }
-    CreateSchemaStmt { schemaname: String, authrole: Option<RoleSpec>, if_not_exists: bool }
+    CreateSchemaStmt {
+        schemaname: String,
+        authrole: Option<RoleSpec>,
+        schema_elts: Vec<Node>,
+        if_not_exists: bool,
+    }
     CreateSeqStmt { sequence: RangeVar, options: Vec<DefElem>, if_not_exists: bool }
     CreateStmt {
         relation: RangeVar,

@@ -35,11 +35,9 @@ const IGNORED: &[&str] = &[
 /// The names under which fields that are not declared are refused.
 const CLAUSES: &[(&str, &str)] = &[
     ("constrrel", "FROM in a constraint trigger"),
-    ("fk_del_set_cols", "a referential action with a column list"),
     ("of_typename", "a typed table"),
     ("opclassopts", "a parameter of an operator class"),
     ("returning_clause", "RETURNING in MERGE"),
-    ("schema_elts", "CREATE SCHEMA with objects"),
 ];
 
 thread_local! {

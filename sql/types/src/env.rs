@@ -40,6 +40,11 @@ pub trait Env: Send + Sync {
         Letters::Ascii
     }
 
+    /// The next result of `random()`.
+    fn random(&self) -> f64 {
+        rand::random()
+    }
+
     /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the
     /// arguments of each row as one.
     fn call_routine(&self, _function: &Function, _args: &[Datum]) -> Result<Datum> {

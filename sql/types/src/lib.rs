@@ -82,8 +82,9 @@ pub mod internal {
     pub use crate::error::{Error, ErrorFields, Result};
     pub use crate::functions::{
         Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial, Resolution, Rows,
-        Signature, Volatility, function_kind, resolve_call, resolve_function, resolve_operator,
-        resolve_procedure, resolve_spread, resolve_symbol, signatures, type_category,
+        Signature, Volatility, choose_user_operator, function_kind, resolve_call, resolve_function,
+        resolve_operator, resolve_procedure, resolve_spread, resolve_symbol, signatures,
+        type_category,
     };
     pub use crate::json::Json;
     pub use crate::locale::{Collation, Letters, Locale};
@@ -98,4 +99,5 @@ pub mod internal {
     pub use crate::text::{number_literal, utf8};
     pub use crate::types::{NO_TYPMOD, Type};
     pub use crate::user::{ARRAY_OID_OFFSET, Attribute, Labels, TypeArena, UserKind, UserType};
+    pub use crate::vector::elements as vector_elements;
 }

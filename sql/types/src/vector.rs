@@ -34,7 +34,8 @@ pub(crate) const FORMAT: Format = Format {
     },
 };
 
-pub(crate) fn elements(value: &Datum) -> impl ExactSizeIterator<Item = f32> {
+/// The components of a vector.
+pub fn elements(value: &Datum) -> impl ExactSizeIterator<Item = f32> {
     value.as_bytes().as_chunks().0.iter().map(|stored| {
         let bits = u32::from_be_bytes(*stored);
         f32::from_bits(if bits & SIGN_BIT == 0 {

@@ -94,6 +94,14 @@ pub(super) fn inquire(context: &Context, function: &str, args: &[Datum]) -> Resu
             };
             continue;
         }
+        // No privilege on a parameter can be granted here.
+        if function == "has_parameter_privilege" {
+            if !matches!(name, "set" | "alter system") {
+                return Err(privileges::unrecognized(written));
+            }
+            holds_any |= context.is_superuser_role(role);
+            continue;
+        }
         let Some(subject) = subject(context, function, role, target, column.first())? else {
             return Ok(None);
         };

@@ -20,6 +20,7 @@ use super::{Declaration, Source, SystemTable, array, routines};
 
 pub(super) const PG_TYPE: Oid = 1247;
 pub(super) const PG_PROC: Oid = 1255;
+pub(super) const PG_OPERATOR: Oid = 2617;
 pub(super) const PG_COLLATION: Oid = 3456;
 pub(super) const PG_OPCLASS: Oid = 2616;
 pub(super) const PG_AM: Oid = 2601;
@@ -68,13 +69,13 @@ pub(super) const TABLES: &[Declaration] = &[
         source: Source::Builtin(functions::rows, Some(routines::rows)),
     },
     Declaration {
-        oid: 2617,
+        oid: PG_OPERATOR,
         name: "pg_operator",
         columns: "oid oid, oprname name, oprnamespace oid=11, oprowner oid=10, oprkind char, \
             oprleft oid, oprright oid, oprresult oid,
             oprcode regproc=0, oprcanmerge bool=null, oprcanhash bool=null, oprcom oid=0, \
             oprnegate oid=0, oprrest regproc=0, oprjoin regproc=0",
-        source: Source::Builtin(functions::operators, None),
+        source: Source::Builtin(functions::operators, Some(routines::operators)),
     },
     Declaration {
         oid: 2605,
@@ -89,7 +90,7 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider \
             char, collisdeterministic bool=t,
             collencoding int4=-1, collcollate text, collctype text, colliculocale text,
-            collversion text=null",
+            collversion text",
         source: Source::Builtin(collations, None),
     },
     Declaration {
@@ -140,13 +141,15 @@ fn collations() -> Vec<Row> {
             provider,
             locale.clone(),
             locale,
-            icu
+            icu,
+            collation.version()
         ]
     });
     let default = row![
         DEFAULT_COLLATION,
         "default",
         "d",
+        Datum::Null,
         Datum::Null,
         Datum::Null,
         Datum::Null
@@ -246,6 +249,13 @@ pub(super) fn derive(
             .expect("the column is declared")] = value;
     }
     row
+}
+
+/// The OID of some built-in row, as a template for [`derive`].
+pub(super) fn any_operator() -> Oid {
+    static FIRST: LazyLock<Oid> =
+        LazyLock::new(|| functions::operators()[0][0].as_int().unwrap_or(0) as Oid);
+    *FIRST
 }
 
 /// Built-in objects are always on the search path.

@@ -17,7 +17,7 @@ pub(super) const TABLES: &[Declaration] = &[Declaration {
               contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, \
         confdeltype char, confmatchtype char,
               conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, \
-        confdelsetcols _int2=null,
+        confdelsetcols _int2,
               conexclop _oid=null, conbin text, conpfeqop _oid=null, conppeqop _oid=null, \
               conffeqop _oid=null",
     source: Source::Selected(|selection| {
@@ -112,6 +112,13 @@ fn describe(
             || inheritance.private_checks.contains(&constraint.oid),
         numbers(&constraint.columns),
         key.map(|key| numbers(&key.columns)),
+        context
+            .catalog()
+            .objects()
+            .options(table.oid)
+            .delete_set_columns
+            .get(&constraint.oid)
+            .map(|listed| numbers(listed)),
         check,
     ]
 }

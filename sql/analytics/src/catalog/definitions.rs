@@ -65,7 +65,14 @@ pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: boo
     let keys: Vec<_> = index
         .keys
         .iter()
-        .map(|key| key_value(context, table, key, pretty) + &key_options(context, key))
+        .enumerate()
+        .map(|(part, key)| {
+            let declared = options.declared_collations.get(&part);
+            let collate = declared.map(|own| format!(" COLLATE {}", quote_ident(own.name())));
+            key_value(context, table, key, pretty)
+                + &collate.unwrap_or_default()
+                + &key_options(context, key)
+        })
         .collect();
     let unique = if is_unique(index, &options) {
         "UNIQUE "
@@ -251,12 +258,11 @@ pub(super) fn constraint(
             reference(context, key)?
         ),
     };
-    let private_checks = &context
-        .catalog()
-        .objects()
-        .options(table.oid)
-        .inheritance
-        .private_checks;
+    let options = context.catalog().objects().options(table.oid);
+    if let Some(listed) = options.delete_set_columns.get(&constraint.oid) {
+        text += &format!(" ({})", column_list(table, listed));
+    }
+    let private_checks = &options.inheritance.private_checks;
     text.extend(
         private_checks
             .contains(&constraint.oid)

@@ -8,7 +8,7 @@ use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_types::Type;
 
-use super::builtin::{PG_PROC, PG_TYPE};
+use super::builtin::{PG_OPERATOR, PG_PROC, PG_TYPE};
 use super::constraints::{self, PG_CONSTRAINT};
 use super::names::{schema_oid, user_oid};
 use super::relations::{self, PG_ATTRDEF, PG_CLASS};
@@ -94,6 +94,7 @@ pub(super) fn address(object: &Object) -> Option<Address> {
     let class = match object.definition {
         Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => PG_TYPE,
         Definition::Routine(_) => PG_PROC,
+        Definition::Operator(_) => PG_OPERATOR,
         Definition::Trigger(_) => PG_TRIGGER,
         Definition::Policy(_) => PG_POLICY,
         Definition::Extension => PG_EXTENSION,

@@ -8,13 +8,12 @@ use sql_planner::metadata::{IndexKey, Oid, Table, TableKind};
 use sql_planner::objects::{Event, Object, RoutineKind, Timing, entries_visited};
 use sql_types::internal::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
-use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
+use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_OPERATOR, PG_PROC, PG_TYPE};
 use super::{
     Selection, acl_functions, array, constraints, definitions, dependencies, identification, names,
     object, partitions, privileges, relation, routines, triggers, types, usage,
 };
 
-const PG_OPERATOR: Oid = 2617;
 const DEFAULT_TABLESPACE: Oid = 1663;
 
 /// Evaluates a catalog function. No argument is NULL.
@@ -247,7 +246,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
             .map(|table| matches!(table.kind, TableKind::Table))
             .into(),
         "pg_partition_tree" => partitions::tree(context, oid),
-        "pg_operator_is_visible" => builtin::is_visible(PG_OPERATOR, oid).into(),
+        "pg_operator_is_visible" => is_visible(PG_OPERATOR),
         "pg_tablespace_location" => (oid == DEFAULT_TABLESPACE).then_some("").into(),
         "pg_column_is_updatable" => table
             .map(|table| {

@@ -458,7 +458,20 @@ fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
         options.deferral.is_none(),
         sql_executor::internal::is_valid_index(context.catalog(), table, index),
         array(all.iter().map(|key| key.column().map_or(0, ordinal))),
-        array(keys().map(|(_, ty)| types::property(ty, "typcollation"))),
+        array(keys().enumerate().map(|(part, (key, ty))| {
+            let of_column = key
+                .column()
+                .and_then(|position| table.columns[position].collation);
+            let own = options
+                .declared_collations
+                .get(&part)
+                .copied()
+                .or(of_column);
+            own.map_or_else(
+                || types::property(ty, "typcollation"),
+                |own| own.oid().into(),
+            )
+        })),
         array(keys().map(|(key, ty)| {
             builtin::operator_class(method, key.operator_class.as_deref(), ty)
         }),),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_executor::internal::{Context, Defaults, PREDEFINED_ROLES, Row};
+use sql_executor::internal::{Context, Defaults, LoginLimits, PREDEFINED_ROLES, Row};
 use sql_planner::acl::{Entry, PUBLIC};
 use sql_planner::metadata::Oid;
 use sql_types::internal::{Datum, Result};
@@ -18,8 +18,8 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 12_000,
         name: "pg_roles",
         columns: "rolname name, rolsuper bool, rolinherit bool, rolcreaterole bool, rolcreatedb \
-                  bool, rolcanlogin bool, rolreplication bool=f, rolconnlimit int4=-1, rolpassword \
-                  text=********, rolvaliduntil timestamptz=null, rolbypassrls bool, rolconfig \
+                  bool, rolcanlogin bool, rolreplication bool=f, rolconnlimit int4, rolpassword \
+                  text=********, rolvaliduntil timestamptz, rolbypassrls bool, rolconfig \
                   _text, oid oid",
         source: Source::Engine(|selection| Box::pin(roles(selection.context))),
     },
@@ -29,21 +29,21 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_authid",
         columns: "oid oid, rolname name, rolsuper bool, rolinherit bool, rolcreaterole bool, \
                   rolcreatedb bool, rolcanlogin bool, rolreplication bool=f, rolbypassrls bool, \
-                  rolconnlimit int4=-1, rolpassword text, rolvaliduntil timestamptz=null",
+                  rolconnlimit int4, rolpassword text, rolvaliduntil timestamptz",
         source: Source::Engine(|selection| Box::pin(credentials(selection.context))),
     },
     Declaration {
         oid: 12_005,
         name: "pg_shadow",
         columns: "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool=f, \
-                  usebypassrls bool, passwd text, valuntil timestamptz=null, useconfig _text",
+                  usebypassrls bool, passwd text, valuntil timestamptz, useconfig _text",
         source: Source::Engine(|selection| Box::pin(users(selection.context, true))),
     },
     Declaration {
         oid: 12_001,
         name: "pg_user",
         columns: "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool=f, \
-                  usebypassrls bool, passwd text, valuntil timestamptz=null, useconfig _text",
+                  usebypassrls bool, passwd text, valuntil timestamptz, useconfig _text",
         source: Source::Engine(|selection| Box::pin(users(selection.context, false))),
     },
     Declaration {
@@ -86,6 +86,7 @@ struct Attributes {
     creates_databases: bool,
     can_login: bool,
     bypasses_row_security: bool,
+    limits: LoginLimits,
 }
 
 impl Attributes {
@@ -101,6 +102,14 @@ impl Attributes {
         ]
     }
 
+    fn connection_limit(&self) -> i64 {
+        self.limits.connections.map_or(-1, i64::from)
+    }
+
+    fn valid_until(&self) -> Option<Datum> {
+        self.limits.valid_until.map(Datum::Timestamp)
+    }
+
     async fn verifier(&self, context: &Context) -> Result<Option<String>> {
         if self.is_user {
             context.password_verifier(&self.name).await
@@ -112,7 +121,7 @@ impl Attributes {
     /// Its settings for every database.
     fn settings(&self, all: &[Defaults]) -> Datum {
         all.iter()
-            .find(|own| own.database == 0 && own.role == self.name)
+            .find(|own| own.database == 0 && own.role == self.name && !own.settings.is_empty())
             .map(assignments)
             .into()
     }
@@ -127,7 +136,7 @@ fn assignments(defaults: &Defaults) -> Datum {
     )
 }
 
-async fn all_roles(context: &Context) -> Result<Vec<Attributes>> {
+async fn all_roles(context: &Context, defaults: &[Defaults]) -> Result<Vec<Attributes>> {
     let users: BTreeMap<_, _> = context
         .users()
         .await?
@@ -145,11 +154,15 @@ async fn all_roles(context: &Context) -> Result<Vec<Attributes>> {
         .collect();
     let describe = |name: &str| {
         let role = context.role_definition(name);
+        let stored = defaults
+            .iter()
+            .find(|own| own.database == 0 && own.role == name);
         let is_user = users.contains_key(name);
         let is_superuser = users.get(name) == Some(&true);
         Attributes {
             name: name.to_owned(),
             is_user,
+            limits: stored.map(|own| own.limits).unwrap_or_default(),
             is_superuser,
             inherits: role.is_none_or(|role| role.inherits),
             creates_roles: is_superuser || role.is_some_and(|role| role.creates_roles),
@@ -168,6 +181,8 @@ async fn roles(context: &Context) -> Result<Vec<Row>> {
         [
             role.row(),
             row![
+                role.connection_limit(),
+                role.valid_until(),
                 role.bypasses_row_security,
                 role.settings(&defaults),
                 user_oid(&role.name)
@@ -175,7 +190,7 @@ async fn roles(context: &Context) -> Result<Vec<Row>> {
         ]
         .concat()
     };
-    Ok(all_roles(context)
+    Ok(all_roles(context, &defaults)
         .await?
         .into_iter()
         .map(describe)
@@ -184,13 +199,18 @@ async fn roles(context: &Context) -> Result<Vec<Row>> {
 
 async fn credentials(context: &Context) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for role in all_roles(context).await? {
+    for role in all_roles(context, &context.stored_defaults().await?).await? {
         let verifier = role.verifier(context).await?;
         rows.push(
             [
                 row![user_oid(&role.name)],
                 role.row(),
-                row![role.bypasses_row_security, verifier],
+                row![
+                    role.bypasses_row_security,
+                    role.connection_limit(),
+                    verifier,
+                    role.valid_until()
+                ],
             ]
             .concat(),
         );
@@ -201,7 +221,7 @@ async fn credentials(context: &Context) -> Result<Vec<Row>> {
 async fn users(context: &Context, shows_verifiers: bool) -> Result<Vec<Row>> {
     let defaults = context.stored_defaults().await?;
     let mut rows = Vec::new();
-    for role in all_roles(context)
+    for role in all_roles(context, &defaults)
         .await?
         .into_iter()
         .filter(|role| role.can_login)
@@ -218,6 +238,7 @@ async fn users(context: &Context, shows_verifiers: bool) -> Result<Vec<Row>> {
             role.is_superuser,
             role.bypasses_row_security,
             password,
+            role.valid_until(),
             role.settings(&defaults)
         ]);
     }
@@ -258,6 +279,7 @@ async fn settings(context: &Context) -> Result<Vec<Row>> {
         .stored_defaults()
         .await?
         .into_iter()
+        .filter(|own| !own.settings.is_empty())
         .map(describe)
         .collect())
 }

@@ -76,6 +76,42 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
         .collect()
 }
 
+/// The users' rows of `pg_operator`.
+pub(super) fn operators(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let describe = |operator: &Object| {
+        let function = *operator.operator()?;
+        let routine = super::object(context, function)?.routine()?;
+        let (kind, left, right) = match routine.signature()[..] {
+            [left, right] => ("b", left.oid(), right.oid()),
+            [right] => ("l", 0, right.oid()),
+            _ => return None,
+        };
+        let values = [
+            ("oid", operator.oid.into()),
+            ("oprname", operator.name.as_str().into()),
+            (
+                "oprnamespace",
+                super::names::schema_oid(context, &operator.schema).into(),
+            ),
+            ("oprowner", super::names::user_oid(&operator.owner).into()),
+            ("oprkind", kind.into()),
+            ("oprleft", left.into()),
+            ("oprright", right.into()),
+            ("oprresult", routine.result.oid().into()),
+            ("oprcode", function.into()),
+            ("oprcanmerge", false.into()),
+            ("oprcanhash", false.into()),
+        ];
+        Some(builtin::derive(
+            builtin::PG_OPERATOR,
+            builtin::any_operator(),
+            values,
+        ))
+    };
+    selection.objects().filter_map(describe).collect()
+}
+
 fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
     let (kind, language) = match (&routine.kind, routine.language) {
         (RoutineKind::Aggregate(_), _) => ("a", INTERNAL),

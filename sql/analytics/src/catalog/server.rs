@@ -26,7 +26,7 @@ pub(super) const TABLES: &[Declaration] = &[
             datistemplate bool=f, datallowconn bool=t,
             datconnlimit int4=-1, dattablespace oid=1663, datcollate text, datctype text, \
             daticulocale text,
-            datcollversion text=null, datacl _text, datfrozenxid int8=0, datminmxid int8=0",
+            datcollversion text, datacl _text, datfrozenxid int8=0, datminmxid int8=0",
         source: Source::Engine(|selection| Box::pin(databases(selection.context))),
     },
     Declaration {
@@ -133,6 +133,7 @@ async fn databases(context: &Context) -> Result<Vec<Row>> {
             locale.collate,
             locale.ctype,
             locale.icu,
+            locale.collation.version(),
             privileges::to_value(&own, &[Temporary, Connect]).filter(|_| is_own)
         ]);
     }

@@ -127,10 +127,7 @@ impl Optimizer<'_> {
             return Some(scan_operator(read, relation.estimate, None));
         };
         let columnar = self.read_columns(relation, path, &read);
-        goal.cheapest([
-            self.read_rows(relation, path, read, goal.fraction),
-            columnar,
-        ])
+        goal.cheapest([self.read_rows(relation, path, read, &goal), columnar])
     }
 
     /// Reads through `path`, or through another index if only that has the order of `read`.
@@ -139,8 +136,10 @@ impl Optimizer<'_> {
         relation: &Relation,
         path: &Scan,
         mut read: TableRead,
-        fraction: f64,
+        goal: &Goal,
     ) -> Option<Tree> {
+        let fraction = goal.fraction;
+        let mut is_approximate = false;
         let context = self.context;
         let statistics = &relation.statistics;
         let mut estimate = relation.estimate;
@@ -149,7 +148,8 @@ impl Optimizer<'_> {
             let filter = read.filter.clone();
             let ordered =
                 Scan::ordered(context, &read.scan.table, filter, Vec::new(), &read.order).ok()?;
-            if !ordered.is_ordered() {
+            is_approximate = ordered.is_approximate();
+            if !ordered.is_ordered() || (is_approximate && !goal.is_limited) {
                 return None;
             }
             // The relation's estimate comes from counted keys, so it is better where it applies.
@@ -166,7 +166,13 @@ impl Optimizer<'_> {
         }
         estimate.total += ROW_FILTER_FACTOR * cost::of_all(&read.filter) * keys;
         if fraction < 1.0 {
-            let expected_keys = keys.max(estimate.rows) * fraction;
+            // The first page of a vector search counts the rows that pass the filter.
+            let all_keys = if is_approximate {
+                estimate.rows
+            } else {
+                keys.max(estimate.rows)
+            };
+            let expected_keys = all_keys * fraction;
             read.first_page = Some(expected_keys.ceil().max(1.0) as usize);
         }
         Some(scan_operator(read, estimate, relation.signature))

@@ -16,6 +16,8 @@ pub(super) struct Goal {
     pub(super) order: Vec<SortKey>,
     /// The part of the result that will be read.
     pub(super) fraction: f64,
+    /// Whether a `LIMIT` ends the reading. Only then may a vector index supply the order.
+    pub(super) is_limited: bool,
     /// Values of the result, each with the position of the index join's key that it must equal.
     /// The plan must search an index for at least one of them. The join checks all its keys again,
     /// so other rows may be returned or left out.
@@ -29,6 +31,7 @@ impl Goal {
     pub(super) const ALL_ROWS: Self = Self {
         order: Vec::new(),
         fraction: 1.0,
+        is_limited: false,
         lookup: Vec::new(),
         keys_per_lookup: 0.0,
     };

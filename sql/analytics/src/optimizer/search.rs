@@ -131,7 +131,7 @@ impl<'a> Optimizer<'a> {
             // A lookup would sort, lock or count the rows of each batch of keys separately.
             Node::Sort(_) | Node::Lock(_) | Node::Limit(..) if goal.is_lookup() => None,
             Node::Sort(order) if !order.starts_with(&goal.order) => None,
-            Node::Sort(order) => self.sorted(input(), order, goal.fraction),
+            Node::Sort(order) => self.order_by(input(), order, goal),
             Node::Lock(locks) => self.lock(input(), locks.clone(), goal),
             // Another order below a limit would select other rows.
             Node::Limit(..) if goal.is_ordered() => None,

@@ -56,6 +56,20 @@ impl Optimizer<'_> {
         goal.cheapest(plans)
     }
 
+    /// The plan for `ORDER BY`. Below a `LIMIT`, a search for the nearest vectors may serve it.
+    pub(super) fn order_by(&self, plan: &Plan, order: &[SortKey], goal: &Goal) -> Option<Tree> {
+        let exact = self.sorted(plan, order, goal.fraction);
+        let may_be_distance = matches!(order, [key] if key.expr.ty == sql_types::Type::Float8);
+        if !goal.is_limited || !may_be_distance {
+            return exact;
+        }
+        let goal = Goal {
+            is_limited: true,
+            ..Goal::sorted(order, goal.fraction)
+        };
+        goal.cheapest([exact, self.search(plan, &goal)])
+    }
+
     /// Sorts an input that already has the order of the first `presorted` keys.
     pub(super) fn sort(
         &self,
@@ -107,7 +121,10 @@ impl Optimizer<'_> {
             None => 1.0,
         };
 
-        let goal = Goal::first_rows(fraction);
+        let goal = Goal {
+            is_limited: fetched.is_some(),
+            ..Goal::first_rows(fraction)
+        };
         let mut input = self.search(input, &goal)?;
         let estimate = Estimate {
             rows: (input_rows * fraction - skipped.unwrap_or(0) as f64).max(1.0),

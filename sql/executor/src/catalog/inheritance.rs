@@ -242,6 +242,8 @@ impl IndexContents {
                 is_directed: false,
                 is_invalid: false,
                 parameters: Vec::new(),
+                collations: Default::default(),
+                collation_version: None,
                 ..options
             },
         }

@@ -142,6 +142,7 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
                 .collect()
         }
         Definition::Trigger(trigger) => vec![&trigger.function],
+        Definition::Operator(function) => return [*function].into(),
         _ => Vec::new(),
     };
     let callees = callees.into_iter().filter_map(|callee| {

@@ -15,10 +15,10 @@ use sql_storage::{
 };
 use sql_types::Result;
 
-use super::Instance;
 use super::defaults::SharedChange;
 use super::locales::locale_key;
 use super::locks::database::exclude_sessions;
+use super::{Context, Instance};
 use crate::foundation::layout;
 use crate::foundation::names::retired_role_name;
 use crate::syntax::LocaleOptions;
@@ -116,9 +116,11 @@ impl Instance {
 
     pub(crate) async fn create_database(
         &self,
+        context: &Context,
         name: &str,
         owner: String,
         locale: &LocaleOptions,
+        template: Option<&str>,
     ) -> Result<()> {
         let (transaction, key, existing) = self.lock_name(name).await?;
         ensure!(
@@ -137,8 +139,19 @@ impl Instance {
             name: name.to_owned(),
             owner,
         };
-        self.choose_locale(&transaction, database.oid, locale)
-            .await?;
+        let oid = database.oid;
+        match template {
+            Some(template) => {
+                let template = self.template(template, &context.session().user).await?;
+                self.copy_locale(&transaction, template.oid, oid, locale)
+                    .await?;
+                if let Err(error) = Box::pin(self.copy_database(context, template, oid)).await {
+                    _ = self.store(oid).destroy().await;
+                    return Err(error);
+                }
+            }
+            None => _ = self.choose_locale(&transaction, oid, locale).await?,
+        }
         transaction.put(
             key,
             layout::encode_record(&Record {
@@ -147,6 +160,22 @@ impl Instance {
             })?,
         )?;
         transaction.commit().await
+    }
+
+    /// A database that the user may copy.
+    async fn template(&self, name: &str, user: &User) -> Result<Database> {
+        let record = self
+            .record(name)
+            .await?
+            .ok_or_else(|| unknown_database(name))?;
+        let is_owner =
+            user.name == record.database.owner && record.has_present_owner(&self.storage);
+        ensure!(
+            user.is_superuser || is_owner,
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied to copy database \"{name}\""
+        );
+        Ok(record.database)
     }
 
     /// `postgres` has no record, so only its own catalog has its owner.

@@ -5,15 +5,16 @@
 //! changes, and they are written just after it has committed.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sql_planner::metadata::Oid;
-use sql_storage::{LockMode, LockWait, ScanOptions, Transaction, View};
+use sql_storage::{LockMode, LockWait, ScanOptions, Transaction, User, View};
 use sql_types::Result;
 
 use super::{Context, Instance};
-use crate::foundation::layout;
+use crate::foundation::{layout, lock};
 
 /// The key prefix of the settings in the store `databases`. Its first key is their lock.
 const STORAGE: u32 = 1;
@@ -29,13 +30,29 @@ pub struct Defaults {
     pub role: String,
     /// Names and values, in the order in which they were first set.
     pub settings: Vec<(String, String)>,
+    /// Only a role's record for every database has any.
+    #[serde(default)]
+    pub limits: LoginLimits,
     /// The [generation](sql_storage::Storage::generation) of the role's name. A new user with that
     /// name does not get the settings.
     generation: u64,
 }
 
+/// When a user may log in to SQL.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct LoginLimits {
+    /// `CONNECTION LIMIT`, which counts the sessions of one node.
+    pub connections: Option<u32>,
+    /// `VALID UNTIL`.
+    pub valid_until: Option<i64>,
+}
+
 #[derive(Clone)]
 pub(crate) enum SharedChange {
+    Limits {
+        role: String,
+        limits: LoginLimits,
+    },
     /// Without a value, the parameter is reset.
     Setting {
         database: Oid,
@@ -134,13 +151,7 @@ impl Instance {
                 name,
                 value,
             } => {
-                let new = || Defaults {
-                    database: *database,
-                    role: role.clone(),
-                    settings: Vec::new(),
-                    generation: self.storage.generation(role),
-                };
-                let settings = &mut all.entry(key(*database, role)).or_insert_with(new).settings;
+                let settings = &mut self.entry(all, *database, role).settings;
                 match (settings.iter().position(|(known, _)| known == name), value) {
                     (Some(position), Some(value)) => settings[position].1.clone_from(value),
                     (Some(position), None) => _ = settings.remove(position),
@@ -149,6 +160,7 @@ impl Instance {
                     }
                 }
             }
+            SharedChange::Limits { role, limits } => self.entry(all, 0, role).limits = *limits,
             SharedChange::RoleName { old, new } => {
                 let removed: Vec<_> = all.extract_if(.., |_, own| own.role == *old).collect();
                 let Some(new) = new else { return };
@@ -164,7 +176,38 @@ impl Instance {
             SharedChange::DroppedDatabase(oid) => all.retain(|_, own| own.database != *oid),
             SharedChange::DatabaseOwner { .. } => {}
         }
-        all.retain(|_, defaults| !defaults.settings.is_empty());
+        all.retain(|_, defaults| {
+            !defaults.settings.is_empty() || defaults.limits != LoginLimits::default()
+        });
+    }
+
+    fn entry<'a>(&self, all: &'a mut AllDefaults, database: Oid, role: &str) -> &'a mut Defaults {
+        all.entry(key(database, role)).or_insert_with(|| Defaults {
+            database,
+            role: role.to_owned(),
+            generation: self.storage.generation(role),
+            ..Defaults::default()
+        })
+    }
+
+    /// Checks a new session, which is already listed.
+    pub(crate) fn check_login(&self, user: &User, limits: LoginLimits) -> Result<()> {
+        let name = &user.name;
+        ensure!(
+            limits.valid_until.is_none_or(|end| sql_types::now() <= end),
+            INVALID_PASSWORD,
+            "the password of user \"{name}\" has expired"
+        );
+        if let Some(limit) = limits.connections.filter(|_| !user.is_superuser) {
+            let sessions = Vec::from_iter(lock(&self.sessions).values().filter_map(Weak::upgrade));
+            let own = sessions.iter().filter(|session| session.user.name == *name);
+            ensure!(
+                own.count() <= limit as usize,
+                TOO_MANY_CONNECTIONS,
+                "too many connections for role \"{name}\""
+            );
+        }
+        Ok(())
     }
 }
 

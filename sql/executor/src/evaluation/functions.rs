@@ -13,6 +13,7 @@ use sql_types::internal::{
 };
 
 use super::query::QueryPlan;
+use super::random::SeededRandom;
 use super::{Context, Rows};
 use crate::foundation::names::is_temporary_schema;
 use crate::foundation::settings::SERVER_VERSION;
@@ -54,6 +55,13 @@ impl Env for Context {
 
     fn letters(&self) -> sql_types::internal::Letters {
         self.catalog().locale().letters()
+    }
+
+    fn random(&self) -> f64 {
+        let seeded = &mut self.session().variables().random;
+        seeded
+            .as_mut()
+            .map_or_else(rand::random, SeededRandom::next_fraction)
     }
 
     fn call_routine(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
@@ -168,6 +176,24 @@ impl Context {
                 let ty = sql_planner::binder::type_by_oid(self, *oid as Oid)
                     .ok_or_else(|| Error::internal("a domain is missing"))?;
                 self.check_domains(ty, value).map(|()| value.clone())?
+            }
+            ("setseed", [Datum::Float(seed)]) => {
+                session.variables().random = Some(SeededRandom::new(*seed)?);
+                "".into()
+            }
+            ("pg_database_collation_actual_version", [Datum::Int(oid)]) => {
+                let databases = self.wait(self.databases())?;
+                ensure!(
+                    databases
+                        .iter()
+                        .any(|database| i64::from(database.oid) == *oid),
+                    UNDEFINED_OBJECT,
+                    "database with OID {oid} does not exist"
+                );
+                self.wait(self.locale_of(*oid as Oid))?
+                    .collation
+                    .version()
+                    .into()
             }
             ("pg_row_table", [Datum::Bytea(key)]) => self
                 .catalog()

@@ -14,6 +14,7 @@ use super::databases::unknown_database;
 use super::locks::database::DatabaseLock;
 use super::notifications::Listeners;
 use super::query::engine::QueryEngine;
+use super::query::nearest::Graphs;
 use super::session_state::SessionState;
 use super::statistics::Samples;
 use super::usage::{Advisor, Statements};
@@ -49,6 +50,8 @@ pub struct Instance {
     pub(crate) sessions: Mutex<BTreeMap<i32, Weak<SessionState>>>,
     pub(crate) start_time: i64,
     pub(crate) samples: Samples,
+    pub(crate) graphs: Graphs,
+    pub(super) default_locale: OnceLock<String>,
     pub(crate) statements: Mutex<Statements>,
     pub(crate) advisor: Mutex<Advisor>,
     pub(crate) custom_metrics: PendingMetrics,
@@ -113,6 +116,8 @@ impl Instance {
             statements: Mutex::default(),
             advisor: Mutex::default(),
             samples: Samples::default(),
+            graphs: Graphs::default(),
+            default_locale: OnceLock::new(),
             custom_metrics: PendingMetrics::default(),
             presets: OnceLock::new(),
             counters: Mutex::default(),

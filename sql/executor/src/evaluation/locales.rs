@@ -12,14 +12,20 @@ use super::databases::DEFAULT_DATABASE_OID;
 use crate::foundation::layout;
 use crate::syntax::LocaleOptions;
 
-/// Names the locale of new databases.
-const VARIABLE: &str = "SQL_LOCALE";
-
 pub(super) fn locale_key(database: Oid) -> Bytes {
     layout::key(layout::LOCALES, [&database.into()]).into()
 }
 
 impl Instance {
+    /// Names the locale of new databases, unless the name is empty. Only the first call counts.
+    pub fn configure_locale(&self, name: &str) -> Result<()> {
+        if !name.is_empty() {
+            Locale::new(name, name, None)?;
+            _ = self.default_locale.set(name.to_owned());
+        }
+        Ok(())
+    }
+
     pub(crate) async fn locale(&self, database: Oid) -> Result<Locale> {
         let transaction = self.directory();
         let mut values = transaction
@@ -63,6 +69,30 @@ impl Instance {
         transaction.commit().await.map(|()| locale)
     }
 
+    /// A copy has the locale of its template, on which the entries of its indexes depend.
+    pub(super) async fn copy_locale(
+        &self,
+        transaction: &Transaction,
+        template: Oid,
+        database: Oid,
+        options: &LocaleOptions,
+    ) -> Result<()> {
+        let locale = self.locale(template).await?;
+        let given = [
+            (&options.collate, Some(&locale.collate)),
+            (&options.ctype, Some(&locale.ctype)),
+            (&options.icu, locale.icu.as_ref()),
+        ];
+        ensure!(
+            given
+                .iter()
+                .all(|(new, old)| new.is_none() || new.as_ref() == *old),
+            INVALID_PARAMETER_VALUE,
+            "the new locale is incompatible with that of the template database"
+        );
+        transaction.put(locale_key(database), layout::encode_record(&locale)?)
+    }
+
     /// Stores the locale of a new database. Without options, letters have a case in every script,
     /// and text sorts by bytes.
     pub(super) async fn choose_locale(
@@ -73,7 +103,7 @@ impl Instance {
     ) -> Result<Locale> {
         self.storage.check_feature_level().await?;
         let is_level_6 = self.store(database).is_level_6();
-        let configured = std::env::var(VARIABLE).ok().filter(|_| is_level_6);
+        let configured = self.default_locale.get().cloned().filter(|_| is_level_6);
         let default_ctype = if is_level_6 { "C.UTF-8" } else { "C" };
         let locale = Locale::new(
             options

@@ -28,6 +28,7 @@ pub(crate) mod notifications;
 mod placement;
 pub(crate) mod privileges;
 pub(crate) mod query;
+mod random;
 pub(crate) mod restart;
 mod roles;
 mod rows;
@@ -38,6 +39,7 @@ mod sizes;
 pub(crate) mod snapshots;
 pub(crate) mod statement_state;
 pub(crate) mod statistics;
+mod templates;
 pub(crate) mod usage;
 pub(crate) mod wasm;
 

@@ -16,6 +16,7 @@
 //!   absent, and read as their [`missing_value`]
 //! - Unique index entry without NULLs: indexed values → The row's key without its identifier
 //! - Other index entry: indexed values, row's key → The same
+//! - In either, an indexed text with a language's collation is its sort key
 //! - Either entry, with `INCLUDE` → 0xFF, the length of that key in 2 bytes, the key, and the row
 //!   with NULL for other columns
 //! - Entry of another method than B-tree: key part, [term](sql_types::index), row's key → The row's
@@ -41,6 +42,9 @@ pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
 /// Has privileges that were revoked from an owner, options of schemas, the attachments of
 /// partitions and the generations of roles.
 pub(crate) const FOURTH_FORMAT: u32 = 4;
+/// Has the types that release 0.2.0 lacks, collations, indexes of sort keys or vectors, and
+/// operators.
+pub(crate) const FIFTH_FORMAT: u32 = 5;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;

@@ -23,7 +23,8 @@ const GROUPS: &[(&str, &str, &str, &str)] = &[
         "Query Tuning",
         "Tunes the planner.",
         USER,
-        "debug_distribute_plans bool=off, debug_serialize_plans bool=off, \
+        "debug_collation_version text=, debug_distribute_plans bool=off, \
+         debug_serialize_plans bool=off, \
          enable_cardinality_feedback bool=on, enable_columnar_cache bool=on, \
          enable_decorrelation bool=on, enable_distributed_queries bool=on, enable_hashagg bool=on, \
          enable_hashjoin bool=on, enable_incremental_sort bool=on, enable_nestloop bool=on, \

@@ -40,6 +40,8 @@ enum Kind {
     Bool,
     Duration,
     Fraction,
+    /// An integer from one to this.
+    Count(u32),
     Choice(&'static [&'static str]),
     /// PostgreSQL has other values, which are not supported.
     Only(&'static [&'static str]),
@@ -97,6 +99,17 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("enable_matview_matching", "on", Kind::Bool),
     ("escape_string_warning", "on", Kind::Bool),
     ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
+    ("hnsw.ef_search", "40", Kind::Count(1000)),
+    (
+        "hnsw.iterative_scan",
+        "off",
+        Kind::Choice(&["off", "relaxed_order", "strict_order"]),
+    ),
+    (
+        "hnsw.max_scan_tuples",
+        "20000",
+        Kind::Count(i32::MAX as u32),
+    ),
     ("idle_in_transaction_session_timeout", "0", Kind::Duration),
     ("idle_session_timeout", "0", Kind::Duration),
     ("in_hot_standby", "off", Kind::ReadOnly),
@@ -107,6 +120,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
         Kind::Choice(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"]),
     ),
     ("is_superuser", "off", Kind::ReadOnly),
+    ("ivfflat.probes", "1", Kind::Count(32_768)),
     ("jit", "off", Kind::Bool),
     ("lc_collate", "C", Kind::ReadOnly),
     ("lc_ctype", "C", Kind::ReadOnly),
@@ -646,6 +660,12 @@ pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
             .parse::<f64>()
             .ok()
             .filter(|number| (0.0..=1.0).contains(number))
+            .map(|number| number.to_string()),
+        Kind::Count(max) => value
+            .trim()
+            .parse()
+            .ok()
+            .filter(|number| (1..=max).contains(number))
             .map(|number| number.to_string()),
         Kind::Duration => parse_milliseconds(value).map(format_milliseconds),
         Kind::Choice(choices) | Kind::Only(choices) if choices.contains(&lower.as_str()) => {

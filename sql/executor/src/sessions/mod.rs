@@ -82,8 +82,8 @@ impl Session {
         let database = instance.open(&login.database).await?;
         let database_lock = DatabaseLock::share(instance, &database).await?;
         let oid = lock(&database.catalog).database().oid;
-        let defaults = instance.login_defaults(oid, &login.user.name).await?;
-        let defaults: Vec<_> = defaults
+        let stored = instance.login_defaults(oid, &login.user.name).await?;
+        let defaults: Vec<_> = stored
             .iter()
             .flat_map(|(source, own)| {
                 own.settings
@@ -92,6 +92,9 @@ impl Session {
             })
             .collect();
         let mut session = Self::start(instance, database, login, &defaults, database_lock).await?;
+        for (_, own) in &stored {
+            instance.check_login(&session.scope.session.user, own.limits)?;
+        }
         Box::pin(session.retire_predecessors()).await?;
         session.require_connect_privilege().await?;
         if let Some((.., role)) = defaults.iter().rfind(|(_, name, _)| *name == "role") {

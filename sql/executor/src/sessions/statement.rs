@@ -18,9 +18,8 @@ use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
 use crate::evaluation::session_state::cursors::Window;
 use crate::evaluation::usage::Execution;
 use crate::evaluation::{Context, Rows};
-use crate::foundation::Field;
 use crate::foundation::offload::leave_io_thread;
-use crate::statements::outcome::{Outcome, Tag};
+use crate::statements::outcome::{Outcome, Tag, explain_columns};
 use crate::statements::plan::Plan;
 use crate::statements::suspended::{open_cursor, open_portal, run_to_end};
 use crate::statements::utility::show_columns;
@@ -207,17 +206,7 @@ impl Session {
         destination: &Destination,
     ) -> Result<Outcome> {
         if let &Destination::Explain(options) = destination {
-            let rows = plan
-                .explain(context, options)
-                .await?
-                .into_iter()
-                .map(|line| vec![line.into()])
-                .collect();
-            return Ok(Outcome::Rows {
-                columns: explain_columns(options.json),
-                rows: Rows::Ready(rows),
-                command: "EXPLAIN",
-            });
+            return Outcome::explained(plan, context, options).await;
         }
         if let Destination::Cursor { hold: false, .. } = destination
             && !self.in_batch
@@ -409,14 +398,6 @@ fn changed_database(statement: &Ddl) -> Option<&String> {
         Node::String(name) if kind == "OBJECT_DATABASE" => Some(name),
         _ => None,
     }
-}
-
-fn explain_columns(is_json: bool) -> Arc<[Field]> {
-    Arc::new([Field::new(
-        0,
-        "QUERY PLAN",
-        if is_json { Type::Json } else { Type::Text },
-    )])
 }
 
 /// Counts the execution now, or when its rows have been read. That of `COPY FROM` is returned

@@ -67,8 +67,10 @@ impl Session {
                 name,
                 owner,
                 locale,
+                template,
             } => (
-                self.create_database(name, owner.as_ref(), locale).await,
+                self.create_database(name, owner.as_ref(), locale, template.as_deref())
+                    .await,
                 "CREATE DATABASE",
             ),
             Utility::DropDatabase {
@@ -89,9 +91,10 @@ impl Session {
                 table,
                 columns,
                 options,
+                filter,
             } => {
                 self.refresh_catalog().await?;
-                let target = CopyIn::new(&self.environment(), table, columns)?;
+                let target = CopyIn::new(&self.environment(), table, columns, filter.given())?;
                 self.scope.transaction.finish_statement().await?;
                 return Ok(Outcome::CopyIn {
                     target,
@@ -224,6 +227,7 @@ impl Session {
         name: &str,
         owner: Option<&Role>,
         locale: &crate::syntax::LocaleOptions,
+        template: Option<&str>,
     ) -> Result<()> {
         let context = self.database_creator("CREATE DATABASE").await?;
         let owner = context
@@ -237,7 +241,7 @@ impl Session {
         context
             .session()
             .instance
-            .create_database(name, owner, locale)
+            .create_database(&context, name, owner, locale, template)
             .await
     }
 

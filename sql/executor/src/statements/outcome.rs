@@ -3,10 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use sql_types::{Result, Type};
+
 use super::dml::CopyIn;
-use crate::evaluation::Rows;
+use super::plan::Plan;
+use crate::evaluation::{Context, Rows};
 use crate::foundation::Field;
-use crate::syntax::CopyOptions;
+use crate::syntax::{CopyOptions, ExplainOptions};
 
 /// What the client receives for a statement.
 pub enum Outcome {
@@ -44,6 +47,20 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The result of `EXPLAIN`.
+    pub(crate) async fn explained(
+        plan: &Plan,
+        context: &Context,
+        options: ExplainOptions,
+    ) -> Result<Self> {
+        let lines = plan.explain(context, options).await?;
+        Ok(Self::Rows {
+            columns: explain_columns(options.json),
+            rows: Rows::Ready(lines.into_iter().map(|line| vec![line.into()]).collect()),
+            command: "EXPLAIN",
+        })
+    }
+
     pub(crate) fn done(command: &'static str) -> Self {
         Self::Done(Tag {
             command,
@@ -67,4 +84,12 @@ impl fmt::Display for Tag {
         self.rows
             .map_or(Ok(()), |rows| write!(formatter, " {rows}"))
     }
+}
+
+pub(crate) fn explain_columns(is_json: bool) -> Arc<[Field]> {
+    Arc::new([Field::new(
+        0,
+        "QUERY PLAN",
+        if is_json { Type::Json } else { Type::Text },
+    )])
 }

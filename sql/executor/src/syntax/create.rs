@@ -360,6 +360,7 @@ fn reference(definition: &ast::Constraint) -> Reference {
         table: Name::from(&definition.pktable),
         columns: definition.pk_attrs.to_vec(),
         on_delete: action(&definition.fk_del_action),
+        delete_set_columns: definition.fk_del_set_cols.to_vec(),
         on_update: action(&definition.fk_upd_action),
         match_full: definition.fk_matchtype == "f",
         deferrable: definition.deferrable,

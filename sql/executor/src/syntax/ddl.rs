@@ -33,6 +33,7 @@ const OTHER_OBJECTS: &[(&str, &str, &str)] = tags!(
     "EXTENSION" "EXTENSION",
     "FUNCTION"
         "FUNCTION",
+    "OPERATOR" "OPERATOR",
     "POLICY" "POLICY",
     "PROCEDURE" "PROCEDURE",
     "ROLE" "ROLE",
@@ -53,6 +54,7 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
             }
         }
         Node::DefineStmt(definition) if definition.kind == "OBJECT_AGGREGATE" => "CREATE AGGREGATE",
+        Node::DefineStmt(definition) if definition.kind == "OBJECT_OPERATOR" => "CREATE OPERATOR",
         Node::CreateEnumStmt(_) | Node::CompositeTypeStmt(_) => "CREATE TYPE",
         Node::CreateDomainStmt(_) => "CREATE DOMAIN",
         Node::CreateTrigStmt(_) => "CREATE TRIGGER",
@@ -125,6 +127,40 @@ fn object(name: &str) -> Option<Object> {
     Some(Object { kind, alter, drop })
 }
 
+/// The statements inside `CREATE SCHEMA`, each after those that it can depend on.
+fn schema_elements(schema: Option<&str>, mut elements: Vec<Node>) -> Result<Vec<Ddl>> {
+    fn describe(element: &Node) -> (u8, Option<&ast::RangeVar>) {
+        match element {
+            Node::CreateSeqStmt(create) => (0, Some(&create.sequence)),
+            Node::CreateStmt(create) => (1, Some(&create.relation)),
+            Node::ViewStmt(create) => (2, Some(&create.view)),
+            Node::IndexStmt(create) => (3, Some(&create.relation)),
+            Node::CreateTrigStmt(create) => (4, Some(&create.relation)),
+            _ => (5, None),
+        }
+    }
+    elements.sort_by_key(|element| describe(element).0);
+    let parsed = elements.into_iter().map(|element| {
+        if let Some(relation) = describe(&element).1 {
+            let named = relation.schema().zip(schema);
+            ensure!(
+                named.is_none_or(|(own, new)| own == new),
+                INVALID_SCHEMA_DEFINITION,
+                "CREATE specifies a schema ({}) different from the one being created",
+                relation.schemaname
+            );
+            ensure!(
+                relation.relpersistence != "t",
+                INVALID_TABLE_DEFINITION,
+                "cannot create temporary relation in non-temporary schema"
+            );
+        }
+        let unsupported = || Error::unsupported("this statement in CREATE SCHEMA");
+        Ok(statement(element)?.ok_or_else(unsupported)?.0)
+    });
+    parsed.collect()
+}
+
 type Tagged = Option<(Ddl, &'static str)>;
 
 /// Returns the statement with its command tag, or `None` if it is not implemented.
@@ -168,6 +204,7 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
             let owner = schema.authrole.as_ref().map_or(Role::Current, Role::from);
             (
                 Ddl::CreateSchema {
+                    elements: schema_elements(name.as_deref(), schema.schema_elts)?,
                     name,
                     owner,
                     if_not_exists: schema.if_not_exists,

@@ -123,7 +123,6 @@ fn shape(
         );
     }
     let keys = keys.into_iter().map(|key| {
-        find_collation(&key.collation)?;
         let descending = key.ordering == SortByDir::Descending;
         Ok(KeyDefinition {
             expr: if key.name.is_empty() {
@@ -131,6 +130,7 @@ fn shape(
             } else {
                 column_reference(&key.name)
             },
+            collation: find_collation(&key.collation)?,
             operator_class: key.opclass.last().cloned(),
             descending,
             nulls_first: key.nulls_ordering == SortByNulls::First

@@ -131,11 +131,14 @@ pub(crate) enum Utility {
         table: Name,
         columns: Vec<String>,
         options: CopyOptions,
+        filter: ast::Node,
     },
     CreateDatabase {
         name: String,
         owner: Option<Role>,
         locale: LocaleOptions,
+        /// Unless it is one of PostgreSQL's empty ones.
+        template: Option<String>,
     },
     RenameDatabase {
         old: String,
@@ -206,6 +209,8 @@ pub(crate) enum Ddl {
         name: Option<String>,
         owner: Role,
         if_not_exists: bool,
+        /// The statements that run with the schema first in the search path, in their order.
+        elements: Vec<Ddl>,
     },
     CreateRelation {
         name: Name,
@@ -341,6 +346,8 @@ pub(crate) struct Reference {
     pub(crate) table: Name,
     pub(crate) columns: Vec<String>,
     pub(crate) on_delete: ReferentialAction,
+    /// The columns that `on_delete` sets. Empty for all of the key.
+    pub(crate) delete_set_columns: Vec<String>,
     pub(crate) on_update: ReferentialAction,
     pub(crate) match_full: bool,
     pub(crate) deferrable: bool,
@@ -397,6 +404,7 @@ pub(crate) struct IndexShape {
 
 pub(crate) struct KeyDefinition {
     pub(crate) expr: ast::Node,
+    pub(crate) collation: Option<Collation>,
     pub(crate) operator_class: Option<String>,
     pub(crate) descending: bool,
     pub(crate) nulls_first: bool,

@@ -279,6 +279,7 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
     let mut owner = None;
     let mut locale = super::LocaleOptions::default();
     let mut common = None;
+    let mut template = None;
     let mut is_icu = false;
     for option in create
         .options
@@ -288,13 +289,14 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
         let value = text(&option.arg)?;
         match (option.defname.as_str(), value.to_lowercase().as_str()) {
             ("owner", _) => owner = Some(Role::Named(value)),
+            ("template", "template0" | "template1") => {}
+            ("template", _) => template = Some(value),
             ("locale", _) => common = Some(value),
             ("lc_collate", _) => locale.collate = Some(value),
             ("lc_ctype", _) => locale.ctype = Some(value),
             ("icu_locale", _) => locale.icu = Some(value),
             ("locale_provider", "icu") => is_icu = true,
             ("encoding", "utf8" | "utf-8" | "unicode")
-            | ("template", "template0" | "template1")
             | ("locale_provider", "libc")
             | ("tablespace", "pg_default")
             | ("connection_limit", "-1")
@@ -320,6 +322,7 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
         name: create.dbname,
         owner,
         locale,
+        template,
     })
 }
 
@@ -386,7 +389,6 @@ fn copy(copy: ast::CopyStmt) -> Result<Statement> {
         return Err(Error::unsupported("COPY with a server file or program")
             .with_hint("Use STDIN, STDOUT or psql's \\copy."));
     }
-    reject(&[(copy.where_clause.given().is_some(), "COPY with WHERE")])?;
     let options = copy.options.iter().map(|option| {
         Ok((
             option.defname.clone(),
@@ -400,6 +402,7 @@ fn copy(copy: ast::CopyStmt) -> Result<Statement> {
             table,
             columns,
             options,
+            filter: copy.where_clause,
         }),
         Some(table) => {
             Statement::Planned(Planned::Table(table, columns), Destination::Copy(options))

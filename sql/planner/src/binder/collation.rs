@@ -9,11 +9,12 @@ use sql_types::internal::{Collation, Error, Result, Type, resolve_function, sqls
 use super::Binder;
 use super::coerce::types_of;
 use crate::internal::{Expr, ExprKind};
-use crate::metadata::Column;
+use crate::metadata::{Column, Table};
 
 /// The call that stands for a `COLLATE` clause. It returns its first argument.
 const MARKER: &str = "collate";
 const KEY: &str = "collation_key";
+const PAIR: &str = "collation_pair";
 const CHOSEN: &str = "collation_text";
 
 /// What decides the collation of an expression, from the weakest.
@@ -68,6 +69,18 @@ impl Derived {
         })
     }
 
+    fn resolve(self, default: Collation) -> Result<Collation> {
+        match self {
+            Self::Default => Ok(default),
+            Self::Column(collation) | Self::Clause(collation) => Ok(collation),
+            Self::Conflict => Err(Error::new(
+                sqlstate::INDETERMINATE_COLLATION,
+                "could not determine which collation to use for string comparison",
+            )
+            .with_hint("Use the COLLATE clause to set the collation explicitly.")),
+        }
+    }
+
     /// As the column of a subquery has it.
     pub(super) fn as_column(self) -> Self {
         match self {
@@ -112,6 +125,72 @@ fn call_with(name: &str, value: Expr, collation: Collation) -> Result<Expr> {
     call(name, vec![value, Expr::literal(collation.oid(), Type::Oid)])
 }
 
+/// `columns` gives what is known of a column.
+fn derive<'e>(
+    values: impl IntoIterator<Item = &'e Expr>,
+    columns: &dyn Fn(usize) -> Option<Derived>,
+) -> Result<Derived> {
+    let mut derived = Derived::Default;
+    for value in values.into_iter().filter(|value| value.ty.is_collatable()) {
+        let of_column = |id: usize| match columns(id) {
+            Some(Derived::Default) | None if value.ty == Type::Name => {
+                Derived::Column(Collation::BYTES)
+            }
+            known => known.unwrap_or_default(),
+        };
+        let own = match &value.kind {
+            ExprKind::Column(id) => of_column(*id),
+            ExprKind::Subquery(subquery) => subquery
+                .query
+                .columns
+                .first()
+                .map_or(Derived::Default, |column| of_column(column.id)),
+            ExprKind::Call(function) if function.name == MARKER => {
+                let oid = value.args[1].as_literal().and_then(|oid| oid.as_int());
+                oid.and_then(Collation::from_oid)
+                    .map_or(Derived::Default, Derived::Clause)
+            }
+            ExprKind::Call(function) if function.name == CHOSEN => {
+                let choice = &value.args[0];
+                match choice.as_column() {
+                    Some(id) => of_column(id),
+                    None => {
+                        let texts = choice.args.iter().flat_map(|pair| &pair.args);
+                        derive(texts.collect::<Vec<_>>(), columns)?
+                    }
+                }
+            }
+            _ => derive(&value.args, columns)?,
+        };
+        derived = derived.merge(own)?;
+    }
+    Ok(derived)
+}
+
+/// The collation of a text expression over a table's row.
+pub fn collation_over(value: &Expr, table: &Table, default: Collation) -> Result<Collation> {
+    let columns = |position: usize| table.columns.get(position).map(Derived::of_column);
+    derive([value], &columns)?.resolve(default)
+}
+
+/// Whether another version of the collations could give it another value.
+pub fn depends_on_collation(expr: &Expr) -> bool {
+    expr.descendants()
+        .any(|node| split_sort_key(node).is_some())
+}
+
+/// If the expression sorts as a value does under a language's collation, those two.
+pub fn split_sort_key(expr: &Expr) -> Option<(&Expr, Collation)> {
+    let value = operand_of(expr, KEY).or_else(|| operand_of(expr, PAIR))?;
+    let collation = Collation::from_oid(expr.args[1].as_literal()?.as_int()?)?;
+    Some((unmarked(value), collation))
+}
+
+/// What a sort or an inequality compares in place of the value.
+pub fn sort_key(value: &Expr, collation: Collation) -> Result<Expr> {
+    call_with(KEY, unmarked(value).clone(), collation)
+}
+
 impl Binder<'_> {
     pub(super) fn collate(&mut self, clause: &ast::CollateClause) -> Result<Expr> {
         let value = self.expr(&clause.arg)?;
@@ -139,41 +218,9 @@ impl Binder<'_> {
     }
 
     pub(super) fn derive<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> Result<Derived> {
-        let mut derived = Derived::Default;
-        for value in values.into_iter().filter(|value| value.ty.is_collatable()) {
-            let of_column = |id: usize| match self.columns.get(id).map(|column| column.collation) {
-                Some(Derived::Default) | None if value.ty == Type::Name => {
-                    Derived::Column(Collation::BYTES)
-                }
-                known => known.unwrap_or_default(),
-            };
-            let own = match &value.kind {
-                ExprKind::Column(id) => of_column(*id),
-                ExprKind::Subquery(subquery) => subquery
-                    .query
-                    .columns
-                    .first()
-                    .map_or(Derived::Default, |column| of_column(column.id)),
-                ExprKind::Call(function) if function.name == MARKER => {
-                    let oid = value.args[1].as_literal().and_then(|oid| oid.as_int());
-                    oid.and_then(Collation::from_oid)
-                        .map_or(Derived::Default, Derived::Clause)
-                }
-                ExprKind::Call(function) if function.name == CHOSEN => {
-                    let choice = &value.args[0];
-                    match choice.as_column() {
-                        Some(id) => of_column(id),
-                        None => {
-                            let texts = choice.args.iter().flat_map(|pair| &pair.args);
-                            self.derive(texts.collect::<Vec<_>>())?
-                        }
-                    }
-                }
-                _ => self.derive(&value.args)?,
-            };
-            derived = derived.merge(own)?;
-        }
-        Ok(derived)
+        derive(values, &|id| {
+            self.columns.get(id).map(|column| column.collation)
+        })
     }
 
     /// The collation by which values of one type are ordered. Other types than text have `C`.
@@ -182,18 +229,10 @@ impl Binder<'_> {
         values: impl IntoIterator<Item = &'e Expr, IntoIter: Clone>,
     ) -> Result<Collation> {
         let values = values.into_iter();
-        match self.derive(values.clone())? {
-            Derived::Column(collation) | Derived::Clause(collation) => Ok(collation),
-            Derived::Conflict => Err(Error::new(
-                sqlstate::INDETERMINATE_COLLATION,
-                "could not determine which collation to use for string comparison",
-            )
-            .with_hint("Use the COLLATE clause to set the collation explicitly.")),
-            Derived::Default if values.clone().any(|value| value.ty.is_collatable()) => {
-                Ok(self.catalog.collation())
-            }
-            Derived::Default => Ok(Collation::BYTES),
+        if !values.clone().any(|value| value.ty.is_collatable()) {
+            return Ok(Collation::BYTES);
         }
+        self.derive(values)?.resolve(self.catalog.collation())
     }
 
     /// Replaces values with others that compare as the collation orders them.
@@ -242,7 +281,7 @@ impl Binder<'_> {
             return Ok(false);
         }
         for arg in args.iter_mut() {
-            *arg = call_with("collation_pair", arg.clone(), collation)?;
+            *arg = call_with(PAIR, arg.clone(), collation)?;
         }
         *function = resolve_function(function.name, &types_of(args))?;
         Ok(true)

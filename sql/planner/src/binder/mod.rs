@@ -38,7 +38,10 @@ use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
 
 use self::collation::Derived;
-pub use self::collation::{find_collation, require_collatable};
+pub use self::collation::{
+    collation_over, depends_on_collation, find_collation, require_collatable, sort_key,
+    split_sort_key,
+};
 pub use self::names::column_name;
 pub(crate) use self::names::value_function;
 use self::notes::Notes;

@@ -46,6 +46,8 @@ pub(crate) struct Notes {
     pub(crate) callees: HashMap<i32, (Oid, bool)>,
     /// The extension to which an operator belongs.
     pub(crate) operators: HashMap<i32, Oid>,
+    /// The function of a user-defined operator.
+    pub(crate) user_operators: HashMap<i32, Oid>,
     /// That of the operator that was bound last.
     pub(super) last_operator: Option<Oid>,
     /// The values and names that `(row).*` in a select list stands for.

@@ -90,10 +90,14 @@ impl Binder<'_> {
         let right = &operation.rexpr;
         let symbol = operation.name.name();
         match operation.kind {
-            Op if left.given().is_none() => self
-                .expr(right)
-                .and_then(|operand| self.operator(symbol, vec![operand])),
-            Op | Like | ILike | Similar => self.infix(symbol, left, right),
+            Op if left.given().is_none() => {
+                let operands = vec![self.expr(right)?];
+                match self.user_operator(operation, &types_of(&operands))? {
+                    Some(chosen) => self.call_user_operator(operation, chosen, operands),
+                    None => self.operator(symbol, operands),
+                }
+            }
+            Op | Like | ILike | Similar => self.infix(operation),
             Any | All => {
                 let (symbol, negated) = quantified(symbol, operation.kind == All);
                 let left = self.expr(left)?;
@@ -120,17 +124,20 @@ impl Binder<'_> {
         }
     }
 
-    fn infix(&mut self, symbol: &str, left: &Ast, right: &Ast) -> Result<Expr> {
-        let left = self.expr(left)?;
-        let right = match right {
+    fn infix(&mut self, operation: &ast::AExpr) -> Result<Expr> {
+        let left = self.expr(&operation.lexpr)?;
+        let right = match &operation.rexpr {
             Ast::SubLink(link)
                 if link.sub_link_type == SubLinkType::Expr && is_row_constructor(&left) =>
             {
                 super::scalar::row(self.row_subquery(&link.subselect)?)
             }
-            _ => self.expr(right)?,
+            right => self.expr(right)?,
         };
-        self.binary(symbol, left, right)
+        match self.user_operator(operation, &[left.ty, right.ty])? {
+            Some(chosen) => self.call_user_operator(operation, chosen, vec![left, right]),
+            None => self.binary(operation.name.name(), left, right),
+        }
     }
 
     pub(super) fn binary(&mut self, symbol: &str, left: Expr, right: Expr) -> Result<Expr> {

@@ -1,7 +1,7 @@
 //! Binds whole queries: set operations and `VALUES`.
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::{Error, NO_TYPMOD, Result, common_type, sqlstate};
+use sql_types::{Error, NO_TYPMOD, Result, Type, common_type, sqlstate};
 
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo, MAX_OUTPUT_COLUMNS, reject};
@@ -200,7 +200,24 @@ impl Binder<'_> {
                 "each {name} query must have the same number of columns"
             )));
         }
-        reject(&[(left.items.is_empty(), "a set operation without columns")])?;
+        // Rows without columns are all equal, as they are with one constant column.
+        if left.items.is_empty() {
+            if self.notes.is_some() {
+                self.catalog
+                    .check_storable_syntax("a set operation without columns")?;
+            }
+            let padded = |Selection { plan, .. }| Selection {
+                plan,
+                items: vec![Item::new(String::new(), Expr::literal(true, Type::Bool))],
+            };
+            let plan = self
+                .set_operation(kind, all, padded(left), padded(right))?
+                .plan;
+            return Ok(Selection {
+                plan,
+                items: Vec::new(),
+            });
+        }
         let mut operation = SetOperation {
             kind,
             all,

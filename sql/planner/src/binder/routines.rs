@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::internal::{
-    Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call,
-    resolve_procedure, resolve_spread, sqlstate,
+    Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility,
+    choose_user_operator, resolve_call, resolve_procedure, resolve_spread, sqlstate,
 };
 
 use super::coerce::types_of;
@@ -14,8 +14,8 @@ use super::query::Selection;
 use super::scope::{Clause, Item};
 use super::{Binder, bind_stored};
 use crate::definition::OID_SCHEMA;
-use crate::internal::{Expr, Plan, Query};
-use crate::metadata::Table;
+use crate::internal::{Expr, ExprKind, Plan, Query};
+use crate::metadata::{Oid, Table};
 use crate::objects::{Language, Mode, Object, Parameter, Routine, RoutineKind};
 
 /// A routine that the arguments of a call fit, apart from their types.
@@ -233,6 +233,79 @@ impl<'a> Binder<'a> {
                 .insert(call.location.0, (candidates[position].object.oid, false))
         });
         self.routine_call(&candidates[position], args, element)
+    }
+
+    /// The function of the user-defined operator that an expression means, if it means one, and
+    /// the type that its polymorphic parameters stand for. A stored definition has the call.
+    pub(super) fn user_operator(
+        &self,
+        operation: &ast::AExpr,
+        operands: &[Type],
+    ) -> Result<Option<(Oid, Option<Type>)>> {
+        let objects = self.catalog.objects();
+        if self.is_stored || objects.named(operation.name.name()).next().is_none() {
+            return Ok(None);
+        }
+        let (qualifier, symbol) = operation.name.split()?;
+        let mut functions = Vec::new();
+        let mut signatures = Vec::new();
+        for schema in self.catalog.schemas(qualifier)? {
+            // As with functions, a temporary one must be named by its schema.
+            let is_visible = qualifier.is_some() || !schema.starts_with("pg_temp");
+            for object in objects
+                .named(symbol)
+                .filter(|own| is_visible && own.schema == schema)
+            {
+                if let Some(types) = objects
+                    .operands(object)
+                    .filter(|types| !signatures.contains(types))
+                {
+                    functions.extend(object.operator());
+                    signatures.push(types);
+                }
+            }
+        }
+        let is_visible = |extension: Option<&str>| match extension {
+            Some(name) => objects.extension(name).is_some(),
+            None => matches!(qualifier, None | Some("pg_catalog")),
+        };
+        let chosen = choose_user_operator(symbol, operands, &is_visible, &signatures)?;
+        Ok(chosen.map(|(position, element)| (functions[position], element)))
+    }
+
+    pub(super) fn call_user_operator(
+        &mut self,
+        operation: &ast::AExpr,
+        (function, element): (Oid, Option<Type>),
+        operands: Vec<Expr>,
+    ) -> Result<Expr> {
+        let object = self.catalog.objects().get(function);
+        let Some((object, routine)) = object.and_then(|own| Some((own, own.routine()?))) else {
+            return Err(Error::internal("the function of an operator is missing"));
+        };
+        super::reject(&[(routine.returns_set, "an operator that returns a set")])?;
+        let inputs = routine
+            .parameters
+            .iter()
+            .enumerate()
+            .filter(|(_, own)| own.is_input());
+        let candidate = Candidate {
+            object,
+            routine,
+            arguments: inputs.map(|(position, own)| (position, own.ty)).collect(),
+            is_spread: false,
+        };
+        let Call {
+            function: bound,
+            args,
+            ..
+        } = self.routine_call(&candidate, operands, element)?;
+        self.note(|notes| {
+            notes.last_operator = None;
+            notes.user_operators.insert(operation.location.0, function);
+        });
+        let ty = bound.ret;
+        Ok(Expr::new(ExprKind::Call(bound), args, ty))
     }
 
     pub(super) fn is_volatile_sql_routine(&self, function: &Function) -> bool {

@@ -3,13 +3,13 @@
 use std::mem::take;
 
 use sql_syntax::ast::{self, LimitOption, Node as Ast, Value};
-use sql_types::{Error, Result, Type, sqlstate};
+use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
 use super::query::{Selection, check_width};
 use super::scalar::returns_set;
 use super::scope::{Clause, Item, as_wildcard, bare_name};
 use super::{Binder, column_name, reject};
-use crate::internal::{ColumnId, Expr, Node, Plan, SortKey};
+use crate::internal::{ColumnId, Expr, ExprKind, Node, Plan, SortKey};
 
 /// The select list, followed by the values that only `ORDER BY` or `DISTINCT ON` needs.
 pub(super) struct Targets {
@@ -278,9 +278,10 @@ impl Binder<'_> {
         targets: Targets,
         query: &ast::SelectStmt,
     ) -> Result<Selection> {
+        let has_ties = query.limit_option == LimitOption::WithTies;
         reject(&[(
-            query.limit_option == LimitOption::WithTies,
-            "FETCH ... WITH TIES",
+            has_ties && !query.locking_clause.is_empty(),
+            "WITH TIES with row locking",
         )])?;
         let Targets {
             mut items,
@@ -337,6 +338,7 @@ impl Binder<'_> {
                 .collect();
             plan = plan.then(Node::Distinct(on, preference));
         }
+        let tied_keys = has_ties.then(|| keys.clone());
         if !keys.is_empty() {
             plan = plan.then(Node::Sort(keys));
         }
@@ -354,8 +356,21 @@ impl Binder<'_> {
             })
             .transpose()
         };
-        let limit = count(&query.limit_count, "LIMIT")?;
+        let mut limit = count(&query.limit_count, "LIMIT")?;
         let offset = count(&query.limit_offset, "OFFSET")?;
+        if let Some(keys) = tied_keys
+            && let Some(count) = limit.take()
+        {
+            plan = self.keep_ties(plan, keys, count.clone(), offset.clone())?;
+            // What is left to the limit is a count of zero, and the error for a negative one.
+            let is_positive = self.binary(">", count.clone(), Expr::literal(0_i64, Type::Int8))?;
+            let unlimited = Expr::literal(Datum::Null, Type::Int8);
+            limit = Some(Expr::new(
+                ExprKind::Case,
+                vec![is_positive, unlimited, count],
+                Type::Int8,
+            ));
+        }
         if offset.is_some() {
             // The rows that are skipped have their side effects too.
             let mut computed = Vec::new();

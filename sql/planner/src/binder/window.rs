@@ -2,12 +2,15 @@
 
 use sql_syntax::ast::{self, Node as Ast, frame};
 use sql_types::internal::{
-    CastContext, Error, FrameExclusion, FunctionKind, Result, Type, can_cast, sqlstate,
+    CastContext, Error, FrameExclusion, FunctionKind, Result, Type, can_cast, resolve_function,
+    sqlstate,
 };
 
 use super::scope::Clause;
 use super::{Binder, reject};
-use crate::internal::{AggregateCall, Expr, FrameBound, FrameUnits, SortKey, WindowCall};
+use crate::internal::{
+    AggregateCall, Expr, ExprKind, FrameBound, FrameUnits, Node, Plan, SortKey, WindowCall,
+};
 
 fn window_error(message: impl Into<String>) -> Error {
     Error::new(sqlstate::WINDOWING_ERROR, message.into())
@@ -75,6 +78,44 @@ impl Binder<'_> {
             order_clause,
             ..window.clone()
         })
+    }
+
+    /// `FETCH ... WITH TIES`: keeps the rows whose rank is within the offset and the count.
+    pub(super) fn keep_ties(
+        &mut self,
+        plan: Plan,
+        order: Vec<SortKey>,
+        count: Expr,
+        offset: Option<Expr>,
+    ) -> Result<Plan> {
+        if self.notes.is_some() {
+            self.catalog.check_storable_syntax("WITH TIES")?;
+        }
+        let window = WindowCall {
+            call: AggregateCall {
+                function: resolve_function("rank", &[])?,
+                args: Vec::new(),
+                distinct: false,
+                order: Vec::new(),
+                filter: None,
+            },
+            partition: Vec::new(),
+            order: order.clone(),
+            units: FrameUnits::Range,
+            bounds: [FrameBound::Preceding(None), FrameBound::CurrentRow],
+            exclusion: FrameExclusion::NoOthers,
+        };
+        let or_else = |value: Option<Expr>, default: i64| {
+            let operands = value
+                .into_iter()
+                .chain([Expr::literal(default, Type::Int8)]);
+            Expr::new(ExprKind::Coalesce, operands.collect(), Type::Int8)
+        };
+        let rank = self.new_column();
+        let place = self.binary("-", Expr::column(rank, Type::Int8), or_else(offset, 0))?;
+        let is_kept = self.binary("<=", place, or_else(Some(count), i64::MAX))?;
+        let ranked = plan.then(Node::Window(rank, Box::new(window)));
+        Ok(ranked.then(Node::Filter(is_kept)).then(Node::Sort(order)))
     }
 
     /// Adds a window function to the current query and returns its result column.

@@ -420,6 +420,14 @@ impl Printer<'_> {
         use AExprKind::*;
         let left = &operation.lexpr;
         let right = &operation.rexpr;
+        // The call keeps its meaning whichever operators are visible later.
+        if let Some(function) = self.notes.user_operators.get(&operation.location.0) {
+            self.pieces.push(Piece::Object(*function));
+            self.text("(");
+            self.list(left.given().into_iter().chain([right]), ", ", Self::item)?;
+            self.text(")");
+            return Ok(());
+        }
         let symbol = operation.name.name();
         let items = right.items();
         let quantified =

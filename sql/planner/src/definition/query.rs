@@ -73,7 +73,12 @@ impl Printer<'_> {
             printer.key(key, &outputs)
         })?;
         self.clause(" ", "OFFSET ", &query.limit_offset)?;
-        self.clause(" ", "LIMIT ", &query.limit_count)?;
+        if query.limit_option == ast::LimitOption::WithTies {
+            self.clause(" ", "FETCH FIRST (", &query.limit_count)?;
+            self.text(") ROWS WITH TIES");
+        } else {
+            self.clause(" ", "LIMIT ", &query.limit_count)?;
+        }
         query
             .locking_clause
             .iter()

@@ -117,6 +117,11 @@ impl Objects {
             .unwrap_or_default()
     }
 
+    /// The types of an operator's operands.
+    pub fn operands(&self, operator: &Object) -> Option<Vec<Type>> {
+        Some(self.get(*operator.operator()?)?.routine()?.signature())
+    }
+
     pub fn is_partitioned(&self, table: Oid) -> bool {
         self.options(table).partitioning.is_some()
     }

@@ -25,6 +25,14 @@ pub struct RangeVersion {
     revision: u64,
 }
 
+impl RangeVersion {
+    /// Whether it is known to be the older of the two.
+    #[doc(hidden)]
+    pub fn precedes(self, other: Self) -> bool {
+        self.epoch == other.epoch && self.revision < other.revision
+    }
+}
+
 impl Transaction {
     /// The version of one table's range in the snapshot and, if they are known, the keys in which
     /// it may differ from `other`. It counts as a read of the whole range, and needs feature

@@ -6,14 +6,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::registry::{Body, Registry};
 use super::{Call, Rows};
 use crate::error::error;
-use crate::internal::{Charset, Datum, Error, Result, Type};
+use crate::internal::{Charset, Collation, Datum, Error, Result, Type};
 
 /// Evaluated by [`Env::call`](crate::internal::Env::call).
 const OF_SERVER: &str = "
     pg_export_snapshot() text volatile; pg_blocking_pids(int4) _int4 volatile;
     txid_current_if_assigned() int8 stable; pg_sequence_last_value(regclass) int8 volatile;
     pg_tablespace_size(T) int8 volatile for oid name;
-    pg_get_viewdef(oid, int4) text stable;
+    pg_get_viewdef(oid, int4) text stable; setseed(float8) void volatile;
+    pg_database_collation_actual_version(oid) text volatile;
+    has_parameter_privilege(text, text) bool stable;
+    has_parameter_privilege(T, text, text) bool stable for name oid;
     inet_server_addr() inet stable; inet_server_port() int4 stable;
     pg_conf_load_time() timestamptz stable; pg_tablespace_location(oid) text stable;
     pg_conversion_is_visible pg_operator_is_visible pg_opfamily_is_visible
@@ -37,6 +40,12 @@ const PRIVILEGE_FUNCTIONS: [&str; 4] = [
     "has_foreign_data_wrapper_privilege",
 ];
 
+/// Each returns its argument in the binary format of the protocol.
+const SENDERS: &str = "boolsend(bool) bytea; int2send(int2) bytea; int4send(int4) bytea; \
+    int8send(int8) bytea; float4send(float4) bytea; float8send(float8) bytea; \
+    numeric_send(numeric) bytea; uuid_send(uuid) bytea; date_send(date) bytea; \
+    timestamp_send(timestamp) bytea; timestamptz_send(timestamptz) bytea; textsend(text) bytea";
+
 const TYPE_PROPERTIES: &str = "_pg_char_max_length _pg_char_octet_length _pg_numeric_precision \
     _pg_numeric_precision_radix _pg_numeric_scale _pg_datetime_precision(oid, int4) int4";
 
@@ -52,6 +61,25 @@ pub(super) fn register(r: &mut Registry) {
             );
         }
     }
+    r.scalar("pg_collation_actual_version(oid) text volatile", |c| {
+        let collation = Collation::from_oid(c.int(0)?);
+        Ok(collation.and_then(Collation::version).into())
+    });
+    r.scalar(SENDERS, |c| {
+        let mut bytes = Vec::new();
+        c.args[0].write_binary(c.ty(0), &mut bytes);
+        Ok(bytes[..].into())
+    });
+    r.scalar(
+        "suppress_redundant_updates_trigger tsvector_update_trigger \
+         tsvector_update_trigger_column() trigger volatile",
+        |c| {
+            Err(error!(
+                TRIGGER_PROTOCOL_VIOLATED,
+                "{} must be called as a trigger", c.function.name
+            ))
+        },
+    );
     r.scalar("pg_jit_available() bool volatile", |_| Ok(false.into()));
     // The log goes to the standard error of the server.
     r.scalar("pg_current_logfile(text?) text volatile", |_| {

@@ -109,6 +109,14 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("#-(jsonb, _text) jsonb", |c| {
         edited(c, c.array(1)?, Edit::Remove)
     });
+    r.level_6(|r| {
+        r.scalar("jsonb_delete(jsonb, text) jsonb", |c| {
+            remove_keys(c.jsonb(0)?.clone(), &c.args[1..])
+        });
+        r.scalar("jsonb_delete_path(jsonb, _text) jsonb", |c| {
+            edited(c, c.array(1)?, Edit::Remove)
+        });
+    });
     r.scalar("jsonb_set(jsonb, _text, jsonb, bool?) jsonb", |c| {
         edited(
             c,

@@ -229,9 +229,7 @@ fn register_floats(r: &mut Registry) {
         float_result(c, c.float(0)?.to_radians(), c.float(0)? == 0.0)
     });
     r.scalar("pi() float8", |_| Ok(PI.into()));
-    r.scalar("random() float8 volatile", |_| {
-        Ok(rand::random::<f64>().into())
-    });
+    r.scalar("random() float8 volatile", |c| Ok(c.env.random().into()));
 }
 
 fn unary(c: &Call, op: fn(f64) -> f64) -> Result<Datum> {

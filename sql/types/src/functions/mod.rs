@@ -19,6 +19,7 @@ mod ctid;
 mod datetime;
 mod extract;
 mod format;
+mod fuzzy;
 mod hstore;
 mod json_build;
 mod json_query;
@@ -33,6 +34,7 @@ mod money;
 mod multirange;
 mod network;
 mod pattern;
+mod posix_syntax;
 mod range;
 mod regex;
 mod registry;
@@ -54,8 +56,8 @@ pub use listing::{Signature, signatures, type_category};
 pub(crate) use regex::Regex;
 use registry::{Body, Overload};
 pub use resolve::{
-    Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_procedure,
-    resolve_spread, resolve_symbol,
+    Resolution, choose_user_operator, function_kind, resolve_call, resolve_function,
+    resolve_operator, resolve_procedure, resolve_spread, resolve_symbol,
 };
 pub(crate) use unicode::{dictionary_name, dictionary_oid};
 
@@ -66,10 +68,11 @@ use crate::limits::check_size;
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 12] = [
+pub const EXTENSIONS: [(&str, &str); 13] = [
     ("btree_gin", "1.3"),
     ("btree_gist", "1.7"),
     ("citext", "1.6"),
+    ("fuzzystrmatch", "1.1"),
     ("hstore", "1.8"),
     ("ltree", "1.2"),
     ("pg_stat_statements", "1.10"),

@@ -15,6 +15,7 @@ use regex_automata::{Input, meta};
 
 use super::backtrack::Backtracker;
 use super::lookaround::{Lookaround, OPENERS, back_reference};
+use super::posix_syntax::{Syntax, to_advanced};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
 use crate::internal::{Env, Error, Letters, Result};
@@ -220,6 +221,8 @@ struct Translation {
     is_expanded: bool,
     /// No character is special.
     is_literal: bool,
+    /// Unless the syntax is the advanced one.
+    posix: Option<Syntax>,
     groups: usize,
     letters: Letters,
     /// If present, the only characters beyond ASCII that the named classes can have.
@@ -244,6 +247,8 @@ impl Translation {
             ..Self::default()
         };
         for flag in flags.chars().filter(|flag| *flag != 'g') {
+            // In PostgreSQL, only the embedded option `e` gives the extended syntax.
+            let flag = if flag == 'e' { 'b' } else { flag };
             this.set_option(flag)?.ok_or_else(|| {
                 error!(
                     INVALID_PARAMETER_VALUE,
@@ -253,10 +258,15 @@ impl Translation {
         }
         let mut chars = pattern.chars();
         this.is_literal = this.is_literal || eat(&mut chars, "***=");
-        if !this.is_literal {
-            eat(&mut chars, "***:");
+        if !this.is_literal && eat(&mut chars, "***:") {
+            this.posix = None;
+        }
+        if !this.is_literal && this.posix.is_none() {
             this.embedded_options(&mut chars)?;
         }
+        let posix = this.posix.filter(|_| !this.is_literal);
+        let rewritten = posix.map(|syntax| to_advanced(chars.as_str(), syntax));
+        let mut chars = rewritten.as_deref().map_or(chars, str::chars);
         while let Some(next) = chars.next() {
             match next {
                 _ if this.is_literal => this.tokens.push(this.range(next, next)),
@@ -296,7 +306,8 @@ impl Translation {
             }
             'x' | 't' => self.is_expanded = flag == 'x',
             'q' => self.is_literal = true,
-            'b' | 'e' => return Err(unsupported(format_args!("option {flag}"))),
+            'b' => self.posix = Some(Syntax::Basic),
+            'e' => self.posix = Some(Syntax::Extended),
             _ => return Ok(None),
         }
         Ok(Some(()))

@@ -188,6 +188,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
         super::citext::register(r);
         super::ctid::register(r);
         super::binary_string::register(r);
+        super::fuzzy::register(r);
         super::jsonpath::register(r);
         super::ltree::register(r);
         super::mac::register(r);

@@ -211,6 +211,32 @@ pub fn resolve_symbol(
     }
 }
 
+/// Which of the user-defined operators with these operand types fits better than the others and
+/// than every built-in one, and the type that its polymorphic parameters stand for.
+pub fn choose_user_operator(
+    symbol: &str,
+    args: &[Type],
+    is_visible: &dyn Fn(Option<&str>) -> bool,
+    operators: &[Vec<Type>],
+) -> Result<Option<(usize, Option<Type>)>> {
+    let exact = match *args {
+        [Type::Unknown, known] | [known, Type::Unknown] => &[known, known],
+        _ => args,
+    };
+    let own = Vec::from_iter(operators.iter().map(|types| Overload::taking(types)));
+    let builtins = REGISTRY
+        .overloads(symbol)
+        .iter()
+        .filter(|overload| is_visible(overload.extension));
+    let [chosen] = candidates(builtins.chain(&own), args, exact)[..] else {
+        return Ok(None);
+    };
+    match own.iter().position(|operator| operator == chosen) {
+        Some(position) => Ok(Some((position, element_type(chosen, args)?))),
+        None => Ok(None),
+    }
+}
+
 const CAST_HINT: &str = "You might need to add explicit type casts.";
 
 /// The best overloads. One that takes precisely the types in `exact` wins at once.

@@ -80,7 +80,7 @@ pub(super) const PRIVILEGE_SIGNATURES: [&str; 3] = [
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands
 /// for a family.
 const UNSUPPORTED: &str = "array_ convert has_ inet_ json_ jsonb_ lo_ pg_ point range_ \
-    setseed to_ ts_ txid_ xmlagg xpath xml_ similar_escape";
+    to_ ts_ txid_ xmlagg xpath xml_ similar_escape";
 
 pub(super) fn is_unsupported(name: &str) -> bool {
     Type::from_name(name).is_some()

@@ -6,7 +6,7 @@ use icu_properties::props::GeneralCategory;
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
-use crate::internal::{Collation, Datum, Letters, Result, utf8};
+use crate::internal::{Collation, Datum, Result, utf8};
 use crate::locale::category;
 
 /// The only dictionary.
@@ -64,13 +64,7 @@ fn register_collations(r: &mut Registry) {
 
 fn sort_key(c: &Call, value: &Datum) -> Result<Vec<u8>> {
     let collation = Collation::from_oid(c.int(1)?).ok_or_else(|| c.function.misused())?;
-    match value {
-        Datum::Text(text) => collation.sort_key(text),
-        Datum::Bpchar(text) => collation.sort_key(text.trim_end_matches(' ')),
-        Datum::Citext(text) => collation.sort_key(&Letters::Ascii.lower(text)),
-        Datum::UnicodeCitext(text) => collation.sort_key(&Letters::Unicode.lower(text)),
-        _ => Err(c.function.misused()),
-    }
+    collation.key_of(value).ok_or_else(|| c.function.misused())
 }
 
 fn normalized(c: &Call) -> Result<String> {

@@ -93,8 +93,31 @@ pub enum OperatorClass {
     Path,
     /// Each path in an array of them.
     Paths,
-    /// No terms. A search for the nearest vectors reads the table, and so is exact.
-    Vector,
+    /// The hash of the vector. No condition uses it; the entries list the nodes of a graph.
+    Vector(Distance),
+}
+
+/// The length of the term of [`OperatorClass::Vector`].
+pub const VECTOR_TERM_BYTES: usize = size_of::<u64>();
+
+/// What a vector index orders by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Distance {
+    Euclidean,
+    Taxicab,
+    InnerProduct,
+    Cosine,
+}
+
+impl Distance {
+    pub fn operator(self) -> &'static str {
+        match self {
+            Self::Euclidean => "<->",
+            Self::Taxicab => "<+>",
+            Self::InnerProduct => "<#>",
+            Self::Cosine => "<=>",
+        }
+    }
 }
 
 impl OperatorClass {
@@ -113,7 +136,7 @@ impl OperatorClass {
             ("gin", Type::Array(_)) if ty.is_ordered() => Some((Self::Array, None)),
             ("gin", Type::Jsonb) => Some((Self::Json, None)),
             ("gin" | "gist", Type::Hstore) => Some((Self::Json, Some("hstore"))),
-            ("ivfflat", Type::Vector) => Some((Self::Vector, Some("vector"))),
+            ("ivfflat", Type::Vector) => Some((Self::Vector(Distance::Euclidean), Some("vector"))),
             ("gist", Type::Ltree) => Some((Self::Path, Some("ltree"))),
             ("gist", Type::Array(Type::Ltree)) => Some((Self::Paths, Some("ltree"))),
             ("gin" | "gist", Type::TsVector) => Some((Self::Lexemes, None)),
@@ -149,7 +172,16 @@ impl OperatorClass {
             ("gin", "jsonb_path_ops") => (Some((Self::JsonPath, None)), ty == Type::Jsonb),
             ("hnsw" | "ivfflat", "vector_l2_ops" | "vector_ip_ops" | "vector_cosine_ops")
             | ("hnsw", "vector_l1_ops") => {
-                (Some((Self::Vector, Some("vector"))), ty == Type::Vector)
+                let distance = match name {
+                    "vector_l1_ops" => Distance::Taxicab,
+                    "vector_ip_ops" => Distance::InnerProduct,
+                    "vector_cosine_ops" => Distance::Cosine,
+                    _ => Distance::Euclidean,
+                };
+                (
+                    Some((Self::Vector(distance), Some("vector"))),
+                    ty == Type::Vector,
+                )
             }
             _ => (default.filter(|_| names_default_class(name, ty)), true),
         };
@@ -193,7 +225,7 @@ impl OperatorClass {
             Self::Json => "@> ? ?| ?&",
             Self::JsonPath => "@>",
             Self::Lexemes if operand == Type::TsQuery => "@@",
-            Self::Lexemes | Self::Vector => "",
+            Self::Lexemes | Self::Vector(_) => "",
             Self::Trigrams => "= ~~ ~~* % %> %>>",
             Self::Interval => "= && @> <@ << >> <<= >>= &< &> -|-",
             Self::Plane => "~= && @> <@ << >> <<| |>> &< &> &<| |&>",
@@ -205,7 +237,7 @@ impl OperatorClass {
     pub fn terms(self, value: &Datum, ty: Type, letters: Letters) -> Result<BTreeSet<Term>> {
         Ok(match self {
             _ if value.is_null() => BTreeSet::new(),
-            Self::Hash => [hash_term([value])].into(),
+            Self::Hash | Self::Vector(_) => [hash_term([value])].into(),
             Self::Ordered => [ordered_term(value)].into(),
             Self::Array => documents::array_terms(value),
             Self::Json | Self::JsonPath => documents::json_terms(value, self == Self::Json),
@@ -214,7 +246,6 @@ impl OperatorClass {
             Self::Interval => [cells::interval_term(value, ty)?].into(),
             Self::Plane => [cells::plane_term(value)].into(),
             Self::Path | Self::Paths => paths::terms(value),
-            Self::Vector => BTreeSet::new(),
         })
     }
 
@@ -244,7 +275,7 @@ impl OperatorClass {
             Self::Interval => cells::interval_search(operator, operand, types)?,
             Self::Plane => cells::plane_search(operator, operand, types[0]),
             Self::Path | Self::Paths => paths::search(operator, operand)?,
-            Self::Vector => Search::Everything,
+            Self::Vector(_) => Search::Everything,
         })
     }
 }

@@ -1,5 +1,5 @@
 //! The collations, and the keys by which they sort. All are deterministic: texts are equal only if
-//! their bytes are, so equality, hashing and indexes do not depend on a collation.
+//! their bytes are, so equality and hashing do not depend on a collation.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -8,8 +8,9 @@ use icu_collator::options::{AlternateHandling, CollatorOptions, MaxVariable};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Letters, is_c_locale};
+use crate::Result;
 use crate::error::error;
-use crate::{Error, Result};
+use crate::internal::Datum;
 
 /// Add to the end, because OIDs follow this order.
 const REGIONS: &str = "ar_EG ar_SA bg_BG bn_BD ca_ES cs_CZ da_DK de_AT de_CH de_DE el_GR en_AU \
@@ -29,7 +30,7 @@ struct Definition {
     name: String,
     /// Its language tag. Without one, text sorts by bytes.
     tag: Option<String>,
-    collator: OnceLock<Result<CollatorBorrowed<'static>>>,
+    collator: OnceLock<CollatorBorrowed<'static>>,
 }
 
 static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
@@ -60,6 +61,10 @@ static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
 impl Collation {
     /// `C`
     pub const BYTES: Self = Self(0);
+
+    /// Indexes store sort keys, and this with them. It is the version of ICU4X's collator, followed
+    /// by a number that must rise whenever anything else changes a key.
+    pub const VERSION: &str = "2.4.1.1";
 
     /// Every collation except `default`, which stands for one of them.
     pub fn all() -> impl Iterator<Item = Self> {
@@ -114,15 +119,30 @@ impl Collation {
         self.name().strip_suffix("-x-icu")
     }
 
-    /// Whether it sorts as [`Datum`](crate::internal::Datum) does.
+    /// Whether it sorts as [`Datum`] does.
     pub fn is_bytewise(self) -> bool {
         DEFINITIONS[self.0].tag.is_none()
     }
 
-    /// Bytes that sort as the text does. They are never stored, so the library can change them.
-    pub(crate) fn sort_key(self, text: &str) -> Result<Vec<u8>> {
+    /// The version in `pg_collation`. Byte order has none.
+    pub fn version(self) -> Option<&'static str> {
+        (!self.is_bytewise()).then_some(Self::VERSION)
+    }
+
+    /// Bytes that sort as a value does, if it is text. Equal values have equal keys.
+    pub fn key_of(self, value: &Datum) -> Option<Vec<u8>> {
+        Some(match value {
+            Datum::Text(text) => self.sort_key(text),
+            Datum::Bpchar(text) => self.sort_key(text.trim_end_matches(' ')),
+            Datum::Citext(text) => self.sort_key(&Letters::Ascii.lower(text)),
+            Datum::UnicodeCitext(text) => self.sort_key(&Letters::Unicode.lower(text)),
+            _ => return None,
+        })
+    }
+
+    fn sort_key(self, text: &str) -> Vec<u8> {
         let mut key = Vec::new();
-        if let Some(collator) = self.collator()? {
+        if let Some(collator) = self.collator() {
             let Ok(()) = collator.write_sort_key_to(text, &mut key);
             key.push(0);
         }
@@ -138,7 +158,7 @@ impl Collation {
             key.push(0);
         }
         key.extend_from_slice(text.as_bytes());
-        Ok(key)
+        key
     }
 
     /// The C library compares letters and digits first. ICU does not.
@@ -146,21 +166,18 @@ impl Collation {
         !self.is_bytewise() && self.icu_locale().is_none()
     }
 
-    fn collator(self) -> Result<Option<&'static CollatorBorrowed<'static>>> {
+    fn collator(self) -> Option<&'static CollatorBorrowed<'static>> {
         let definition = &DEFINITIONS[self.0];
-        let Some(tag) = &definition.tag else {
-            return Ok(None);
-        };
-        let collator = definition.collator.get_or_init(|| {
-            let locale = icu_locale_core::Locale::try_from_str(tag).map_err(Error::internal)?;
+        let tag = definition.tag.as_ref()?;
+        Some(definition.collator.get_or_init(|| {
+            let locale = icu_locale_core::Locale::try_from_str(tag).expect("the tags are valid");
             let mut options = CollatorOptions::default();
             if self.ignores_punctuation() {
                 options.alternate_handling = Some(AlternateHandling::Shifted);
                 options.max_variable = Some(MaxVariable::Symbol);
             }
-            CollatorBorrowed::try_new(locale.into(), options).map_err(Error::internal)
-        });
-        collator.as_ref().map(Some).map_err(Error::clone)
+            CollatorBorrowed::try_new(locale.into(), options).expect("the rules are compiled in")
+        }))
     }
 }
 
@@ -173,5 +190,33 @@ impl Serialize for Collation {
 impl<'de> Deserialize<'de> for Collation {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::named(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hash::hash_bytes;
+
+    /// If this fails, change [`Collation::VERSION`] together with the expected values.
+    #[test]
+    fn the_version_covers_the_libraries_and_the_keys() {
+        let lock_file = include_str!("../../../Cargo.lock");
+        for (name, version) in [
+            ("icu_casemap_data", "2.4.0"),
+            ("icu_collator", "2.4.1"),
+            ("icu_collator_data", "2.4.0"),
+            ("icu_normalizer_data", "2.4.0"),
+            ("icu_properties_data", "2.4.0"),
+        ] {
+            let entry = format!("name = \"{name}\"\nversion = \"{version}\"");
+            assert!(lock_file.contains(&entry), "{name} has changed");
+        }
+        let text = "Ångström-2 chß Ёж 漢字";
+        let keys = Vec::from_iter(Collation::all().flat_map(|own| own.sort_key(text)));
+        assert_eq!(
+            (Collation::VERSION, hash_bytes(&keys, 0)),
+            ("2.4.1.1", 9_952_883_379_857_758_164)
+        );
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sql_planner::binder::bind_stored;
+use sql_planner::binder::{bind_stored, sort_key};
 use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Index, IndexKey, IndexValue, Table};
 use sql_planner::objects::IndexOptions;
 use sql_types::codec;
 use sql_types::index::OperatorClass;
-use sql_types::internal::{Datum, Result};
+use sql_types::internal::{Collation, Datum, Result};
 
 use super::CONDITION;
 use crate::catalog::Catalog;
@@ -18,6 +18,8 @@ use crate::foundation::layout;
 pub(crate) struct BoundIndex {
     pub(crate) definition: Index,
     pub(crate) keys: Vec<Expr>,
+    /// By key part, what its entries are ordered by, if that is a sort key and not the value.
+    pub(crate) sort_keys: Vec<Option<Expr>>,
     pub(crate) predicate: Option<Expr>,
     pub(crate) options: IndexOptions,
     /// By key part. Empty for a B-tree.
@@ -93,14 +95,34 @@ impl BoundIndex {
             .as_ref()
             .map(|text| bind_stored(text, table, CONDITION, catalog))
             .transpose()?;
-        Ok(Self {
+        let sort_keys = keys.iter().enumerate().map(|(part, key)| {
+            // While a column's type is being changed, the options are those of the old type.
+            let collation = options
+                .collations
+                .get(&part)
+                .filter(|_| key.ty.is_collatable());
+            collation
+                .map(|collation| sort_key(key, *collation))
+                .transpose()
+        });
+        let bound = Self {
             definition: index.clone(),
+            sort_keys: sort_keys.collect::<Result<_>>()?,
             keys,
             predicate,
             options,
             classes,
             covered,
-        })
+        };
+        if bound.distance().is_some() {
+            bound.check_vector_index(table)?;
+        }
+        Ok(bound)
+    }
+
+    /// What the entries are ordered by in a key part.
+    pub(crate) fn ordered_key(&self, part: usize) -> Option<&Expr> {
+        self.sort_keys.get(part)?.as_ref().or(self.keys.get(part))
     }
 
     /// Whether its entries take a short time to compute and check.
@@ -147,8 +169,7 @@ impl BoundIndex {
     }
 
     pub(crate) fn push_key(&self, key: &mut Vec<u8>, part: usize, value: &Datum) {
-        let (descending, nulls_first) = self.stored_order(part);
-        codec::encode_key(value, descending, nulls_first, key);
+        push_part(&self.definition, &self.options, part, value, key);
     }
 
     /// Encodes the key parts from `first` on.
@@ -221,10 +242,38 @@ pub(crate) fn index_key<'a>(
 ) -> Vec<u8> {
     let mut key = layout::key(index.storage, []);
     for (part, value) in values.into_iter().enumerate() {
-        let (descending, nulls_first) = stored_order(index, options, part);
-        codec::encode_key(value, descending, nulls_first, &mut key);
+        push_part(index, options, part, value, &mut key);
     }
     key
+}
+
+/// For a part with a collation, `value` is text or already a sort key.
+fn push_part(index: &Index, options: &IndexOptions, part: usize, value: &Datum, key: &mut Vec<u8>) {
+    let (descending, nulls_first) = stored_order(index, options, part);
+    let collation = options.collations.get(&part);
+    match collation.and_then(|collation| collation.key_of(value)) {
+        Some(bytes) => codec::encode_key(&bytes[..].into(), descending, nulls_first, key),
+        None => codec::encode_key(value, descending, nulls_first, key),
+    }
+}
+
+/// Entries of another version could be neither found nor removed. Nor may a writer skip the index,
+/// because a node that has that version still reads it.
+pub(crate) fn require_current_collations(index: &Index, options: &IndexOptions) -> Result<()> {
+    if !options.has_other_collations() {
+        return Ok(());
+    }
+    let name = &index.name;
+    let error = error!(
+        OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "index \"{name}\" was built with collation version {}, but this server has version {}",
+        options.collation_version.as_deref().unwrap_or_default(),
+        Collation::VERSION
+    );
+    Err(error.with_hint(format!(
+        "Run REINDEX INDEX {}.",
+        sql_types::quote_ident(name)
+    )))
 }
 
 /// A condition implies itself, and that the operands of a comparison are not NULL.

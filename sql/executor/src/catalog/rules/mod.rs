@@ -4,6 +4,7 @@ mod foreign_key;
 mod index;
 mod terms;
 mod trigger;
+mod vectors;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use sql_planner::metadata::{Column, ConstraintKind, Oid, Table};
 use sql_types::internal::{Datum, NO_TYPMOD, Result, Type};
 
 pub(crate) use self::foreign_key::Link;
-pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key, index_key};
+pub(crate) use self::index::{
+    BoundIndex, IndexEntry, bind_key, index_key, require_current_collations,
+};
 pub(crate) use self::trigger::BoundTrigger;
 use super::Catalog;
 use super::partitions::Partitions;

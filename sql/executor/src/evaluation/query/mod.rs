@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub(crate) mod engine;
 pub(crate) mod lookup;
+pub(crate) mod nearest;
 pub(crate) mod on_demand;
 pub(crate) mod scan;
 pub(crate) mod select;

@@ -10,6 +10,7 @@ use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::internal::{Datum, Result};
 
 use super::access::{AccessPath, Keys, Needs};
+use super::nearest::NearestRows;
 use crate::catalog::partitions::convert;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
@@ -53,6 +54,9 @@ pub(crate) struct Cursor {
     /// The partitions that are left to read.
     partitions: VecDeque<Cursor>,
     report: ScanReport,
+    /// How many rows the caller expects to need.
+    expected_rows: Option<usize>,
+    nearest: Option<Box<NearestRows>>,
 }
 
 impl Cursor {
@@ -75,6 +79,8 @@ impl Cursor {
             untested: VecDeque::new(),
             partitions: Default::default(),
             report: Default::default(),
+            expected_rows,
+            nearest: None,
         }
     }
 
@@ -95,11 +101,23 @@ impl Cursor {
     pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
         let rows = if self.path.rules.partitions.is_some() {
             self.next_of_partitions(context).await
+        } else if self.path.nearest().is_some() {
+            self.next_nearest(context).await
         } else {
             self.next_own(context).await
         }?;
         context.count_rows(&*self.path, Stage::Scan, rows.as_ref().map_or(0, Vec::len));
         Ok(rows)
+    }
+
+    fn next_nearest<'a>(
+        &'a mut self,
+        context: &'a Context,
+    ) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
+        // A caller that wants every row gets an exact search.
+        let needed = self.expected_rows.unwrap_or(usize::MAX);
+        let new = || Box::new(NearestRows::new(context, self.path.clone(), needed));
+        Box::pin(self.nearest.get_or_insert_with(new).next(context))
     }
 
     async fn next_own(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {

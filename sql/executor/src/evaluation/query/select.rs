@@ -93,13 +93,17 @@ impl Select {
         } else {
             (&query.order[..], query.limit.is_some())
         };
-        let path = AccessPath::ordered(
+        let mut path = AccessPath::ordered(
             catalog.rules(table.oid)?,
             query.filter.clone(),
-            columns,
+            columns.clone(),
             order,
             limited,
         );
+        // The least distance is an exact question.
+        if extreme.is_some() && path.nearest().is_some() {
+            path = AccessPath::new(path.rules.clone(), query.filter.clone(), columns);
+        }
         let reads_extreme = extreme.is_some() && path.is_ordered();
         let blocks = (!query.aggregates.is_empty() && !reads_extreme)
             || (!query.order.is_empty() && !path.is_ordered());

@@ -170,6 +170,11 @@ impl Scan {
         self.path.is_ordered()
     }
 
+    /// Whether it gets that order from a vector index, which may miss rows.
+    pub fn is_approximate(&self) -> bool {
+        self.path.nearest().is_some()
+    }
+
     /// Whether the table stores its rows itself, so that they can be read as columns.
     pub fn is_stored(&self) -> bool {
         let is_populated =
@@ -408,6 +413,10 @@ impl Scan {
                     .push((label, format!("({})", all.join(" AND ")).into())),
             }
         }
+        if let Some((_, search)) = self.path.nearest() {
+            node.details
+                .insert(0, ("Order By", text(&search.distance).as_str().into()));
+        }
         let width = row_width(
             self.columns
                 .iter()
@@ -433,11 +442,17 @@ impl AccessPath {
         let statistics = scan.statistics(context).await?;
         let estimate = scan.estimate(scan.extent(context, &statistics).await?, &statistics);
         let Some(partitions) = scan.partitions(context).await? else {
-            return Ok(context.measured(
-                &**self,
-                Stage::Scan,
-                scan.explain(estimate, &|_| None, context),
-            ));
+            let mut node = scan.explain(estimate, &|_| None, context);
+            let graphs = &context.session().instance.graphs;
+            if let Some((index, _)) = self.nearest()
+                && let Some([vectors, pending]) = graphs.sizes(context, index).await
+            {
+                node.details.extend([
+                    ("Graph Vectors", vectors.into()),
+                    ("Unlinked Vectors", pending.into()),
+                ]);
+            }
+            return Ok(context.measured(&**self, Stage::Scan, node));
         };
         let mut inputs = Vec::new();
         for partition in partitions {

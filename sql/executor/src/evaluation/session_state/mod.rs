@@ -69,6 +69,8 @@ pub(crate) struct Variables {
     /// The results of `currval`.
     pub(crate) sequence_values: Arc<HashMap<Oid, i64>>,
     pub(crate) last_sequence: Option<Oid>,
+    /// Set by `setseed`.
+    pub(super) random: Option<super::random::SeededRandom>,
     pub(crate) cursors: Cursors,
     /// The transaction's `NOTIFY`, `LISTEN` and `UNLISTEN` commands.
     pub(crate) signals: Vec<Signal>,
@@ -138,6 +140,7 @@ impl Variables {
             deferred: Default::default(),
             sequence_values: Default::default(),
             last_sequence: Default::default(),
+            random: None,
             cursors: Default::default(),
             signals: Default::default(),
             locks: Default::default(),

@@ -7,7 +7,8 @@ use sql_syntax::ast::Node;
 use sql_types::internal::Collation;
 use sql_types::internal::{Datum, Result, Type};
 
-use super::constraints::{require_comparable, require_immutable};
+use super::constraints::require_comparable;
+use super::immutability::require_immutable;
 use super::partitions::inherited_column;
 use super::storage::Transform;
 use super::{Editor, column_position, proofs};
@@ -46,7 +47,7 @@ impl Editor {
                         Place::Row,
                         &*self.context,
                     )?;
-                    require_immutable(&bound, "a generation expression")?;
+                    require_immutable(&self.context, &bound, "a generation expression")?;
                     inputs.extend(bound.columns());
                     table.columns[position].generated = Some(text);
                 }
@@ -394,8 +395,9 @@ impl Editor {
             .indexes
             .iter()
             .flat_map(|index| index.expressions())
-            .try_for_each(|expr| require_immutable(expr, "an index"))?;
+            .try_for_each(|expr| require_immutable(&self.context, expr, "an index"))?;
         self.check_operator_classes(oid)?;
+        Box::pin(self.renew_collations(oid)).await?;
         self.revalidate_foreign_keys(
             oid,
             position,
@@ -422,6 +424,7 @@ impl Editor {
         );
         for (child, constraint, key) in affected {
             require_comparable(
+                &self.context,
                 child,
                 &constraint.columns,
                 catalog.require(key.table)?,

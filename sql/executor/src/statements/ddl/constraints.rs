@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{Place, define_scalar};
-use sql_planner::internal::{Expr, ExprKind};
+use sql_planner::internal::Expr;
 use sql_planner::metadata::{
     Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege,
     ReferentialAction, Table,
 };
 use sql_planner::objects::{Deferral, IndexOptions};
 use sql_syntax::ast::Node;
-use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
+use sql_types::{CastContext, Error, Result, Type, can_cast};
 
 use super::{Editor, column_positions, find_constraint};
 use crate::catalog::inheritance::inherited_constraint;
@@ -78,6 +78,12 @@ impl Editor {
             validated: definition.validate,
         };
 
+        if let Rule::References(reference) = &definition.rule
+            && !reference.delete_set_columns.is_empty()
+        {
+            self.limit_delete_action(&table, &constraint, &reference.delete_set_columns)
+                .await?;
+        }
         if definition.is_private {
             ensure!(
                 !self.catalog().objects().is_partitioned(oid),
@@ -388,6 +394,36 @@ impl Editor {
         Ok(())
     }
 
+    /// Records the column list of `ON DELETE SET NULL` or `SET DEFAULT`.
+    async fn limit_delete_action(
+        &mut self,
+        table: &Table,
+        key: &Constraint,
+        names: &[String],
+    ) -> Result<()> {
+        ensure!(
+            !self.catalog().objects().is_partitioned(table.oid),
+            FEATURE_NOT_SUPPORTED,
+            "a referential action with a column list is not supported on partitioned tables"
+        );
+        let mut positions = Vec::new();
+        for name in names {
+            let position = super::column_position(table, name)?;
+            ensure!(
+                key.columns.contains(&position),
+                INVALID_COLUMN_REFERENCE,
+                "column \"{name}\" referenced in ON DELETE SET action must be part of foreign key"
+            );
+            if !positions.contains(&position) {
+                positions.push(position);
+            }
+        }
+        self.update_options(table.oid, |options| {
+            _ = options.delete_set_columns.insert(key.oid, positions)
+        })
+        .await
+    }
+
     fn foreign_key(
         &self,
         table: &Table,
@@ -402,6 +438,7 @@ impl Editor {
             match_full,
             deferrable,
             initially_deferred,
+            ..
         } = reference;
         let parent = self.context.require_relation(name)?;
         ensure!(
@@ -450,7 +487,7 @@ impl Editor {
             INVALID_FOREIGN_KEY,
             "number of referencing and referenced columns for foreign key disagree"
         );
-        require_comparable(table, own_columns, &parent, &columns)?;
+        require_comparable(&self.context, table, own_columns, &parent, &columns)?;
         let assigns = matches!(
             on_delete,
             ReferentialAction::SetNull | ReferentialAction::SetDefault
@@ -479,29 +516,6 @@ impl Editor {
     }
 }
 
-pub(super) fn require_immutable(expr: &Expr, place: &str) -> Result<()> {
-    /// The stored text has fixed values for these.
-    fn erase_time_literals(expr: &mut Expr) {
-        let is_time = matches!(
-            expr.ty.element().unwrap_or(expr.ty),
-            Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz
-        );
-        if is_time && matches!(expr.kind, ExprKind::Cast { .. }) && expr.args[0].ty == Type::Unknown
-        {
-            *expr = Expr::literal(sql_types::internal::Datum::Null, expr.ty);
-        }
-        expr.args.iter_mut().for_each(erase_time_literals);
-    }
-    let mut expr = expr.clone();
-    erase_time_literals(&mut expr);
-    ensure!(
-        expr.volatility() == Volatility::Immutable,
-        INVALID_OBJECT_DEFINITION,
-        "functions in {place} must be immutable"
-    );
-    Ok(())
-}
-
 pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Result<()> {
     ensure!(
         find_constraint(table, name).is_err(),
@@ -515,6 +529,7 @@ pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Resul
 /// A foreign key looks up values without conversion, so both sides must have the same
 /// representation.
 pub(super) fn require_comparable(
+    context: &crate::evaluation::Context,
     child: &Table,
     columns: &[usize],
     parent: &Table,
@@ -531,7 +546,10 @@ pub(super) fn require_comparable(
             parent.columns[*to].ty.base(),
         )
     }) {
-        if family(from) != family(to) {
+        let is_text = |ty| matches!(family(ty), Type::Text | Type::Bpchar);
+        if family(from) != family(to) && is_text(from) && is_text(to) {
+            context.require_level_6(&format!("a foreign key from {from} to {to}"))?;
+        } else if family(from) != family(to) {
             ensure!(
                 can_cast(from, to, CastContext::Implicit),
                 DATATYPE_MISMATCH,

@@ -16,13 +16,41 @@ use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_
 use crate::foundation::settings::Identity;
 use crate::statements::dml::Writer;
 use crate::syntax::{
-    Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableDefinition,
+    Ddl, Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableDefinition,
     TableElement,
 };
 
 const RELATIONS_MAX: usize = 20_000;
 
 impl Editor {
+    /// Runs the statements inside `CREATE SCHEMA` as the schema's owner.
+    pub(super) async fn fill_schema(
+        &mut self,
+        name: Option<&str>,
+        owner: &Role,
+        elements: &[Ddl],
+    ) -> Result<()> {
+        let owner = self.context.new_owner(owner).await?;
+        let caller = self.context.settings.identity.clone();
+        let path = self.context.settings.get("search_path")?.to_owned();
+        let schema = sql_types::quote_ident(name.unwrap_or(&owner));
+        let extended = if path.trim().is_empty() {
+            schema
+        } else {
+            format!("{schema}, {path}")
+        };
+        self.context
+            .scope
+            .set("search_path", Some(&extended), true)?;
+        // An error rolls both changes back with the statement.
+        self.act_as(self.context.borrowed_identity(&owner))?;
+        for element in elements {
+            Box::pin(self.apply(element, false)).await?;
+        }
+        self.context.scope.set("search_path", Some(&path), true)?;
+        self.act_as(caller)
+    }
+
     pub(super) async fn create_schema(
         &mut self,
         name: Option<&str>,

@@ -2,7 +2,7 @@
 
 use sql_planner::metadata::Oid;
 use sql_syntax::ast;
-use sql_types::{Error, Result};
+use sql_types::internal::{Datum, Error, Result, Type};
 
 use super::Editor;
 use crate::evaluation::databases::unknown_database;
@@ -151,6 +151,54 @@ impl Editor {
         }
         self.change_default(database, role, &statement.setstmt)
             .await
+    }
+
+    /// Applies `CONNECTION LIMIT` or `VALID UNTIL` to a role.
+    pub(super) async fn limit_logins(&self, role: &str, option: &ast::DefElem) -> Result<()> {
+        let context = &*self.context;
+        let all = context.stored_defaults().await?;
+        let known = all.iter().find(|own| own.database == 0 && own.role == role);
+        let old = known.map(|own| own.limits).unwrap_or_default();
+        let mut limits = old;
+        let value = crate::syntax::text(&option.arg)?;
+        if option.defname == "validUntil" {
+            limits.valid_until = match Datum::from_text(&value, Type::TimestampTz, context)? {
+                Datum::Timestamp(time) if time < i64::MAX => Some(time),
+                _ => None,
+            };
+        } else {
+            limits.connections = value.parse().ok();
+            ensure!(
+                limits.connections.is_some() || value == "-1",
+                INVALID_PARAMETER_VALUE,
+                "invalid connection limit: {value}"
+            );
+        }
+        if limits == old {
+            return Ok(());
+        }
+        // The limits apply in every database.
+        ensure!(
+            context.is_superuser(),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied: only a superuser can limit the logins of a role"
+        );
+        context
+            .session()
+            .instance
+            .storage
+            .check_feature_level()
+            .await?;
+        context.require_level_6("a limit on the logins of a role")?;
+        ensure!(
+            known.is_some() || all.len() < DEFAULTS_MAX,
+            PROGRAM_LIMIT_EXCEEDED,
+            "at most {DEFAULTS_MAX} databases and roles can have settings"
+        );
+        self.change_shared(SharedChange::Limits {
+            role: role.to_owned(),
+            limits,
+        })
     }
 
     async fn change_default(

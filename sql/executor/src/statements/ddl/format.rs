@@ -3,7 +3,7 @@
 use sql_types::{Result, Type};
 
 use super::Editor;
-use crate::foundation::layout::{self, FORMAT_VERSION, FOURTH_FORMAT, record};
+use crate::foundation::layout::{self, FIFTH_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, record};
 
 impl Editor {
     /// Marks the database as one that older releases cannot open.
@@ -28,9 +28,18 @@ impl Editor {
     /// Release 0.2.0 cannot read a record that names a type which it lacks.
     pub(super) async fn allow_types(&self, types: Vec<Type>) -> Result<()> {
         match types.into_iter().find(|ty| ty.needs_level_6()) {
-            Some(ty) => self.use_fourth_format(&format!("type {ty}")).await,
+            Some(ty) => self.use_fifth_format(&format!("type {ty}")).await,
             None => Ok(()),
         }
+    }
+
+    /// It needs the same feature level as the fourth.
+    pub(super) async fn use_fifth_format(&self, feature: &str) -> Result<()> {
+        self.use_fourth_format(feature).await?;
+        self.transaction().put(
+            layout::catalog_key(record::FORMAT, 4),
+            layout::encode_record(&FIFTH_FORMAT)?,
+        )
     }
 
     /// Release 0.2.0 would ignore the fields of this format, and drop them when it rewrites a

@@ -2,6 +2,7 @@
 
 mod backfill;
 mod build;
+mod collations;
 mod concurrent;
 mod reindex;
 
@@ -14,7 +15,7 @@ use sql_types::index::{OperatorClass, names_default_class};
 use sql_types::{Result, Type};
 
 pub(crate) use self::concurrent::run_concurrently;
-use super::constraints::require_immutable;
+use super::immutability::require_immutable;
 use super::storage::Transform;
 use super::{Editor, column_positions};
 use crate::catalog::rules::{BoundIndex, CONDITION};
@@ -96,7 +97,7 @@ impl Editor {
         if let Some(condition) = &shape.predicate {
             let (text, bound) =
                 define_scalar(condition, table, CONDITION, Place::Row, &*self.context)?;
-            require_immutable(&bound, "an index predicate")?;
+            require_immutable(&self.context, &bound, "an index predicate")?;
             predicate = Some(text);
         }
         labels.extend_from_slice(&shape.included);
@@ -105,6 +106,7 @@ impl Editor {
             included: column_positions(table, &shape.included)?,
             is_directed: self.needs_directions(&keys).await?,
             parameters: self.recorded(&shape.parameters).await?,
+            declared_collations: self.declared_collations(table, shape, &keys)?,
             ..IndexOptions::default()
         };
         let name = name.map_or_else(|| self.generate_name(table, &labels, label), str::to_owned);
@@ -214,6 +216,7 @@ impl Editor {
         let oid = table.oid;
         let added = index.oid;
         let is_exclusion = !options.exclusion.is_empty();
+        let options = self.with_collations(&table, &index, options)?;
         if options != IndexOptions::default() {
             self.set_index_options(oid, added, options.clone()).await?;
         }
@@ -249,9 +252,10 @@ impl Editor {
             ref operator_class,
             descending,
             nulls_first,
+            ..
         } = definition;
         let (text, bound) = define_scalar(expr, table, None, Place::Row, &*self.context)?;
-        require_immutable(&bound, "an index expression")?;
+        require_immutable(&self.context, &bound, "an index expression")?;
         self.check_operator_class(method, operator_class.as_deref(), bound.ty)?;
         let (value, label) = match bound
             .as_column()
@@ -328,7 +332,7 @@ impl Editor {
         Ok(())
     }
 
-    /// With C collation, the pattern classes of a B-tree order strings as the default class does.
+    /// The pattern classes of a B-tree are the default class in byte order.
     fn check_operator_class(&self, method: &str, class: Option<&str>, ty: Type) -> Result<()> {
         if method == "btree" {
             let unknown = class.filter(|class| !names_default_class(class, ty));

@@ -17,10 +17,12 @@ mod drop;
 mod format;
 mod grants;
 mod heirs;
+mod immutability;
 mod indexes;
 mod like;
 mod locks;
 mod objects;
+mod operators;
 mod owners;
 mod partitions;
 mod placement;
@@ -106,9 +108,13 @@ impl Editor {
                 name,
                 owner,
                 if_not_exists,
+                elements,
             } => {
                 self.create_schema(name.as_deref(), owner, *if_not_exists)
-                    .await?
+                    .await?;
+                if !elements.is_empty() {
+                    Box::pin(self.fill_schema(name.as_deref(), owner, elements)).await?;
+                }
             }
             Ddl::CreateRelation {
                 name,
@@ -220,7 +226,7 @@ impl Editor {
             .iter()
             .any(|column| column.collation.is_some())
         {
-            self.use_fourth_format("a collation").await?;
+            self.use_fifth_format("a collation").await?;
         }
         self.allow_types(table.columns.iter().map(|column| column.ty).collect())
             .await?;
@@ -277,9 +283,12 @@ impl Editor {
                 .iter()
                 .any(|column| column.collation.is_some())
         {
-            self.use_fourth_format("a collation").await?;
+            self.use_fifth_format("a collation").await?;
         }
         self.allow_types(object.types()).await?;
+        if let Some(feature) = object.fifth_format_feature() {
+            self.use_fifth_format(feature).await?;
+        }
         if let Some(feature) = object.fourth_format_feature() {
             self.use_fourth_format(feature).await?;
         }

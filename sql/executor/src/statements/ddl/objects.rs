@@ -22,6 +22,7 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Policy(_) => "policy",
         Definition::Role(_) => "role",
         Definition::Extension => "extension",
+        Definition::Operator(_) => "operator",
         Definition::Database => "database",
         Definition::Options(_) => "options",
         Definition::DefaultGrants(..) => "default privileges",
@@ -52,6 +53,9 @@ impl Editor {
     pub(super) async fn apply_to_object(&mut self, tree: &Node) -> Result<()> {
         match tree {
             Node::CreateFunctionStmt(create) => self.create_routine(create).await,
+            Node::DefineStmt(create) if create.kind == "OBJECT_OPERATOR" => {
+                self.create_operator(create).await
+            }
             Node::DefineStmt(create) => self.create_aggregate(create).await,
             Node::AlterFunctionStmt(change) => self.alter_routine(change).await,
             Node::CreateEnumStmt(create) => self.create_enum(create).await,
@@ -150,6 +154,7 @@ impl Editor {
     /// Finds a routine or type of any owner.
     pub(super) fn find_of_kind(&self, kind: &str, object: &Node) -> Result<Object> {
         let name = match object {
+            Node::ObjectWithArgs(name) if kind == "OPERATOR" => return self.find_operator(name),
             Node::ObjectWithArgs(routine) => return self.find_routine(kind, routine),
             Node::TypeName(name) => Name::from_parts(&name.names)?,
             _ => Name::of(object)?,
@@ -228,6 +233,13 @@ impl Editor {
                 !is_taken,
                 DUPLICATE_FUNCTION,
                 "function \"{}\" already exists with same argument types",
+                object.name
+            );
+        } else if let Some(types) = catalog.objects().operands(&object) {
+            ensure!(
+                !same_name.any(|other| catalog.objects().operands(other).as_ref() == Some(&types)),
+                DUPLICATE_FUNCTION,
+                "operator {} already exists",
                 object.name
             );
         } else if object.is_type() {
@@ -399,8 +411,8 @@ impl Editor {
         };
         self.context
             .require_database_privilege(sql_planner::metadata::Privilege::Create)?;
-        if ["ltree", "unaccent", "vector"].contains(&name) {
-            self.use_fourth_format(&format!("extension {name}")).await?;
+        if ["fuzzystrmatch", "ltree", "unaccent", "vector"].contains(&name) {
+            self.use_fifth_format(&format!("extension {name}")).await?;
         }
         let mut schema = None;
         for option in &create.options {

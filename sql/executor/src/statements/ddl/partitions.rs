@@ -77,7 +77,8 @@ impl Editor {
                 &table,
                 &KeyDefinition {
                     expr,
-                    operator_class: None,
+                    collation: None,
+                    operator_class: part.opclass.last().cloned(),
                     descending: false,
                     nulls_first: false,
                 },

@@ -7,7 +7,7 @@ use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::{ConstraintKind, IndexValue, Table};
 use sql_types::internal::{Datum, Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
 
-use super::constraints::require_immutable;
+use super::immutability::require_immutable;
 use crate::catalog::rules::CONDITION;
 use crate::evaluation::Context;
 
@@ -178,7 +178,9 @@ impl<'a> Restriction<'a> {
         };
         // The operators of these types ignore case or padding.
         let has_own_order = matches!(subject.ty, Type::Citext | Type::Bpchar);
-        if has_own_order || !operand.is_constant() || require_immutable(operand, "a proof").is_err()
+        if has_own_order
+            || !operand.is_constant()
+            || require_immutable(context, operand, "a proof").is_err()
         {
             return None;
         }

@@ -201,8 +201,9 @@ impl Editor {
                 // `pg_dumpall` spells out what is true of every role here.
                 ("superuser" | "isreplication", Node::Boolean(false)) => {}
                 ("superuser", _) if self.context.is_superuser_role(&object.name) => {}
-                ("connectionlimit", Node::Number(limit)) if limit == "-1" => {}
-                ("validUntil", Node::String(time)) if time == "infinity" => {}
+                ("connectionlimit" | "validUntil", _) => {
+                    Box::pin(self.limit_logins(&object.name, option)).await?
+                }
                 ("password", Node::String(text)) if !text.is_empty() => password = Some(text),
                 ("password", _)
                     if self

@@ -448,7 +448,8 @@ impl Editor {
                 bind_type(&*sql_syntax::parse_type(&text(node)?)?, &*self.context).map(|(ty, _)| ty)
             }
         };
-        const KNOWN: [&str; 8] = [
+        // Those after `finalfunc` only describe faster ways to the same result.
+        const KNOWN: &[&str] = &[
             "basetype",
             "sfunc",
             "stype",
@@ -457,6 +458,15 @@ impl Editor {
             "combinefunc",
             "parallel",
             "sspace",
+            "serialfunc",
+            "deserialfunc",
+            "sortop",
+            "msfunc",
+            "minvfunc",
+            "mstype",
+            "msspace",
+            "mfinalfunc",
+            "minitcond",
         ];
         if let Some(unknown) = create
             .definition

@@ -130,6 +130,14 @@ impl Editor {
                 Ok(Callee::Routine(object.oid))
             }
             None if name == "tsvector_update_trigger" => Ok(Callee::Builtin(name.to_owned())),
+            None if matches!(
+                name,
+                "tsvector_update_trigger_column" | "suppress_redundant_updates_trigger"
+            ) =>
+            {
+                self.context.require_level_6(name)?;
+                Ok(Callee::Builtin(name.to_owned()))
+            }
             None => bail!(
                 UNDEFINED_FUNCTION,
                 "function {}() does not exist",

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use sql_planner::binder::bind_scalar;
+use sql_planner::internal::Expr;
 use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::Event;
+use sql_syntax::ast;
 use sql_types::internal::{Datum, NO_TYPMOD, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target};
+use crate::catalog::rules::CONDITION;
 use crate::evaluation::Context;
 use crate::foundation::{Field, Row};
 use crate::statements::ddl::column_positions;
@@ -43,11 +47,18 @@ pub struct CopyIn {
     target: Box<Target>,
     columns: Arc<[Field]>,
     positions: Vec<usize>,
+    /// `WHERE`, over the table's row.
+    filter: Option<Expr>,
     count: u64,
 }
 
 impl CopyIn {
-    pub(crate) fn new(context: &Context, name: &Name, columns: &[String]) -> Result<Self> {
+    pub(crate) fn new(
+        context: &Context,
+        name: &Name,
+        columns: &[String],
+        filter: Option<&ast::Node>,
+    ) -> Result<Self> {
         let table = context.require_relation(name)?;
         let kind = ObjectKind::of(&table);
         ensure!(
@@ -62,6 +73,19 @@ impl CopyIn {
             !context.is_restricted(context.user(), &table),
             FEATURE_NOT_SUPPORTED,
             "COPY FROM is not supported with row-level security"
+        );
+        let filter = filter.map(|filter| bind_scalar(filter, Some(&table), CONDITION, context));
+        let filter = filter.transpose()?;
+        let is_generated = |position: usize| {
+            table
+                .columns
+                .get(position)
+                .is_none_or(|own| own.generated.is_some())
+        };
+        ensure!(
+            !filter.iter().flat_map(Expr::columns).any(is_generated),
+            INVALID_COLUMN_REFERENCE,
+            "generated columns are not supported in COPY FROM WHERE conditions"
         );
         let fields = positions.iter().map(|&position| {
             let column = &table.columns[position];
@@ -96,6 +120,7 @@ impl CopyIn {
             columns: fields.collect(),
             target,
             positions,
+            filter,
             count: 0,
         })
     }
@@ -147,6 +172,13 @@ impl CopyIn {
             rows.iter_mut().for_each(|row| row.push(Datum::Null));
         } else {
             rows = complete_rows(&context, &self.target.rules, &self.positions, rows).await?;
+        }
+        if let Some(filter) = &self.filter {
+            for row in std::mem::take(&mut rows) {
+                if context.passes(Some(filter), &row).await? {
+                    rows.push(row);
+                }
+            }
         }
         let mut returning = Returning::new(&context, &[]);
         self.target

@@ -16,7 +16,7 @@ use sql_planner::metadata::{Index, Privilege, ReferentialAction, Table};
 use sql_planner::objects::{self, Deferral, IndexOptions};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::codec::encode_row;
-use sql_types::internal::{Datum, Error, Result};
+use sql_types::internal::{Datum, Error, Result, Type};
 
 use super::deferred::verify_written;
 use super::writer::Change;
@@ -24,7 +24,7 @@ use super::{Returning, Target, concurrent_update, default_values, format_values}
 use crate::catalog::Catalog;
 use crate::catalog::inheritance::inherited_index;
 use crate::catalog::partitions::position_in;
-use crate::catalog::rules::{Link, Rules, index_key};
+use crate::catalog::rules::{Link, Rules, index_key, require_current_collations};
 use crate::evaluation::Context;
 use crate::evaluation::query::access::{AccessPath, column_in};
 use crate::evaluation::query::scan::{Cursor, project};
@@ -104,7 +104,8 @@ impl KeyChanges {
                                     .is_some_and(|column| link.columns.contains(&column))
                             })
                     });
-            if let [old, Some(new)] = values(&link.columns)
+            if let [old, Some(new)] =
+                values(&link.columns).map(|value| value.map(|value| link.in_parent_types(value)))
                 && (has_moved || old.as_ref() != Some(&new))
                 && link.needs_parent(&new)
                 && self
@@ -150,6 +151,15 @@ impl KeyChanges {
                     .and_modify(|replacement| *replacement = Some(project(new, &columns)));
             }
         }
+    }
+}
+
+/// Converts between `character` and the other string types, as their casts do.
+fn padded_as(value: Datum, ty: Type) -> Datum {
+    match value {
+        Datum::Text(text) if ty.base() == Type::Bpchar => Datum::Bpchar(text),
+        Datum::Bpchar(text) if ty.base() != Type::Bpchar => text.trim_end_matches(' ').into(),
+        other => other,
     }
 }
 
@@ -292,7 +302,7 @@ impl Link {
     ) -> Result<()> {
         let values: BTreeSet<_> = rows
             .iter()
-            .map(|row| project(row, &self.columns))
+            .map(|row| self.referenced_by(row))
             .filter(|value| self.needs_parent(value))
             .collect();
         let parents = context
@@ -306,6 +316,28 @@ impl Link {
         orphan.map_or(Ok(()), |(value, _)| {
             Err(self.violation(context, KeyEvent::Referenced, value))
         })
+    }
+
+    /// The key that a child's row references.
+    fn referenced_by(&self, row: &[Datum]) -> Row {
+        self.in_parent_types(project(row, &self.columns))
+    }
+
+    /// Keys are compared in the parent's types.
+    fn in_parent_types(&self, mut value: Row) -> Row {
+        for (field, position) in value.iter_mut().zip(&self.key.columns) {
+            *field = padded_as(std::mem::take(field), self.parent.columns[*position].ty);
+        }
+        value
+    }
+
+    /// Whether exactly one of a pair of columns has the type `character`.
+    fn mixes_padding(&self, part: usize) -> bool {
+        let [own, referenced] = [
+            &self.child.columns[self.columns[part]],
+            &self.parent.columns[self.key.columns[part]],
+        ];
+        (own.ty.base() == Type::Bpchar) != (referenced.ty.base() == Type::Bpchar)
     }
 
     /// Under `MATCH FULL` a partly NULL value needs a parent, and can never have one.
@@ -359,7 +391,8 @@ impl Link {
                 })
             });
         }
-        if is_bounded == Some(true) {
+        if is_bounded == Some(true) && (0..self.columns.len()).all(|part| !self.mixes_padding(part))
+        {
             let rules = catalog.rules(self.child.oid)?;
             values.retain(|value, _| {
                 context
@@ -379,7 +412,8 @@ impl Link {
             .transpose()?;
         let entries = values.iter().map(|value| {
             let entry = |table: &Arc<Table>, index: &Index, options: &IndexOptions| {
-                (
+                require_current_collations(index, options)?;
+                Ok((
                     index_key(
                         index,
                         options,
@@ -387,7 +421,7 @@ impl Link {
                     )
                     .into(),
                     (!index.primary).then(|| table.clone()),
-                )
+                ))
             };
             // A value that no partition takes is looked up in the parent, which has no rows.
             let routed = partitioned.clone().and_then(|rules| {
@@ -396,7 +430,7 @@ impl Link {
                     .ok()
             });
             let Some((holder, _)) = routed else {
-                return Ok(entry(&self.parent, &self.index.0, &self.index.1));
+                return entry(&self.parent, &self.index.0, &self.index.1);
             };
             let index = inherited_index(catalog, &self.parent, &self.index.0, &holder.table);
             let index = index.ok_or_else(|| {
@@ -407,7 +441,7 @@ impl Link {
             })?;
             context.guard_through(&self.parent, &holder.table);
             let options = catalog.objects().index_options(holder.table.oid, index.oid);
-            Ok(entry(&holder.table, index, &options))
+            entry(&holder.table, index, &options)
         });
         entries.collect()
     }
@@ -518,7 +552,7 @@ impl Link {
                     return Err(concurrent_update());
                 }
                 budget.charge_row(&old)?;
-                let replacement = replacements[&project(&old, &self.columns)].as_ref();
+                let replacement = replacements[&self.referenced_by(&old)].as_ref();
                 let new = if deletes {
                     None
                 } else {
@@ -544,7 +578,15 @@ impl Link {
         mut row: Row,
         replacement: Option<&Row>,
     ) -> Result<Row> {
+        let options = context.catalog().objects().options(self.child.oid);
+        let listed = options
+            .delete_set_columns
+            .get(&self.oid)
+            .filter(|_| replacement.is_none());
         for (part, &position) in self.columns.iter().enumerate() {
+            if listed.is_some_and(|listed| !listed.contains(&position)) {
+                continue;
+            }
             let from = &self.parent.columns[self.key.columns[part]];
             let to = &self.child.columns[position];
             row[position] = match (action, replacement) {
@@ -568,7 +610,15 @@ impl Link {
             .iter()
             .enumerate()
             .filter_map(|(part, position)| {
-                let list: Vec<_> = values.iter().map(|value| value[part].clone()).collect();
+                let ty = self.child.columns[*position].ty;
+                // Any number of spaces may follow the value of a `character` parent.
+                if self.mixes_padding(part) && ty.base() != Type::Bpchar {
+                    return None;
+                }
+                let list: Vec<_> = values
+                    .iter()
+                    .map(|value| padded_as(value[part].clone(), ty))
+                    .collect();
                 (!list.contains(&Datum::Null)).then(|| column_in(&self.child, *position, list))
             });
         let filter = Expr::and(conditions.collect::<Vec<_>>());
@@ -597,7 +647,7 @@ impl Link {
         values: &BTreeSet<Row>,
         mode: LockMode,
     ) -> Result<Vec<(Row, bool)>> {
-        let matches = |row: &Row| values.contains(&project(row, &self.columns));
+        let matches = |row: &Row| values.contains(&self.referenced_by(row));
         let keys = rows
             .iter()
             .filter(|row| matches(row))

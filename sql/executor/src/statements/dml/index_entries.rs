@@ -8,7 +8,7 @@ use sql_planner::metadata::{IndexValue, Table};
 use sql_types::internal::{Datum, Error, Result};
 
 use super::format_values;
-use crate::catalog::rules::{BoundIndex, IndexEntry};
+use crate::catalog::rules::{BoundIndex, IndexEntry, require_current_collations};
 use crate::evaluation::Context;
 use crate::foundation::layout;
 
@@ -27,6 +27,7 @@ impl BoundIndex {
                 values: Vec::new(),
             }));
         }
+        require_current_collations(&self.definition, &self.options)?;
         let Some(values) = self.values_if_included(context, row)? else {
             return Ok(None);
         };

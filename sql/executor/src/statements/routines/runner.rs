@@ -371,7 +371,10 @@ impl Interpreter<'_> {
                     rows: ddl::execute(scope, statement, command).await?,
                 })
             }
-            Statement::Planned(_, Destination::Client) => {
+            Statement::Planned(
+                _,
+                destination @ (Destination::Client | Destination::Explain(_)),
+            ) => {
                 scope
                     .catalog
                     .version
@@ -403,6 +406,9 @@ impl Interpreter<'_> {
                     });
                 }
                 match consumer {
+                    _ if let Destination::Explain(options) = destination => {
+                        Box::pin(Outcome::explained(&plan, &context, *options)).await?
+                    }
                     Consumer::FirstRows(count) => {
                         plan.run_for(&context, Demand::First(count)).await?
                     }

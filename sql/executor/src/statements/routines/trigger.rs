@@ -8,7 +8,7 @@ use super::run;
 use crate::evaluation::Context;
 use crate::evaluation::statement_state::TriggerCall;
 use crate::foundation::settings::Origin;
-use crate::foundation::{Row, lock};
+use crate::foundation::{Row, layout, lock};
 
 /// Returns the row to go on with, or NULL.
 pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
@@ -28,8 +28,15 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
         })
         .into()
     };
-    let Callee::Routine(oid) = trigger.function else {
-        return update_search_column(context, call, trigger).map(|row| record(Some(&row)));
+    let oid = match &trigger.function {
+        Callee::Routine(oid) => *oid,
+        Callee::Builtin(name) if name == "suppress_redundant_updates_trigger" => {
+            return Ok(record(changed_row(call, trigger)?));
+        }
+        Callee::Builtin(name) => {
+            let row = update_search_column(context, call, trigger, name.ends_with("_column"))?;
+            return Ok(record(Some(&row)));
+        }
     };
     if context.settings.identity.origin == Origin::Server {
         return Ok(Datum::Null);
@@ -104,8 +111,26 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
     run(context, object, routine, frame, ty, None)
 }
 
-/// The built-in `tsvector_update_trigger(target, configuration, source...)`.
-fn update_search_column(context: &Context, call: &TriggerCall, trigger: &Trigger) -> Result<Row> {
+/// The new row of an update, unless it would be stored exactly as the old one is.
+fn changed_row<'a>(call: &'a TriggerCall, trigger: &Trigger) -> Result<Option<&'a Row>> {
+    let (Some(old), Some(new), Timing::Before) = (&call.old, &call.new, trigger.timing) else {
+        bail!(
+            TRIGGER_PROTOCOL_VIOLATED,
+            "suppress_redundant_updates_trigger must be fired before the update of a row"
+        );
+    };
+    let stored = |row: &Row| layout::encode_row(&call.table, row, &mut Vec::new());
+    Ok((stored(old) != stored(new)).then_some(new))
+}
+
+/// The built-in `tsvector_update_trigger(target, configuration, source...)`. With `is_per_row`, the
+/// second argument names a column that has the configuration.
+fn update_search_column(
+    context: &Context,
+    call: &TriggerCall,
+    trigger: &Trigger,
+    is_per_row: bool,
+) -> Result<Row> {
     let ([target, configuration, sources @ ..], Some(mut row), Timing::Before) =
         (&trigger.arguments[..], call.new.clone(), trigger.timing)
     else {
@@ -130,8 +155,18 @@ fn update_search_column(context: &Context, call: &TriggerCall, trigger: &Trigger
     let texts = sources.iter().map(|name| {
         position(name, Type::is_string).map(|position| row[position].as_str().unwrap_or_default())
     });
+    let configuration = if is_per_row {
+        row[position(configuration, |ty| ty == Type::RegConfig)?].clone()
+    } else {
+        Datum::from_text(configuration, Type::RegConfig, context)?
+    };
+    ensure!(
+        !configuration.is_null(),
+        NULL_VALUE_NOT_ALLOWED,
+        "the configuration column must not be null"
+    );
     let args = [
-        Datum::from_text(configuration, Type::RegConfig, context)?,
+        configuration,
         texts.collect::<Result<Vec<_>>>()?.join(" ").into(),
     ];
     row[position(target, |ty| ty == Type::TsVector)?] =

@@ -9,7 +9,7 @@ use sql_storage::KeyRange;
 use sql_types::internal::{Datum, Result};
 
 use super::Keys;
-use super::condition::{Condition, Form, RowComparison, literal_prefix, same_value};
+use super::condition::{Condition, Form, RowComparison, literal_prefix, same_value, sorted_value};
 use super::selectivity::{DEFAULT_SELECTIVITY, selectivity};
 use crate::catalog::rules::BoundIndex;
 use crate::evaluation::Context;
@@ -42,11 +42,17 @@ impl BtreeSearch {
     pub(super) fn new(index: &BoundIndex, conjuncts: &[&Expr]) -> Self {
         let mut equalities = Vec::new();
         let mut bounds = Vec::new();
-        for key in &index.keys {
+        for (key, sort_key) in index.keys.iter().zip(&index.sort_keys) {
             let (equal, other): (Vec<_>, _) = Condition::all(key, conjuncts)
                 .partition(|condition| condition.comparison == Comparison::Eq);
             let Some(equality) = equal.into_iter().min_by_key(|condition| condition.form) else {
                 bounds = other;
+                // Sort keys serve neither prefixes nor comparisons by bytes.
+                if let Some(sort_key) = sort_key {
+                    bounds.retain(|bound: &Condition| bound.form == Form::Null);
+                    let by_sort_key = Condition::all(sort_key, conjuncts);
+                    bounds.extend(by_sort_key.filter(|bound| bound.comparison != Comparison::Eq));
+                }
                 break;
             };
             equalities.push(equality);
@@ -140,12 +146,11 @@ impl BtreeSearch {
         let is_fixed = |sort: &&SortKey| {
             index.keys[..fixed]
                 .iter()
-                .any(|key| same_value(key, &sort.expr))
+                .any(|key| same_value(key, sorted_value(&sort.expr)))
         };
         for (part, sort) in (fixed..).zip(order.iter().filter(|sort| !is_fixed(sort))) {
             index
-                .keys
-                .get(part)
+                .ordered_key(part)
                 .filter(|key| same_value(key, &sort.expr))?;
             let (descending, nulls_first) = index.stored_order(part);
             let backward = *backward.get_or_insert(sort.descending != descending);
@@ -154,7 +159,7 @@ impl BtreeSearch {
                 None if part == self.equalities.len() && !self.bounds.is_empty() => true,
                 None => {
                     matches!(
-                        sort.expr.kind,
+                        sorted_value(&sort.expr).uncast().kind,
                         ExprKind::Column(position)
                             if table.columns.get(position).is_some_and(|c| c.not_null)
                     )
@@ -288,11 +293,12 @@ impl BtreeSearch {
 impl RowBound {
     fn new(index: &BoundIndex, first: usize, conjunct: usize, expr: &Expr) -> Option<Self> {
         let row = RowComparison::new(expr)?;
-        let comparison = Condition::new(&index.keys[first], conjunct, row.pairs[0])?.comparison;
+        let comparison =
+            Condition::new(index.ordered_key(first)?, conjunct, row.pairs[0])?.comparison;
         let operands = (first..index.keys.len())
             .zip(&row.pairs)
             .map_while(|(part, pair)| {
-                let condition = Condition::new(&index.keys[part], conjunct, pair)?;
+                let condition = Condition::new(index.ordered_key(part)?, conjunct, pair)?;
                 (condition.comparison == comparison
                     && index.stored_order(part).0 == index.stored_order(first).0)
                     .then_some(condition.operand)

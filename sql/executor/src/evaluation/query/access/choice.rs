@@ -9,15 +9,20 @@ use sql_types::Result;
 
 use super::Keys;
 use super::btree::BtreeSearch;
+use super::nearest::nearest_search;
 use super::selectivity::DEFAULT_SELECTIVITY;
 use super::terms::TermSearch;
 use crate::catalog::rules::Rules;
 use crate::evaluation::Context;
+use crate::evaluation::query::nearest::NearestSearch;
+use crate::foundation::layout;
 
 /// The cost of reading a row through a secondary index, relative to scanning it.
 const INDEX_FETCH_COST: f64 = 3.0;
 /// The same for an index of terms, whose rows are checked again.
 const TERM_FETCH_COST: f64 = 3.5;
+/// The cost of a search for the nearest vectors. A more selective index gives an exact answer.
+const NEAREST_COST: f64 = 0.1;
 /// How many levels of `OR` within `AND` are searched.
 const UNION_DEPTH_MAX: usize = 3;
 /// The most plain conjuncts that are tried with each alternative of an `OR`.
@@ -43,6 +48,7 @@ pub(super) struct IndexSearch {
 pub(super) enum Method {
     Btree(BtreeSearch),
     Terms(TermSearch),
+    Nearest(NearestSearch),
 }
 
 /// What the rows of one table are wanted for.
@@ -97,7 +103,8 @@ impl Demand<'_> {
         let table = &*self.rules.table;
         let index = &self.rules.indexes[position];
         let methods = self.rules.scan_methods;
-        if !index.covers(conjuncts) || !(methods.index || methods.bitmap) {
+        let is_usable = index.covers(conjuncts) && !index.options.has_other_collations();
+        if !is_usable || !(methods.index || methods.bitmap) {
             return None;
         }
         let partial = if index.predicate.is_some() {
@@ -105,6 +112,21 @@ impl Demand<'_> {
         } else {
             1.0
         };
+        // Without a limit, a query must not lose the rows that a graph misses.
+        if self.limited
+            && methods.index
+            && let Some(search) = nearest_search(index, self.order, conjuncts)
+        {
+            return Some(Choice {
+                searches: vec![IndexSearch {
+                    index: position,
+                    method: Method::Nearest(search),
+                }],
+                used: BTreeMap::new(),
+                backward: Some(false),
+                cost: NEAREST_COST * partial,
+            });
+        }
         if index.has_terms() {
             let method = TermSearch::new(table, index, conjuncts);
             let used = BTreeMap::from_iter(method.conjuncts());
@@ -210,6 +232,11 @@ impl IndexSearch {
             Method::Terms(search) => {
                 Box::pin(search.keys(context, &rules.table, &rules.indexes[self.index], view)).await
             }
+            // Only estimates read these.
+            Method::Nearest(_) => Ok(Keys::Ranges {
+                ranges: vec![layout::range(rules.table.storage)],
+                exact: false,
+            }),
         }
     }
 
@@ -218,6 +245,7 @@ impl IndexSearch {
         match &self.method {
             Method::Btree(search) => search.equal_parts(),
             Method::Terms(search) => search.equal_parts(),
+            Method::Nearest(_) => Vec::new(),
         }
     }
 }

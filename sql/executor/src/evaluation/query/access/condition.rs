@@ -1,5 +1,6 @@
 //! Recognizes the conditions that a B-tree can evaluate.
 
+use sql_planner::binder::split_sort_key;
 use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_types::internal::{Datum, NO_TYPMOD, Result, Type, Volatility, cast};
 
@@ -247,7 +248,11 @@ impl<'a> RowComparison<'a> {
                 ExprKind::Compare(own) if !matches!(own, Comparison::Eq | Comparison::NotEq)
             );
             let is_decisive = differs.kind == ExprKind::Compare(Comparison::NotEq)
-                && differs.args == then.args
+                && differs
+                    .args
+                    .iter()
+                    .map(sorted_value)
+                    .eq(then.args.iter().map(sorted_value))
                 && if_null.as_literal() == Some(&Datum::Bool(true));
             (is_ordering && is_decisive && then.kind == arms[1].kind).then_some(then)
         });
@@ -267,7 +272,7 @@ impl<'a> RowComparison<'a> {
                 ExprKind::Row(Vec::new()),
                 self.pairs
                     .iter()
-                    .map(|pair| pair.args[side].clone())
+                    .map(|pair| sorted_value(&pair.args[side]).clone())
                     .collect(),
                 Type::Record,
             )
@@ -278,7 +283,15 @@ impl<'a> RowComparison<'a> {
 
 /// Whether `expr` is `key`, apart from casts that keep the value.
 pub(super) fn same_value(key: &Expr, expr: &Expr) -> bool {
-    key.uncast() == expr.uncast()
+    match (split_sort_key(key), split_sort_key(expr)) {
+        (Some((key, own)), Some((value, other))) => own == other && same_value(key, value),
+        _ => key.uncast() == expr.uncast(),
+    }
+}
+
+/// The value whose order a sort key has, or else the expression itself.
+pub(super) fn sorted_value(expr: &Expr) -> &Expr {
+    split_sort_key(expr).map_or(expr, |(value, _)| value)
 }
 
 /// Whether the value is the same for every row. An uncorrelated subquery runs once for each

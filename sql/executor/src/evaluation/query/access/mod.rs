@@ -6,6 +6,7 @@
 mod btree;
 mod choice;
 mod condition;
+mod nearest;
 mod selectivity;
 mod terms;
 
@@ -18,11 +19,12 @@ use sql_planner::metadata::{Oid, Table};
 use sql_storage::{KeyRange, View};
 use sql_types::internal::{Datum, Result, Type};
 
-use self::choice::{Choice, Demand, Method};
+use self::choice::{Choice, Demand, IndexSearch, Method};
 use self::condition::{Condition, Form, RowComparison};
 use crate::catalog::partitions::{position_in, translate};
 use crate::catalog::rules::{BoundIndex, Rules};
 use crate::evaluation::Context;
+use crate::evaluation::query::nearest::NearestSearch;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::{layout, lock};
 
@@ -118,6 +120,16 @@ impl AccessPath {
         mut columns: BTreeSet<usize>,
         choice: Choice,
     ) -> Self {
+        if let [
+            IndexSearch {
+                method: Method::Nearest(search),
+                ..
+            },
+        ] = &choice.searches[..]
+        {
+            columns.extend(search.distance.columns());
+            columns.insert(rules.table.key_position());
+        }
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
         let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
@@ -187,7 +199,21 @@ impl AccessPath {
 
     /// Whether several of its keys can lead to one row.
     pub(crate) fn may_repeat(&self) -> bool {
-        self.choice.searches.len() > 1 || self.indexes().any(BoundIndex::has_terms)
+        let has_terms = self.indexes().any(BoundIndex::has_terms) && self.nearest().is_none();
+        self.choice.searches.len() > 1 || has_terms
+    }
+
+    /// Set if it yields the rows by their distance from a vector, and may miss some.
+    pub(crate) fn nearest(&self) -> Option<(&BoundIndex, &NearestSearch)> {
+        match &self.choice.searches[..] {
+            [
+                IndexSearch {
+                    index,
+                    method: Method::Nearest(search),
+                },
+            ] => Some((&self.rules.indexes[*index], search)),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_ordered(&self) -> bool {

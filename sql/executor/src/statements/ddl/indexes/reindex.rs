@@ -149,18 +149,25 @@ impl Editor {
     }
 
     /// The options of an index for its new entries.
-    async fn renewed(&self, index: &Index, options: IndexOptions) -> Result<IndexOptions> {
+    async fn renewed(
+        &self,
+        table: &Table,
+        index: &Index,
+        options: IndexOptions,
+    ) -> Result<IndexOptions> {
         Ok(IndexOptions {
             is_directed: self.needs_directions(&index.keys).await?,
             is_invalid: false,
-            ..options
+            ..self.with_collations(table, index, options)?
         })
     }
 
-    async fn rebuild(&mut self, oid: Oid) -> Result<()> {
+    pub(super) async fn rebuild(&mut self, oid: Oid) -> Result<()> {
         let (mut table, position, options) = self.find_index(oid)?;
         self.require_no_pending_checks(&table)?;
-        let options = self.renewed(&table.indexes[position], options).await?;
+        let options = self
+            .renewed(&table, &table.indexes[position], options)
+            .await?;
         self.set_index_options(table.oid, oid, options.clone())
             .await?;
         self.transaction()
@@ -197,7 +204,7 @@ impl Editor {
             is_invalid: true,
             deferral: None,
             exclusion: Vec::new(),
-            ..self.renewed(old, options).await?
+            ..self.renewed(&table, old, options).await?
         };
         self.add_index(table, index, options).await
     }
@@ -215,6 +222,8 @@ impl Editor {
             old,
             IndexOptions {
                 is_directed: built.is_directed,
+                collations: built.collations,
+                collation_version: built.collation_version,
                 is_invalid: false,
                 ..options
             },
