@@ -53,6 +53,45 @@ class Locales(unittest.TestCase):
         statements += [f"SELECT t FROM unnest('{{{texts}}}'::text[]) t ORDER BY t {clause}" for clause in ("", 'COLLATE "fr-x-icu"')]
         self.compare(self.database("generated", LOCALES["english"]), ["CREATE EXTENSION unaccent; CREATE EXTENSION pg_trgm", *statements])
 
+    def test_indexes_have_the_order_of_their_collation(self) -> None:
+        sessions = self.database("indexed", LOCALES["english"])
+        setup = """CREATE TABLE t (id int PRIMARY KEY, a varchar UNIQUE, b text NOT NULL); CREATE INDEX t_b ON t (b, id);
+            CREATE INDEX t_pattern ON t (b text_pattern_ops); CREATE INDEX t_swedish ON t (lower(a) COLLATE "sv-x-icu");
+            INSERT INTO t SELECT n, a || n / 6, a FROM generate_series(0, 59) n, substr('aBäZ-b', n % 6 + 1, 1) a;
+            SET enable_seqscan = off"""
+        queries = {
+            "SELECT a FROM t ORDER BY a DESC LIMIT 25": "t_a_key",
+            "SELECT a FROM t WHERE a BETWEEN 'b' AND 'b5' ORDER BY a": "t_a_key",
+            "SELECT max(a) FROM t": "t_a_key",
+            "SELECT id FROM t WHERE a IN ('ä1', 'B2')": "t_a_key",
+            "SELECT id FROM t WHERE (b, id) > ('b', 30) ORDER BY b, id LIMIT 9": "t_b",
+            "SELECT id FROM t WHERE b LIKE 'B%'": "t_pattern",
+            """SELECT a FROM t WHERE lower(a) COLLATE "sv-x-icu" > 'z'""": "t_swedish",
+        }
+        self.compare(sessions, [setup, *queries, "SELECT indexdef FROM pg_indexes WHERE tablename = 't'"])
+        for sql, index in queries.items():
+            plan = str(outcome(sessions[0], f"EXPLAIN {sql}"))
+            self.assertTrue(f"using {index} " in plan and "Sort" not in plan, plan)
+
+    def test_an_index_of_another_version_is_unused_until_it_is_rebuilt(self) -> None:
+        sessions = self.database("versions", LOCALES["english"])
+        self.compare(sessions, ["CREATE TABLE t (a text); INSERT INTO t VALUES ('B'), ('a'); CREATE TABLE child (a text)"])
+        session, ordered = sessions[0], "SELECT a FROM t ORDER BY a LIMIT 2"
+        for mend in ["REINDEX TABLE t", "REINDEX INDEX CONCURRENTLY old"]:
+            session.execute("""DROP INDEX IF EXISTS old CASCADE; SET debug_collation_version = '1'; CREATE UNIQUE INDEX old ON t (a);
+                RESET debug_collation_version; ALTER TABLE child ADD FOREIGN KEY (a) REFERENCES t (a) NOT VALID""")
+            self.assertNotIn("old", str(outcome(session, f"EXPLAIN {ordered}")))
+            self.assertEqual(outcome(session, ordered), [("a",), ("B",)])
+            for sql in ["INSERT INTO t VALUES ('a')", "DELETE FROM t", "INSERT INTO child VALUES ('a')"]:
+                self.assertEqual(outcome(session, sql), "55000", sql)
+            session.execute(mend)
+            self.assertIn("old", str(outcome(session, f"EXPLAIN {ordered}")))
+            self.assertEqual(outcome(session, "INSERT INTO child VALUES ('a'); INSERT INTO t VALUES ('a')"), "23505")
+
+    def test_the_configured_locale_is_that_of_new_databases(self) -> None:
+        with SqlServer("--sql-locale", "sv_SE.UTF-8") as server, server.connect() as session:
+            self.assertEqual(outcome(session, "SELECT 'a' < 'B', 'z' < 'ä', current_setting('lc_collate')"), [(True, True, "sv_SE.UTF-8")])
+
     def test_defaults_binary_input_and_dumps(self) -> None:
         with SqlServer() as server:
             with server.connect() as session:
