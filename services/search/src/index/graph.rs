@@ -30,8 +30,14 @@ impl VectorGraph {
             ef_runtime: 0,
             epsilon: 0.0,
         };
+        let mut vectors = Vectors::new("", options);
+        // Euclidean links seldom lead to the long vectors that such a search wants. The short ones
+        // may become unreachable instead, so a caller that needs those must scan for them.
+        if metric == Metric::InnerProduct {
+            vectors.link_metric = metric;
+        }
         Self {
-            vectors: Vectors::new("", options),
+            vectors,
             documents: Documents::new(0),
         }
     }

@@ -31,6 +31,9 @@ const CACHE_LINE_BYTES: usize = 64;
 
 pub(crate) struct Vectors {
     pub(crate) options: VectorOptions,
+    /// By default, links join Euclidean neighbors. By inner product they would all lead to a few
+    /// long vectors, and leave the others unreachable.
+    pub(super) link_metric: Metric,
     /// The field's name in a hash.
     field: String,
     nodes: Slots<Node>,
@@ -99,6 +102,7 @@ impl Vectors {
     pub(super) fn new(field: &str, options: VectorOptions) -> Vectors {
         Vectors {
             options,
+            link_metric: Metric::L2,
             field: field.to_owned(),
             nodes: Slots::new(),
             len: 0,

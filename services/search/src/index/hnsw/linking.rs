@@ -11,15 +11,11 @@
 use super::{Beam, DESCENT_EF, LAYERS_MAX, NO_LINK, Neighbor, Vectors};
 use crate::index::DocId;
 use crate::index::vectors::Lookup;
-use crate::vector::Metric;
 use std::collections::VecDeque;
 
 /// More copies of a vector would fill each other's links, and a search could neither find them all
 /// nor leave them.
 const LINKED_COPIES_MAX: usize = 4;
-/// Links always join Euclidean neighbors. By inner product they would all lead to a few long
-/// vectors, and leave the others unreachable.
-const LINK_METRIC: Metric = Metric::L2;
 
 /// A node that is being linked. It is dropped if the node is removed.
 pub(super) struct Linking {
@@ -72,7 +68,7 @@ impl Selection {
             return Some(0);
         };
         let is_closer =
-            |(_, other): &(_, Box<[f32]>)| vector.distance(LINK_METRIC, other) < distance;
+            |(_, other): &(_, Box<[f32]>)| vector.distance(graph.link_metric, other) < distance;
         if let Some(position) = self.chosen.iter().position(is_closer) {
             return Some(position + 1);
         }
@@ -123,7 +119,7 @@ impl Vectors {
     fn measure(&self, lookup: Lookup<'_>, base: &[f32], ids: &[DocId]) -> Vec<Neighbor> {
         let neighbor = |id: &DocId| {
             Some(Neighbor {
-                distance: self.vector(lookup, *id)?.distance(LINK_METRIC, base),
+                distance: self.vector(lookup, *id)?.distance(self.link_metric, base),
                 id: *id,
             })
         };
@@ -179,7 +175,7 @@ impl Linking {
         };
         let seeds = &self.nearest[self.layer + 1];
         self.stage = Stage::Search(Beam {
-            metric: LINK_METRIC,
+            metric: graph.link_metric,
             ..Beam::new(graph, seeds, self.layer, ef, f32::NEG_INFINITY)
         });
     }
@@ -189,7 +185,12 @@ impl Linking {
             self.layer -= 1;
             return self.begin_search(graph);
         }
-        let copies = self.nearest[0].iter().filter(|other| other.distance == 0.0);
+        // An inner product does not put a copy at distance zero.
+        let own = graph.vector(lookup, self.id);
+        let of_copy = own.map(|own| own.distance(graph.link_metric, &self.vector));
+        let copies = self.nearest[0]
+            .iter()
+            .filter(|other| Some(other.distance) == of_copy);
         let is_surplus_copy = copies.count() >= LINKED_COPIES_MAX;
         let link_count = graph.span(self.top_layer).end;
         let node = graph.nodes.get_mut(self.id).expect("it was not removed");
