@@ -102,7 +102,9 @@ class Servers(unittest.TestCase):
 
     def test_postgres_exporter(self) -> None:
         source = f"{self.server.dsn('app')}?sslmode=disable"
-        log = self.start("prometheus-postgres-exporter", f"--web.listen-address={LOOPBACK}:{self.port}", DATA_SOURCE_NAME=source)
+        # That collector cannot read NULL, and there is no background writer to count.
+        options = ["--no-collector.bgwriter", f"--web.listen-address={LOOPBACK}:{self.port}"]
+        log = self.start("prometheus-postgres-exporter", *options, DATA_SOURCE_NAME=source)
         metrics = dict(line.rsplit(" ", 1) for line in self.request("/metrics").splitlines() if not line.startswith("#"))
         self.assertNotRegex(log.read_text(), "level=error|Error running query")
         self.assertEqual((metrics["pg_up"], metrics["pg_exporter_last_scrape_error"]), ("1", "0"))
