@@ -247,6 +247,7 @@ mod tests {
             },
             otlp_metrics_every_s: 86_400,
             restore_point_every_s: 0,
+            sql_locale: "en_US.UTF-8".to_owned(),
             sql_memory_mib: 16_777_216,
             threads: 256,
         };
