@@ -49,6 +49,9 @@ enum Mode {
     Private,
 }
 
+/// Runs when every core is listening, before the first request. An error ends the start.
+type BeforeServing<'a> = &'a dyn Fn(&SharedState) -> Result<(), String>;
+
 /// Why the server failed to start or stopped unexpectedly.
 #[derive(Debug)]
 pub enum ServerError {
@@ -129,9 +132,13 @@ impl Server {
     /// event loop into the caller's crate.
     #[doc(hidden)]
     #[inline(never)]
-    pub fn start_native(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
+    pub fn start_native(
+        settings: Settings,
+        backend: Backend,
+        before_serving: BeforeServing<'_>,
+    ) -> Result<Server, ServerError> {
         let opener = native_opener(backend, &settings);
-        Server::start(settings, opener)
+        Server::start_with(settings, opener, before_serving)
     }
 
     /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before
@@ -140,11 +147,24 @@ impl Server {
     #[inline(never)]
     pub fn start_private(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
         let opener = native_opener(backend, &settings);
-        Server::launch(&Arc::new(settings), &opener, Mode::Private, false)
+        let settings = Arc::new(settings);
+        Server::launch(&settings, &opener, Mode::Private, false, &|_| Ok(()))
     }
 
     /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
     pub fn start<K, F>(settings: Settings, open: F) -> Result<Server, ServerError>
+    where
+        K: Kernel + 'static,
+        F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
+    {
+        Server::start_with(settings, open, &|_| Ok(()))
+    }
+
+    fn start_with<K, F>(
+        settings: Settings,
+        open: F,
+        before_serving: BeforeServing<'_>,
+    ) -> Result<Server, ServerError>
     where
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
@@ -170,10 +190,10 @@ impl Server {
         let is_half = remembered.is_some_and(|note| note.is_half);
         let settings = Arc::new(settings);
         let save_standalone =
-            || Server::launch(&settings, &open, Mode::Offline, false)?.save_and_stop();
+            || Server::launch(&settings, &open, Mode::Offline, false, &|_| Ok(()))?.save_and_stop();
         let mode = MemberSetup::new(&settings, save_standalone)?
             .map_or(Mode::Standalone, |setup| Mode::Member(Box::new(setup)));
-        let server = Server::launch(&settings, &open, mode, is_half)?;
+        let server = Server::launch(&settings, &open, mode, is_half, before_serving)?;
         replica::start(&server.shared, server.settings.port, settings.dir.clone())
             .map_err(ServerError::Thread)?;
         Ok(server)
@@ -185,6 +205,7 @@ impl Server {
         open: &F,
         mode: Mode,
         is_half: bool,
+        before_serving: BeforeServing<'_>,
     ) -> Result<Server, ServerError>
     where
         K: Kernel + 'static,
@@ -289,6 +310,7 @@ impl Server {
                 Ok(WorkerEvent::Open(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
             }
         }
+        before_serving(&shared).map_err(refused)?;
         if has_background_threads {
             prefault::start(prefaulters, layout).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;

@@ -48,7 +48,8 @@ fn no_replies_until_every_core_listens() {
             }
             answer
         });
-        let started = Server::start_native(settings, Backend::Epoll { stepped_down: None });
+        let started =
+            Server::start_native(settings, Backend::Epoll { stepped_down: None }, &|_| Ok(()));
         ended.store(true, Ordering::Relaxed);
         (
             started.err().expect("a port is taken").to_string(),
@@ -67,7 +68,8 @@ fn an_invalid_setting_from_a_program_is_an_error() {
     };
     let mut settings = options.into_config().unwrap().settings;
     settings.inert.push(("disk-limit", "much".to_owned()));
-    let started = Server::start_native(settings, Backend::Epoll { stepped_down: None });
+    let started =
+        Server::start_native(settings, Backend::Epoll { stepped_down: None }, &|_| Ok(()));
     let failure = started.err().expect("the size is invalid").to_string();
     assert!(failure.contains("\"much\" for disk-limit"), "{failure}");
 }

@@ -99,6 +99,14 @@ pub fn is_audited_command(command: u16) -> bool {
     properties_of(command).has(Attribute::Audited)
 }
 
+/// Creates the file of a log if it is missing, and writes nothing.
+///
+/// # Errors
+/// If [`Audit::begin`] would fail.
+pub fn check_writable(path: &Path) -> io::Result<()> {
+    Writer::open(path).map(drop)
+}
+
 impl Audit {
     /// Starts appending to `path`.
     ///

@@ -20,6 +20,7 @@ mod help;
 mod hot_restart;
 mod import_expiry;
 mod reload;
+mod request_logs;
 mod sd_notify;
 mod sql_process;
 mod timeline;
@@ -299,6 +300,9 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
     if !take_over && let Err(why) = data_directory::prepare(&config, &sources) {
         return complain(EXIT_FAILED, &why);
     }
+    if let Err(why) = request_logs::check(&config) {
+        return complain(EXIT_USAGE, &why);
+    }
     // This may lower `maxclients`, which is not a run-time change. A hot restart also needs a
     // descriptor for each transferred client.
     fit_descriptors(&mut config.settings);
@@ -325,10 +329,6 @@ fn serve(
     };
     let archive = config.archive.clone();
     let gateway = config.gateway.clone();
-    let records = [
-        ("--audit-log", config.audit_log.clone()),
-        ("--access-log", config.access_log.clone()),
-    ];
     let started = if take_over {
         hot_restart::start(config, &baseline)
             .map(|(server, predecessor)| (server, Some(predecessor)))
@@ -343,18 +343,6 @@ fn serve(
     };
     let shared = server.shared.clone();
     shared.set_arguments(reloader.args().clone());
-    for ((flag, path), record) in records.into_iter().zip([&shared.audit, &shared.accesses]) {
-        if let Some(path) = path
-            && let Err(error) = record.begin(&path)
-        {
-            shared.stop();
-            let _ = server.join();
-            return complain(
-                EXIT_USAGE,
-                &format!("{flag}: cannot write {}: {error}", path.display()),
-            );
-        }
-    }
     let carried = shared
         .settings_baseline
         .get_or_init(|| baseline)
@@ -480,6 +468,7 @@ fn serve(
 
 /// Starts the workers on the selected I/O backend.
 pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
+    let logs = request_logs::paths(&config);
     let ServerConfig {
         mut settings,
         io,
@@ -492,7 +481,8 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     if may_lack_ports {
         fit_ports(&mut settings);
     }
-    Server::start_native(settings, choose_backend(io)?)
+    let open_logs = |shared: &SharedState| request_logs::open(&logs, shared);
+    Server::start_native(settings, choose_backend(io)?, &open_logs)
 }
 
 fn choose_backend(io: IoChoice) -> Result<Backend, ServerError> {

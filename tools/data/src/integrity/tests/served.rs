@@ -33,8 +33,12 @@ fn start_with(root: &Path, more: ServerOptions) -> Server {
     let Ok(config) = options.into_config() else {
         panic!("the flags are valid")
     };
-    Server::start_native(config.settings, Backend::Epoll { stepped_down: None })
-        .unwrap_or_else(|failure| panic!("{failure}"))
+    Server::start_native(
+        config.settings,
+        Backend::Epoll { stepped_down: None },
+        &|_| Ok(()),
+    )
+    .unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 /// A client that sends inline commands and reads one-line replies.
