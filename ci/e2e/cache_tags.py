@@ -73,6 +73,22 @@ def an_invalidation_takes_many_slices(_root: Path) -> None:
         refused(client, "ERR", "CACHE.INVALIDATE TAGS 1 a")
 
 
+def no_item_escapes_by_being_renamed(_root: Path) -> None:
+    early, late = key_in(0), key_in(255)
+    movers = 200
+    with resp_server(cores=2) as server, connect(server) as client, connect(server) as renamer:
+        # The invalidation needs many slices before it reaches the last partition.
+        tag = f"{{{key_in(254)}}}"
+        store(client, tag, 20_000)
+        run_all(client, [["CACHE.SET", f"{{{late}}}{n}", "v", "EX", 999, "TAGS", 1, tag] for n in range(movers)])
+        client.send(resp.encode(["CACHE.INVALIDATE", "TAGS", 1, tag]))
+        wait_strictly("the first slice", lambda: entries(renamer) < 40_000 + movers)
+        for n in range(movers):
+            renamer.call("COPY", f"{{{late}}}{n}", f"{{{early}}}{n}")
+        assert client.value() >= 20_000 + movers
+        assert entries(client) == 0
+
+
 def tags_follow_their_item(_root: Path) -> None:
     key, far = key_in(0), key_in(255)
     keeping = [f"INCR {key}", f"INCRBYFLOAT {key} 1.5", f"INCREX {key}", f"APPEND {key} {'x' * 9000}", f"SETBIT {key} 99 1",
@@ -236,6 +252,7 @@ def invalidations_cover_moving_partitions(_root: Path) -> None:
 if __name__ == "__main__":
     cases = [
         an_invalidation_takes_many_slices,
+        no_item_escapes_by_being_renamed,
         tags_follow_their_item,
         eviction_leaves_no_entries,
         an_invalidation_overtakes_fills,

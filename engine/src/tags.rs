@@ -1,4 +1,8 @@
 //! The messages of `CACHE.INVALIDATE`, which each core carries out in slices.
+//!
+//! Between two slices, a client may rename an item to a place that the scan has passed. So every
+//! core takes part in every step, and revisits what has arrived. The steps are in the request
+//! order, and the invalidation ends with the first one in which no core has work left.
 
 use base::slot_map::CoreId;
 use shards::{Db, PartitionId, TagHash};
@@ -19,14 +23,17 @@ pub(crate) struct Cursor {
     /// An index into [`Invalidation::tags`].
     pub(crate) tag: usize,
     pub(crate) key_hash: u32,
+    /// The number of the next [arrival](shards::Shard::tagged_arrival) to revisit.
+    pub(crate) arrival: u64,
 }
 
 impl Cursor {
-    pub(crate) fn at(partition: u16) -> Cursor {
+    pub(crate) fn at(partition: u16, arrival: u64) -> Cursor {
         Cursor {
             partition,
             tag: 0,
             key_hash: 0,
+            arrival,
         }
     }
 }
@@ -50,18 +57,19 @@ impl Step {
 #[derive(Clone, Debug)]
 pub struct Progress {
     pub(crate) core: CoreId,
-    /// `None` at the end.
-    pub(crate) next: Option<Cursor>,
+    pub(crate) next: Cursor,
+    pub(crate) has_work_left: bool,
     pub(crate) items: u64,
     /// The partitions that it has finished. It skips those that its group does not serve.
     pub(crate) covered: Vec<PartitionId>,
 }
 
 impl Progress {
-    pub(crate) fn of(core: CoreId) -> Progress {
+    pub(crate) fn of(core: CoreId, next: Cursor) -> Progress {
         Progress {
             core,
-            next: None,
+            next,
+            has_work_left: true,
             items: 0,
             covered: Vec::new(),
         }

@@ -51,7 +51,7 @@ pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 #[doc(hidden)]
 pub use crate::value::Type;
 #[doc(hidden)]
-pub use items::TaggedKeys;
+pub use items::{ItemPlace, TaggedKeys};
 #[doc(hidden)]
 pub use prefetch::SoughtIn;
 pub use read::Inspected;

@@ -120,13 +120,11 @@ fn run_on_cores<K: Kernel>(
     mut outcome: Outcome,
     reports_partitions: bool,
 ) {
-    let cores: Vec<_> = match &step.cursors[..] {
-        [] => ctx.slot_map().cores().collect(),
-        cursors => cursors.iter().map(|(core, _)| *core).collect(),
-    };
+    let cores: Vec<_> = ctx.slot_map().cores().collect();
     let invalidation = step.invalidation.clone();
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         let mut cursors = Vec::new();
+        let mut has_work_left = false;
         for response in responses {
             let CoreResponse::Invalidated(Some(progress)) = response else {
                 return reply.error(INCOMPLETE);
@@ -134,9 +132,10 @@ fn run_on_cores<K: Kernel>(
             let covered = progress.covered.iter().map(|partition| partition.0 as u8);
             outcome.covered = outcome.covered | covered.collect();
             outcome.items += progress.items;
-            cursors.extend(progress.next.map(|next| (progress.core, next)));
+            cursors.push((progress.core, progress.next));
+            has_work_left |= progress.has_work_left;
         }
-        if !cursors.is_empty() {
+        if has_work_left {
             let step = Step {
                 invalidation,
                 cursors: cursors.into(),

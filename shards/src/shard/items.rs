@@ -6,13 +6,16 @@ use crate::memcached::VALUE_BYTES_DEFAULT;
 use crate::storage::heap::Handle;
 use crate::storage::item::{Prefix, STALE, TagHash};
 use crate::storage::record::Tag;
+use std::collections::VecDeque;
 
 /// Tokens count milliseconds from November 2023, which keeps them below 2^63 until 2093.
 const TOKEN_EPOCH_MS: u64 = 1_700_000_000_000;
 /// The bits of a token for the writes within one millisecond. More only make it run ahead.
 const TOKEN_COUNT_BITS: u32 = 14;
-/// How far ahead of its lookup a part of the tag index is prefetched.
-const PREFETCH_PARTITIONS: u16 = 4;
+/// The parts of the tag index that are prefetched together.
+const PREFETCH_PARTITIONS: u16 = 16;
+/// How many [arrivals](Shard::tagged_arrival) are remembered.
+const ARRIVALS_MAX: usize = 16_384;
 const BUFFER_BYTES_RETAINED: usize = 16 * 1024;
 
 /// What a shard keeps for writing items.
@@ -21,6 +24,9 @@ pub(super) struct ItemWriter {
     value_bytes_max: usize,
     /// Joins a prefix and its string.
     buffer: Vec<u8>,
+    /// The latest of `arrival_count`, oldest first.
+    arrivals: VecDeque<ItemPlace>,
+    arrival_count: u64,
 }
 
 impl Default for ItemWriter {
@@ -29,8 +35,20 @@ impl Default for ItemWriter {
             token_count: 0,
             value_bytes_max: VALUE_BYTES_DEFAULT,
             buffer: Vec::new(),
+            arrivals: VecDeque::new(),
+            arrival_count: 0,
         }
     }
+}
+
+/// Where a key is, or was. Other keys may have the same place.
+#[derive(Clone, Copy, Debug)]
+pub struct ItemPlace {
+    /// The key's database.
+    pub db: Db,
+    /// The key's partition.
+    pub partition: PartitionId,
+    hash: u32,
 }
 
 /// A part of the items that have a tag.
@@ -61,12 +79,12 @@ impl Shard {
         let mut value = std::mem::take(&mut self.items.buffer);
         prefix.encode(&mut value);
         value.extend_from_slice(text);
-        let is_overwritten = prefix.tags.is_empty()
-            && self.first_match(db, key).is_some_and(|handle| {
-                self.overwrite_short(db, key, (Tag::ITEM, handle), &value, expiry, now)
-            });
-        if !is_overwritten {
-            self.put_tagged(db, key, Tag::ITEM, &value, expiry, now);
+        match self.first_match(db, key) {
+            None => self.put_new_item(db, key, &value, expiry, now),
+            Some(handle)
+                if prefix.tags.is_empty()
+                    && self.overwrite_short(db, key, (Tag::ITEM, handle), &value, expiry, now) => {}
+            Some(_) => self.put_tagged(db, key, Tag::ITEM, &value, expiry, now),
         }
         if value.capacity() <= BUFFER_BYTES_RETAINED {
             value.clear();
@@ -110,6 +128,20 @@ impl Shard {
             let text = found.value.to_vec();
             self.put_item(db, key, (prefix, &text), Expiry::Keep, now);
         }
+    }
+
+    /// Call when an item with tags is renamed or copied to `key`.
+    #[cold]
+    pub(super) fn note_tagged_arrival(&mut self, db: Db, key: &Key<'_>) {
+        if self.items.arrivals.len() == ARRIVALS_MAX {
+            self.items.arrivals.pop_front();
+        }
+        self.items.arrivals.push_back(ItemPlace {
+            db,
+            partition: key.partition(),
+            hash: key.hash,
+        });
+        self.items.arrival_count += 1;
     }
 
     /// Call before an item or a stub is replaced or freed. `db` is `None` if its database was
@@ -178,23 +210,58 @@ impl Shard {
     ) -> TaggedKeys {
         let keyspace = &self.dbs[usize::from(db.0)];
         // An invalidation asks each partition in turn.
-        let ahead = PartitionId(partition.0 + PREFETCH_PARTITIONS);
-        keyspace.tags().prefetch(ahead, tag);
+        if from == 0 && partition.0.is_multiple_of(PREFETCH_PARTITIONS) {
+            let end = PartitionId(partition.0 + PREFETCH_PARTITIONS);
+            keyspace.tags().prefetch(partition..end, tag);
+        }
         let mut candidates = keyspace.tags().candidates(partition, tag, from);
         let mut found = TaggedKeys::default();
         for hash in candidates.by_ref().take(entries_max) {
             found.visited += 1;
-            let table = keyspace.table(partition).expect("it has items");
-            // Accepting no record visits all that have this hash.
-            table.find(hash, |handle| {
-                let record = self.raw_record(handle);
-                if record.tags().contains(&tag) && !record.is_over(now) {
-                    found.keys.push(record.key().into());
-                }
-                false
-            });
+            let place = ItemPlace {
+                db,
+                partition,
+                hash,
+            };
+            found
+                .keys
+                .append(&mut self.tagged_keys_at(place, &[tag], now));
         }
         found.next = candidates.next();
         found
+    }
+
+    /// The live keys at a place that have any of the sorted `tags`.
+    pub fn tagged_keys_at(&self, place: ItemPlace, tags: &[TagHash], now: u64) -> Vec<Box<[u8]>> {
+        let mut keys = Vec::new();
+        let Some(table) = self.dbs[usize::from(place.db.0)].table(place.partition) else {
+            return keys;
+        };
+        // Accepting no record visits all that have this hash.
+        table.find(place.hash, |handle| {
+            let record = self.raw_record(handle);
+            let has_tag = record
+                .tags()
+                .iter()
+                .any(|tag| tags.binary_search(tag).is_ok());
+            if has_tag && !record.is_over(now) {
+                keys.push(record.key().into());
+            }
+            false
+        });
+        keys
+    }
+
+    /// The number of items with tags that have arrived from another key or shard.
+    pub fn tagged_arrivals(&self) -> u64 {
+        self.items.arrival_count
+    }
+
+    /// Where the arrival with this number, from zero, was stored. An invalidation that has passed
+    /// that place must return to it. `None` if that was too long ago.
+    pub fn tagged_arrival(&self, number: u64) -> Option<ItemPlace> {
+        let forgotten = self.items.arrival_count - self.items.arrivals.len() as u64;
+        let index = number.checked_sub(forgotten)?;
+        Some(self.items.arrivals[index as usize])
     }
 }

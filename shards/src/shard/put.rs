@@ -96,6 +96,19 @@ impl Shard {
         self.put_inlined(db, key, None, (Tag::of(Kind::String), value), expiry, now);
     }
 
+    /// The same for an item. `value` includes its prefix.
+    #[inline(never)]
+    pub(super) fn put_new_item(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        now: u64,
+    ) {
+        self.put_inlined(db, key, None, (Tag::ITEM, value), expiry, now);
+    }
+
     #[inline(never)]
     fn put_any_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
         self.put_inlined(

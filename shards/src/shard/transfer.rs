@@ -43,6 +43,9 @@ impl Shard {
 
     /// Like [`Shard::import`], for a record that has been checked, or that this shard exported.
     pub(crate) fn import_valid(&mut self, db: Db, key: &Key<'_>, record: Record<'_>, now: u64) {
+        if !record.tags().is_empty() {
+            self.note_tagged_arrival(db, key);
+        }
         let converted = self.convert_for_memory(record.tag(), record.value());
         if converted.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
             // The layout is canonical, so the bytes can be copied unchanged.

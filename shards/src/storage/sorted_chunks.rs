@@ -1,7 +1,7 @@
 //! A sorted multiset of integers, in two levels.
 //!
-//! It takes about half the memory of a `BTreeSet`, and the one cache miss of a lookup can be
-//! prefetched.
+//! It takes about half the memory of a `BTreeSet`. If the numbers are spread evenly, as hashes are,
+//! all cache misses of a lookup can be prefetched.
 
 use super::heap::prefetch;
 
@@ -11,6 +11,8 @@ const CHUNK_LEN_MAX: usize = 64;
 const MERGED_LEN_MAX: usize = CHUNK_LEN_MAX / 2;
 /// The capacity of a chunk is a multiple of this many numbers, which fill a cache line.
 const CAPACITY_STEP: usize = 8;
+/// A search first tries the chunks within this distance of its guess.
+const GUESS_ERROR: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct SortedChunks {
@@ -36,7 +38,20 @@ impl SortedChunks {
 
     /// The first chunk that has `number` or a greater one, or the number of chunks.
     fn chunk_of(&self, number: u64) -> usize {
-        self.lasts.partition_point(|last| *last < number)
+        let guess = self.guess_chunk(number);
+        let near = guess.saturating_sub(GUESS_ERROR)..self.lasts.len().min(guess + GUESS_ERROR);
+        let found = near.start + self.lasts[near.clone()].partition_point(|last| *last < number);
+        // At either end of the range, the chunk may lie beyond it.
+        if near.start < found && found < near.end {
+            found
+        } else {
+            self.lasts.partition_point(|last| *last < number)
+        }
+    }
+
+    /// Where the chunk of `number` is if the numbers are spread evenly.
+    fn guess_chunk(&self, number: u64) -> usize {
+        ((u128::from(number) * self.lasts.len() as u128) >> u64::BITS) as usize
     }
 
     pub(crate) fn insert(&mut self, number: u64) {
@@ -125,9 +140,24 @@ impl SortedChunks {
         head.iter().chain(later.iter().flatten()).copied()
     }
 
-    /// Prefetches for [`SortedChunks::iter_from`].
-    pub(crate) fn prefetch(&self, first: u64) {
-        let chunk = self.chunks.get(self.chunk_of(first));
+    /// The first of three steps that prefetch for [`SortedChunks::iter_from`]. Each reads what the
+    /// one before has fetched.
+    pub(crate) fn prefetch_lasts(&self, first: u64) {
+        let from = self.guess_chunk(first).saturating_sub(GUESS_ERROR);
+        for offset in (0..=2 * GUESS_ERROR).step_by(CAPACITY_STEP) {
+            prefetch(self.lasts.as_ptr().wrapping_add(from + offset).cast());
+        }
+    }
+
+    /// The second step. Returns the argument of the third.
+    pub(crate) fn prefetch_chunk_pointer(&self, first: u64) -> usize {
+        let index = self.chunk_of(first);
+        prefetch(self.chunks.as_ptr().wrapping_add(index).cast());
+        index
+    }
+
+    pub(crate) fn prefetch_chunk(&self, index: usize) {
+        let chunk = self.chunks.get(index);
         for line in chunk.into_iter().flat_map(|all| all.chunks(CAPACITY_STEP)) {
             prefetch(line.as_ptr().cast());
         }

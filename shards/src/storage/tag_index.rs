@@ -7,6 +7,7 @@ use super::item::TagHash;
 use super::sorted_chunks::SortedChunks;
 use crate::key::PartitionId;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The memory of an entry, with its share of spare capacity and of the list of chunks.
 const ENTRY_BYTES: usize = 11;
@@ -79,10 +80,19 @@ impl TagIndex {
             .map(|entry| entry as u32)
     }
 
-    /// Prefetches for the first [`TagIndex::candidates`] of a tag.
-    pub(crate) fn prefetch(&self, partition: PartitionId, tag: TagHash) {
-        if let Some(entries) = self.partitions.get(&partition) {
-            entries.prefetch(entry_of(tag, 0));
+    /// Prefetches for the first [`TagIndex::candidates`] of a tag in several partitions, so that
+    /// their cache misses overlap.
+    pub(crate) fn prefetch(&self, partitions: Range<PartitionId>, tag: TagHash) {
+        let first = entry_of(tag, 0);
+        let all = self
+            .partitions
+            .range(partitions)
+            .map(|(_, entries)| entries);
+        all.clone()
+            .for_each(|entries| entries.prefetch_lasts(first));
+        let chunks = all.map(|entries| (entries, entries.prefetch_chunk_pointer(first)));
+        for (entries, index) in Vec::from_iter(chunks) {
+            entries.prefetch_chunk(index);
         }
     }
 

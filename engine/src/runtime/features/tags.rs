@@ -25,31 +25,70 @@ impl<K: Kernel> Core<K> {
         let mut cursor = step.cursor_of(self.id).unwrap_or_else(|| {
             let shard = &mut self.executor.shard;
             shard.invalidate_fills(invalidation.db, &invalidation.tags);
-            Cursor::at(partitions.start)
+            Cursor::at(partitions.start, shard.tagged_arrivals())
         });
-        let mut progress = Progress::of(self.id);
+        let mut progress = Progress::of(self.id, cursor);
         let mut budget = if self.may_write_stores() {
             SLICE_LOOKUPS
         } else {
             0
         };
+        while cursor.arrival < self.executor.shard.tagged_arrivals() && budget > 0 {
+            self.revisit_arrival(invalidation, &mut cursor, &mut budget, &mut progress)?;
+        }
         while cursor.partition < partitions.end && budget > 0 {
             let partition = PartitionId(cursor.partition);
-            // A write to a partition that is about to move could be left behind.
-            let is_served =
-                !self.shared.groups.is_sharded() || self.moves.serves_partition(partition);
+            let is_served = self.may_invalidate_in(partition);
             let has_more = cursor.tag < invalidation.tags.len()
                 && self.executor.shard.has_tags_in(invalidation.db, partition);
             if is_served && has_more {
                 self.invalidate_some(invalidation, &mut cursor, &mut budget, &mut progress);
             } else {
                 progress.covered.extend(is_served.then_some(partition));
-                cursor = Cursor::at(cursor.partition + 1);
+                cursor = Cursor::at(cursor.partition + 1, cursor.arrival);
             }
         }
-        progress.next = (cursor.partition < partitions.end).then_some(cursor);
+        progress.next = cursor;
+        progress.has_work_left = cursor.partition < partitions.end
+            || cursor.arrival < self.executor.shard.tagged_arrivals();
         self.executor.depend_on_all();
         Some(progress)
+    }
+
+    /// A write to a partition that is about to move could be left behind.
+    fn may_invalidate_in(&self, partition: PartitionId) -> bool {
+        !self.shared.groups.is_sharded() || self.moves.serves_partition(partition)
+    }
+
+    /// Handles the cursor's arrival, and advances it. `None` if the item is moving to another group.
+    fn revisit_arrival(
+        &mut self,
+        invalidation: &Invalidation,
+        cursor: &mut Cursor,
+        budget: &mut usize,
+        progress: &mut Progress,
+    ) -> Option<()> {
+        let now = self.now_ms();
+        let shard = &self.executor.shard;
+        let Some(place) = shard.tagged_arrival(cursor.arrival) else {
+            let first = self.placement.partitions_of(self.id).start;
+            *cursor = Cursor::at(first, shard.tagged_arrivals());
+            return Some(());
+        };
+        let keys = match place.db == invalidation.db {
+            true => shard.tagged_keys_at(place, &invalidation.tags, now),
+            false => Vec::new(),
+        };
+        if !keys.is_empty() && !self.may_invalidate_in(place.partition) {
+            return None;
+        }
+        if self.invalidate_keys(invalidation, &keys, progress) {
+            cursor.arrival += 1;
+            *budget = budget.saturating_sub(1 + keys.len() * LOOKUPS_PER_ITEM);
+        } else {
+            *budget = 0;
+        }
+        Some(())
     }
 
     /// Handles items of the cursor's tag in its partition, and advances it.
@@ -68,23 +107,33 @@ impl<K: Kernel> Core<K> {
             budget.div_ceil(LOOKUPS_PER_ITEM),
             now,
         );
-        if found
-            .keys
-            .iter()
-            .any(|key| self.executor.holds.is_held(db, key))
-        {
-            // The next slice tries again.
+        if !self.invalidate_keys(invalidation, &found.keys, progress) {
             *budget = 0;
             return;
         }
         *budget = budget.saturating_sub(1 + found.visited * LOOKUPS_PER_ITEM);
-        for key in &found.keys {
+        cursor.key_hash = found.next.unwrap_or(0);
+        cursor.tag += usize::from(found.next.is_none());
+    }
+
+    /// Does nothing and returns `false` if a key is locked. The next slice then tries again.
+    fn invalidate_keys(
+        &mut self,
+        invalidation: &Invalidation,
+        keys: &[Box<[u8]>],
+        progress: &mut Progress,
+    ) -> bool {
+        let holds = &self.executor.holds;
+        if keys.iter().any(|key| holds.is_held(invalidation.db, key)) {
+            return false;
+        }
+        let now = self.now_ms();
+        for key in keys {
             progress.items += u64::from(self.invalidate_item(invalidation, key, now));
         }
         // Only now, because a blocked client that is served may change the other keys.
         self.run_key_hooks();
-        cursor.key_hash = found.next.unwrap_or(0);
-        cursor.tag += usize::from(found.next.is_none());
+        true
     }
 
     /// Returns whether the item has changed.
