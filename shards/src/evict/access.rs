@@ -259,6 +259,12 @@ impl AccessTracker {
         self.stamp_ms = now;
     }
 
+    /// Prefetches for [`AccessTracker::created`].
+    #[inline]
+    pub(crate) fn prefetch_history(&self, db: Db, partition: PartitionId, hash: u32) {
+        self.history.prefetch(db, partition, hash);
+    }
+
     /// The access bits of a new record.
     #[inline]
     pub(crate) fn created(&mut self, db: Db, key: &Key<'_>, now: u64) -> u32 {

@@ -6,6 +6,7 @@
 
 use super::access::USES_MASK;
 use crate::key::{Db, PartitionId};
+use crate::storage::heap::prefetch;
 
 /// The table is replaced, and its contents lost, when the number of keys differs from its length by
 /// this factor.
@@ -44,6 +45,13 @@ impl History {
         if let Some(entry) = self.0.get_mut(index) {
             *entry = fingerprint | (access & USES_MASK) as u16;
         }
+    }
+
+    /// Prefetches for [`History::initial_uses`].
+    #[inline]
+    pub(super) fn prefetch(&self, db: Db, partition: PartitionId, hash: u32) {
+        let (index, _) = self.position(db, partition, hash);
+        prefetch(self.0.as_ptr().wrapping_add(index).cast());
     }
 
     /// The use count with which a new key starts.

@@ -229,6 +229,10 @@ impl evict::Host for Shard {
             key_seed: &self.config.key_seed,
             access: &self.access,
             rng: &mut self.rng,
+            counts: evict::Counts {
+                hits: self.counts.hits,
+                evictions: self.counts.evicted,
+            },
         };
         (&mut self.evictor, context)
     }

@@ -10,6 +10,7 @@ use crate::storage::bytes;
 use crate::storage::heap::Handle;
 use crate::storage::item::Prefix;
 use crate::storage::record::{self, DEADLINE_BYTES, ShortString, Tag, short_deadline};
+use crate::storage::table::Home;
 use wire::Reply;
 use wire::slot::Slot;
 
@@ -50,6 +51,14 @@ impl Shard {
                 .table(PartitionId::of(key.slot))?
                 .prefetch_home(key.hash)
         };
+        let prefetch_record = |home: Home<'_>, key: &HashedKey| {
+            home.prefetch_record(key.hash, &self.heap, || {
+                if self.access.bytes() > 0 {
+                    self.access
+                        .prefetch_history(key.db, PartitionId::of(key.slot), key.hash);
+                }
+            });
+        };
         let mut homes = [None; PREFETCH_GROUP];
         let (first, later) = keys.split_at(keys.len().min(PREFETCH_GROUP));
         homes
@@ -60,13 +69,13 @@ impl Shard {
         for (index, (key, later_key)) in keys.iter().zip(later).enumerate() {
             let slot = &mut homes[index % PREFETCH_GROUP];
             if let Some(home) = *slot {
-                home.prefetch_record(key.hash, &self.heap);
+                prefetch_record(home, key);
             }
             *slot = home(later_key);
         }
         for (index, key) in (later.len()..).zip(&keys[later.len()..]) {
             if let Some(home) = homes[index % PREFETCH_GROUP] {
-                home.prefetch_record(key.hash, &self.heap);
+                prefetch_record(home, key);
             }
         }
     }

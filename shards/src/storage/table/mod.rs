@@ -114,12 +114,15 @@ pub(crate) struct Home<'a>(&'a Bucket);
 
 impl Home<'_> {
     /// Prefetches the record that a lookup of `hash` will compare first or, if the entry has
-    /// overflowed, the next bucket.
+    /// overflowed, the next bucket. `if_absent` runs in the latter case, or if there is no entry.
     #[inline(always)]
-    pub(crate) fn prefetch_record(self, hash: u32, heap: &Heap) {
+    pub(crate) fn prefetch_record(self, hash: u32, heap: &Heap, if_absent: impl FnOnce()) {
         match self.0.first_match(hash) {
             Some(handle) => heap.prefetch(handle),
-            None => prefetch(std::ptr::from_ref(self.0).wrapping_add(1).cast()),
+            None => {
+                prefetch(std::ptr::from_ref(self.0).wrapping_add(1).cast());
+                if_absent();
+            }
         }
     }
 }
