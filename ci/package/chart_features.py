@@ -6,7 +6,7 @@ from typing import Any
 
 from package import chart
 
-PORTS = {"sql": 5433, "etcd": 2379, "grpc": 9379, "rcp": 7401}
+PORTS = {"sql": 5433, "etcd": 2379, "grpc": 9379, "rcp": 7401, "memcached": 11211}
 VALUES: dict[str, Any] = {
     "settings": {f"{name}-port": port for name, port in PORTS.items()},
     "service": {"http": True},
@@ -51,6 +51,7 @@ def check_features(replicated: bool) -> None:
             assert {port["port"] for rule in document["spec"]["ingress"] for port in rule["ports"]} >= set(PORTS)
         elif kind == "ConfigMap":
             assert all(f"bind :{port}\n" in document["data"]["haproxy.cfg"] for port in PORTS.values())
+            assert "listen leader-11211\n" in document["data"]["haproxy.cfg"]
     pod = found["StatefulSet", "corewheel"]["spec"]["template"]["spec"]
     assert ("ServiceAccount", pod["serviceAccountName"]) in found
     for value, field in {"Env": "env", "EnvFrom": "envFrom", "Volumes": "volumes", "VolumeMounts": "volumeMounts"}.items():

@@ -39,7 +39,8 @@ replicaSet:
       requests: {cpu: 100m, memory: 128Mi}
 
 # Server settings, named as in CONFIG GET. Example: maxmemory-policy: allkeys-lfu
-# Setting sql-port, etcd-port, grpc-port or rcp-port also adds that port to the Services, the proxy and the network policies.
+# Setting sql-port, etcd-port, grpc-port, memcached-port or rcp-port also adds that port to the Services, the proxy and the network
+# policies.
 settings: {}
 
 encryption:

@@ -1,4 +1,4 @@
-{{/* The exposed ports that every node serves, leader or not, as a YAML map from name to number. */}}
+{{/* The optional ports, as a YAML map from name to number. Every node serves them, except that only a leader serves memcached. */}}
 {{- define "corewheel.apiPorts" -}}
 {{- $taken := dict "6379" "RESP" "8379" "HTTP" }}
 {{- if .Values.tls.secret }}{{ $_ := set $taken "6380" "TLS" }}{{ end }}
@@ -7,7 +7,7 @@
 {{- if .Values.service.http }}
 http: 8379
 {{- end }}
-{{- range $name := list "etcd" "grpc" "rcp" "sql" }}
+{{- range $name := list "etcd" "grpc" "memcached" "rcp" "sql" }}
 {{- $field := printf "settings.%s-port" $name }}
 {{- $port := include "corewheel.setting" (get $.Values.settings (printf "%s-port" $name)) }}
 {{- if not (has $port (list "" "0" "off")) }}

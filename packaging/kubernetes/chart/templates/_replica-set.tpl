@@ -60,7 +60,9 @@ resolvers dns
     parse-resolv-conf
     hold valid 1s
 {{- $leaderPorts := ternary (list 6379) (list 6379 6380) (empty .Values.tls.secret) }}
-{{- range $port := concat $leaderPorts (include "corewheel.apiPorts" . | fromYaml | values | sortAlpha) }}
+{{- $apiPorts := include "corewheel.apiPorts" . | fromYaml }}
+{{- with $apiPorts.memcached }}{{ $leaderPorts = append $leaderPorts . }}{{ end }}
+{{- range $port := concat $leaderPorts (omit $apiPorts "memcached" | values | sortAlpha) }}
 listen {{ ternary "leader" "any" (has $port $leaderPorts) }}-{{ $port }}
     bind :{{ $port }}
     mode tcp
