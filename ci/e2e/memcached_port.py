@@ -205,6 +205,24 @@ def logins_use_the_acl(_root: Path) -> None:
         assert text.line() == ""
 
 
+def a_reader_leaves_a_stale_item_to_writers(_root: Path) -> None:
+    with cache("--user", "reader on >pass ~* +@read") as (server, port), Connection(port) as writer:
+        assert writer.ask("get k") == "END"
+        run(server, "ACL SETUSER default resetpass >secret")
+        with Connection(port) as reader:
+            reader.send("set any 0 0 11|reader pass")
+            assert reader.line() == "STORED"
+            assert writer.ask("set k 0 0 1|x|md k I") == "STORED|HD"
+            assert reader.ask("mg k|mg aw== b") == "HD X|HD X"
+        assert writer.ask("mg k") == "HD X W"
+
+
+def a_dump_of_all_keys_is_refused_without_a_hang(_root: Path) -> None:
+    with cache() as (_, port), Connection(port) as client:
+        client.send("lru_crawler metadump all")
+        assert "use SCAN" in client.line() and client.line() == ""
+
+
 def the_port_stays_in_its_namespace(root: Path) -> None:
     with cache("--dir", root, "--memcached-namespace", "1", "--memcached-user", "app") as (server, port):
         with Connection(port) as client:
@@ -230,9 +248,12 @@ def tls_and_certificates_work(root: Path) -> None:
     flags += ["--memcached-tls", "yes", "--tls-auth-clients-user", "CN", "--requirepass", "secret", "--user", "app on ~* +@all"]
     context = ssl.create_default_context(cafile=root / "ca.crt")
     context.load_cert_chain(root / "app.crt", root / "app.key")
-    with cache(*map(str, flags)) as (_, port), Connection(port, context) as client:
+    with cache(*map(str, flags)) as (server, port), Connection(port, context) as client:
         large = "x" * 1_000_000
         assert client.ask(f"set a 0 0 {len(large)}|{large}|get a") == f"STORED|VALUE a 0 {len(large)}|{large}|END"
+        with Connection(port) as plain:
+            plain.send("version")
+            wait_strictly("the warning", lambda: "the client does not speak TLS" in server.log())
 
 
 def redis_clients_share_the_items(_root: Path) -> None:
@@ -273,6 +294,8 @@ def mistakes_are_refused_at_the_start(root: Path) -> None:
         ("--memcached-namespace typo", "no namespace typo"),
         ("--memcached-user typo", "no user typo"),
         (joins, "redirects"),
+        ("-m 64", "unexpected argument '-m'"),
+        (f"--audit-log {root}/missing/audit", "--audit-log: cannot write"),
     ]:
         assert reason in run_tool("server", "--memcached-port", port, *flags.split(), status=2, timeout_s=60)
 
@@ -288,6 +311,8 @@ if __name__ == "__main__":
         a_connection_moves_to_the_core_of_its_keys,
         rejections_arrive_in_the_clients_protocol,
         logins_use_the_acl,
+        a_reader_leaves_a_stale_item_to_writers,
+        a_dump_of_all_keys_is_refused_without_a_hang,
         the_port_stays_in_its_namespace,
         tls_and_certificates_work,
         redis_clients_share_the_items,

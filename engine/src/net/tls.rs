@@ -74,21 +74,22 @@ impl Session {
         Opened::Open
     }
 
-    /// Logs why the session is [`Opened::Broken`], at most once per second on each core. Traffic
-    /// that is not TLS is ignored.
+    /// Logs why the session is [`Opened::Broken`], at most once per second on each core.
     #[cold]
     pub(crate) fn log_failure(&mut self, peer: Option<impl std::fmt::Display>, now_ns: u64) {
         thread_local!(static LAST_SECOND: Cell<Option<u64>> = const { Cell::new(None) });
         let second = now_ns / 1_000_000_000;
         // A failed session keeps returning its error.
         if let Err(error) = self.tls.process_new_packets()
-            && !matches!(error, rustls::Error::InvalidMessage(_))
             && LAST_SECOND.replace(Some(second)) != Some(second)
         {
+            let cause = match error {
+                rustls::Error::InvalidMessage(_) => "the client does not speak TLS".to_owned(),
+                _ => explain(&error),
+            };
             tracing::warn!(
                 peer = peer.map(tracing::field::display),
-                "TLS connection failed: {}",
-                explain(&error)
+                "TLS connection failed: {cause}"
             );
         }
     }

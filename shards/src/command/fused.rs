@@ -108,11 +108,12 @@ const LONG_HEAD_BYTES: usize = "*4\r\n$9\r\n".len() + CACHE_GET_NAME.len();
 const _: () = assert!(LONG_HEAD_BYTES == size_of::<u128>() + 1);
 
 /// These are not in the table of names.
-const UNNAMED: [Fused; 8] = [
+const UNNAMED: [Fused; 9] = [
     CACHE_GET,
     unnamed(Row::Get.number(), Op::ItemGet, 0),
     unnamed(Row::Mget.number(), Op::ItemMget, 1),
     unnamed(Row::Fetch.number(), Op::Single, 0),
+    unnamed(Row::Peek.number(), Op::Single, 0),
     unnamed(Row::Touch.number(), Op::Single, 0),
     unnamed(Row::Set.number(), Op::Single, 0),
     unnamed(Row::Delete.number(), Op::Single, 0),

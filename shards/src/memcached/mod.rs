@@ -52,6 +52,8 @@ pub enum Row {
     Gat,
     /// A meta or binary read.
     Fetch,
+    /// The same for a user who may not write the key. It leaves a stale item for others to claim.
+    Peek,
     /// A read that also sets the expiry time.
     Touch,
     /// A meta read that may win the right to fill its key.

@@ -60,6 +60,8 @@ pub(crate) struct Options<'a> {
     pub(crate) wants_idle_time: bool,
     /// A read does not count as a use.
     pub(crate) leaves_unused: bool,
+    /// The client could not fill the key.
+    pub(crate) is_read_only: bool,
 }
 
 impl<'a> Options<'a> {
@@ -84,6 +86,7 @@ impl<'a> Options<'a> {
             wants_token: false,
             wants_idle_time: false,
             leaves_unused: false,
+            is_read_only: false,
         }
     }
 
@@ -98,7 +101,13 @@ impl<'a> Options<'a> {
             ..Options::new(Style::Text)
         };
         let parameters = || args.iter_from(2).next();
-        match args.get(0) {
+        let word = args.get(0);
+        if word == b"set"
+            && let Some((storage, [])) = text::UsualStorage::take(parameters()?)
+        {
+            return Some(storage.options());
+        }
+        match word {
             b"get" => Some(retrieval(false, None)),
             b"gets" => Some(retrieval(true, None)),
             b"gat" => Some(retrieval(false, text::signed(args.get(1)))),
@@ -111,7 +120,7 @@ impl<'a> Options<'a> {
 
     /// Whether a reply can tell its client to fill the key.
     pub(crate) fn may_win(&self) -> bool {
-        matches!(self.style, Style::Meta(_))
+        matches!(self.style, Style::Meta(_)) && !self.is_read_only
     }
 
     /// An expiry time in Unix milliseconds. `None` for zero, which means never.

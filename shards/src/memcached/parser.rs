@@ -1,6 +1,6 @@
 //! The framing state of one connection.
 
-use super::{Action, Frame, KEY_BYTES_MAX, Row, Then, binary, text};
+use super::{Action, Frame, KEY_BYTES_MAX, Row, Then, binary, span_of, text};
 use crate::simd;
 use wire::Span;
 
@@ -97,6 +97,29 @@ impl Parser {
         }
         spans.truncate(from);
         None
+    }
+
+    /// Like [`Parser::parse_get`], for a complete `set` with [usual](text::UsualStorage)
+    /// parameters.
+    #[inline]
+    pub fn parse_set(input: &[u8], limits: Limits, spans: &mut Vec<Span>) -> Option<usize> {
+        let after_word = input.strip_prefix(b"set ")?;
+        let (key, after_key) = after_word.split_at_checked(simd::word_len(after_word))?;
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return None;
+        }
+        let from_parameters = after_key.strip_prefix(b" ")?;
+        let (storage, after_parameters) = text::UsualStorage::take(from_parameters)?;
+        if storage.value_bytes > limits.value_bytes_max {
+            return None;
+        }
+        let parameters = &from_parameters[..from_parameters.len() - after_parameters.len()];
+        let from_value = after_parameters.strip_prefix(b"\r\n")?;
+        let (value, after_value) = from_value.split_at_checked(storage.value_bytes)?;
+        let rest = after_value.strip_prefix(b"\r\n")?;
+        let parts = [&input[.."set".len()], key, parameters, value];
+        spans.extend(parts.map(|part| span_of(input, part)));
+        Some(input.len() - rest.len())
     }
 
     /// Parses the request at the start of `input`, which must not be empty. Only a

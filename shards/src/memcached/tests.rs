@@ -51,7 +51,9 @@ fn serve(shard: &mut Shard, input: &[u8], piece_bytes: usize, limits: Limits) ->
             }
             let (mut spans, mut quick_spans) = (Vec::new(), Vec::new());
             let is_quick = parser.expects_line() && limits.is_authenticated;
-            let quick_bytes = Parser::parse_get(&buffered, &mut quick_spans).filter(|_| is_quick);
+            let quick_bytes = Parser::parse_get(&buffered, &mut quick_spans)
+                .or_else(|| Parser::parse_set(&buffered, limits, &mut quick_spans))
+                .filter(|_| is_quick);
             let (bytes, then) = match parser.parse(&buffered, limits, &mut spans) {
                 Frame::Incomplete { bytes_min } => {
                     assert!(bytes_min > buffered.len() && quick_bytes.is_none());

@@ -17,6 +17,7 @@ const DISTRUSTED_BYTES_MAX: usize = 2048;
 pub(super) const UNKNOWN: &[u8] = b"ERROR\r\n";
 pub(super) const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
 pub(super) const DELAYED_FLUSH: &str = "CLIENT_ERROR a delayed flush is not supported";
+const NO_METADUMP: &str = "CLIENT_ERROR metadump is not supported; use SCAN on the main port";
 const BAD_EXPIRY: &str = "CLIENT_ERROR invalid exptime argument";
 const BAD_DELETE: &str = "CLIENT_ERROR bad command line format.  Usage: delete <key> [noreply]";
 const BAD_DELTA: &str = "CLIENT_ERROR invalid numeric delta argument";
@@ -77,6 +78,60 @@ pub(super) fn signed(word: &[u8]) -> Option<i64> {
 /// The declared length of a value.
 pub(super) fn value_length(word: &[u8]) -> Option<usize> {
     unsigned::<i32>(word).map(|bytes| bytes as usize)
+}
+
+/// The parameters of a `set` as nearly all clients send them: three plain numbers and perhaps
+/// `noreply`, with single spaces.
+#[derive(Clone, Copy)]
+pub(super) struct UsualStorage {
+    flags: u32,
+    expiry: u32,
+    pub(super) value_bytes: usize,
+    is_quiet: bool,
+}
+
+impl UsualStorage {
+    /// Also returns what follows them.
+    #[inline(always)]
+    pub(super) fn take(input: &[u8]) -> Option<(UsualStorage, &[u8])> {
+        let (flags, rest) = take_short_number(input)?;
+        let (expiry, rest) = take_short_number(rest.strip_prefix(b" ")?)?;
+        let (value_bytes, rest) = take_short_number(rest.strip_prefix(b" ")?)?;
+        let after_noreply = rest.strip_prefix(b" noreply");
+        let storage = UsualStorage {
+            flags,
+            expiry,
+            value_bytes: value_bytes as usize,
+            is_quiet: after_noreply.is_some(),
+        };
+        Some((storage, after_noreply.unwrap_or(rest)))
+    }
+
+    #[inline(always)]
+    pub(super) fn options(self) -> Options<'static> {
+        Options {
+            flags: self.flags,
+            expiry: Some(self.expiry.into()),
+            value_bytes: self.value_bytes,
+            is_quiet: self.is_quiet,
+            ..Options::new(Style::Text)
+        }
+    }
+}
+
+/// Takes one to nine digits, which cannot overflow.
+#[inline(always)]
+fn take_short_number(input: &[u8]) -> Option<(u32, &[u8])> {
+    const DIGITS_MAX: usize = 9;
+    let mut number = 0;
+    let mut len = 0;
+    while len < DIGITS_MAX
+        && let Some(digit @ b'0'..=b'9') = input.get(len)
+    {
+        number = number * 10 + u32::from(digit - b'0');
+        len += 1;
+    }
+    (len > 0).then(|| (number, &input[len..]))
 }
 
 /// Decodes the parameters of a command with one key, or returns its error.
@@ -414,6 +469,10 @@ fn keyless_action(word: &[u8], mut words: Words<'_>) -> Action {
             Some(report) => report.action(Framing::Text),
             None => refused(BAD_ARITY),
         },
+        // Tools read the dump until `END`, and would wait forever after a mere error.
+        b"lru_crawler" if words.clone().next() == Some(b"metadump") => {
+            refusal(NO_METADUMP, false, Then::Close)
+        }
         // A web page can make a browser send a request whose body has commands.
         _ if words.last().is_some_and(|last| last.starts_with(b"HTTP/")) => {
             refusal(BAD_ARITY, true, Then::Close)

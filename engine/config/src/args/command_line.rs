@@ -108,6 +108,11 @@ impl ServerArgs {
             };
             let values: Vec<String> = match attached {
                 Some(value) => vec![value.to_owned()],
+                // One of memcached's own flags may follow, which the error must name.
+                None if name == "memcached-port" => Vec::from_iter(
+                    args.next_if(is_value)
+                        .and_then(|arg| arg.into_string().ok()),
+                ),
                 None => std::iter::from_fn(|| args.next_if(is_value)?.into_string().ok()).collect(),
             };
             if !is_native || values.is_empty() || (values.len() > 1 && name == "replicaof") {

@@ -7,6 +7,7 @@ use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
 use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
+use shards::acl::{Permissions, by_number};
 use shards::command::fused::Fused;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::memcached::{Action, Frame, Limits, Parser, ReplyTo, Row, Then};
@@ -34,6 +35,10 @@ impl Requests {
             value_bytes_max: shard.item_bytes_max(),
             is_authenticated: conn.authenticated,
         };
+        let restricted_user = match conn.modes.has(Modes::CHECKED) {
+            true => conn.user.clone(),
+            false => None,
+        };
         let session = conn.memcached_session();
         // What is left is from requests that had to wait, and that are parsed again now.
         if !session.actions.is_empty() {
@@ -46,11 +51,25 @@ impl Requests {
                 if at == bytes.len() || self.requests.len() == requests_end {
                     break;
                 }
+                let input = &bytes[at..];
+                let place = (at, self.spans.len());
+                if let Some(length) = Parser::parse_set(input, limits, &mut self.spans) {
+                    self.add_item_request(&input[..length], place, Row::Set, db, router, shard);
+                    at += length;
+                    continue;
+                }
             }
             let input = &bytes[at..];
             let spans_from = self.spans.len();
             match session.parser.parse(input, limits, &mut self.spans) {
-                Frame::Request { bytes: length, row } => {
+                Frame::Request {
+                    bytes: length,
+                    mut row,
+                } => {
+                    if let Some(user) = &restricted_user {
+                        let args = Args::new(input, &self.spans[spans_from..]);
+                        row = row_for(&user.rights, row, args, db);
+                    }
                     self.add_item_request(
                         &input[..length],
                         (at, spans_from),
@@ -183,6 +202,20 @@ impl Requests {
     }
 }
 
+/// The row that serves a user's request. One who cannot fill a stale item must not claim it, or the
+/// others would wait for that fill.
+fn row_for(permissions: &Permissions, row: Row, args: Args<'_>, db: Db) -> Row {
+    let may_claim = || {
+        let claim = Row::Claim.number();
+        permissions.check(claim, args, db, &by_number).is_ok()
+    };
+    if row == Row::Fetch && !may_claim() {
+        Row::Peek
+    } else {
+        row
+    }
+}
+
 /// Call for a request that the fast path forwards.
 #[inline(never)]
 pub(super) fn expect_reply(conn: &mut Connection, handle: ReplyHandle, args: Args<'_>) {
@@ -225,7 +258,10 @@ impl<K: Kernel> Core<K> {
                 conn.answer_memcached(&reply, then, output);
             }
             Action::Decoded { row, args } => {
-                let request = request_of(row.number(), &args);
+                let mut request = request_of(row.number(), &args);
+                if let Some(user) = &conn.user {
+                    request.command = row_for(&user.rights, row, request.args(), db).number();
+                }
                 let Key { hash, slot, .. } = self.executor.shard.key(&args[1]);
                 let reply_to = ReplyTo::of(request.args());
                 let routed = (router.route_of(slot), request, (hash, slot));

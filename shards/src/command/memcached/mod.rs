@@ -27,6 +27,7 @@ impl Row {
             Row::Gets => const { number_of("memcached.gets") },
             Row::Gat => const { number_of("memcached.gat") },
             Row::Fetch => const { number_of("memcached.fetch") },
+            Row::Peek => const { number_of("memcached.peek") },
             Row::Touch => const { number_of("memcached.touch") },
             Row::Claim => const { number_of("memcached.claim") },
             Row::Set => const { number_of("memcached.set") },

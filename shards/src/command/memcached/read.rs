@@ -143,6 +143,16 @@ pub(in crate::command) fn fetch(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
+/// Like [`fetch`], but it claims no stale item.
+pub(in crate::command) fn peek(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    if let Some(mut options) = options(call) {
+        options.is_read_only = true;
+        let key = call.key;
+        let change = fetch_key(shard, call, &key, &options);
+        propagate(shard, &key, change);
+    }
+}
+
 /// `mg` with `N` or `R`.
 pub(in crate::command) fn claim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = storing_options(shard, call) else {

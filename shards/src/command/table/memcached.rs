@@ -95,6 +95,14 @@ const COMMANDS: &[Row] = &[
             "key...",
             "Serves get with several keys; only on the memcached port.",
         ),
+    row("memcached.peek", 3, read::peek)
+        .flags(&[MARKS])
+        .key(1, READ_MARK)
+        .writes(Form::Outcome, Events::None)
+        .docs(
+            "key parameters",
+            "Like memcached.fetch, for a user who may not write the key.",
+        ),
     row("memcached.set", 4, write::set)
         .flags(&[WRITES, Flags::DENYOOM])
         .key(1, UPDATE)
