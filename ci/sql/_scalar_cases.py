@@ -312,7 +312,7 @@ STYLE_TEMPLATES = """
 UNSUPPORTED = [
     "'<a/>'::xml",
     "substring('aaa' FROM '(a+?){0,2}')",
-    "to_tsvector('french', 'a')",
+    "to_tsvector('yiddish', 'a')",
 ]
 
 # Each of these calls would run for minutes or hours if it ignored the statement timeout.

@@ -20,7 +20,13 @@ LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMA
     CREATE TABLE late.heir (note text, extra int) INHERITS (late.cache); INSERT INTO late.heir (note) VALUES ('a');
     CREATE TYPE late.mood AS ENUM (); REVOKE USAGE ON TYPE late.mood FROM PUBLIC; GRANT USAGE ON SCHEMA late TO pg_monitor;
     GRANT SELECT, UPDATE (note) ON late.cache TO pg_monitor WITH GRANT OPTION;
-    SET ROLE pg_monitor; GRANT SELECT ON late.cache TO PUBLIC; RESET ROLE;"""
+    SET ROLE pg_monitor; GRANT SELECT ON late.cache TO PUBLIC; RESET ROLE;
+    CREATE CAST (varchar AS late.mood) WITH INOUT AS IMPLICIT; CREATE FUNCTION late.rank(late.mood) RETURNS int LANGUAGE sql AS 'SELECT 1';
+    CREATE CAST (late.mood AS int) WITH FUNCTION late.rank(late.mood);
+    CREATE VIEW late.ranks AS SELECT name::late.mood::int FROM late.author;
+    CREATE EXTENSION unaccent SCHEMA late; CREATE TEXT SEARCH DICTIONARY late.stems (template = snowball, language = french);
+    CREATE TEXT SEARCH CONFIGURATION late.plain (copy = german); CREATE INDEX ON late.author USING gin (to_tsvector('late.plain', name));
+    ALTER TEXT SEARCH CONFIGURATION late.plain ALTER MAPPING FOR word WITH late.unaccent, late.stems;"""
 
 
 def create(endpoint: Endpoint, database: str, script: str = "") -> None:

@@ -45,6 +45,10 @@ UNSUPPORTED = {
     "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",
     "CREATE EXTENSION postgis": "postgis",
     "GRANT SET ON PARAMETER work_mem TO ann": "privilege on a parameter",
+    "GRANT SELECT ON pg_shadow TO ann": "granting more on a built-in table",
+    "REVOKE EXECUTE ON FUNCTION md5(text) FROM PUBLIC": "built-in function from PUBLIC",
+    "CREATE CAST (varchar AS json) WITHOUT FUNCTION": "WITHOUT FUNCTION",
+    "CREATE TEXT SEARCH DICTIONARY d (template = ispell)": "template ispell",
     "SET logical_decoding_work_mem = 1000": "work_mem",
     "COPY x FROM 'rows.csv'": "server file",
 }
@@ -226,7 +230,7 @@ class Tables(unittest.TestCase):
         named_element = "PERFORM 'a' ~ '[[.hyphen.]]'"
         for statement, condition, expected in [
             (named_element, "OTHERS", "0A000"),
-            ("PERFORM to_tsvector('french', 'a')", "OTHERS", "0A000"),
+            ("PERFORM to_tsvector('yiddish', 'a')", "OTHERS", "0A000"),
             (named_element, "feature_not_supported", "DO"),
             ("RAISE feature_not_supported", "OTHERS", "DO"),
             ("PERFORM 'NaN'::numeric::int", "OTHERS", "DO"),

@@ -23,3 +23,11 @@ ann: execute q; select setval('t_id_seq', 10); drop table t cascade;
 create schema hid; create sequence hid.s; grant usage on sequence hid.s to ann; create table numbered (n int default nextval('hid.s'));
 create view next_number as select nextval('hid.s'); grant all on numbered, next_number to ann;
 ann: select nextval('hid.s'); select to_regclass('hid.s'); insert into numbered default values returning n; table next_number;
+
+-- Every role already has these privileges on built-in objects.
+create extension pgcrypto; grant select on pg_stat_database, pg_catalog.pg_class, information_schema.tables to ann; grant select (nosuch) on pg_class to ann;
+grant usage on schema pg_catalog, information_schema to ann; grant select on all tables in schema information_schema to ann; grant usage on type text to ann;
+grant execute on function md5(text), gen_random_uuid(), public.digest(text, text) to ann; grant execute on function md5(int) to ann;
+grant usage on function md5(text) to ann; grant create on tablespace pg_default to ann; grant create on tablespace nosuch to ann;
+revoke all on pg_class from ann; revoke all on function md5(text) from ann; revoke create on schema pg_catalog from public; revoke all on tablespace pg_default from ann;
+ann: select md5('a'), count(*) > 0 from pg_class;

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sql_types::codec;
-use sql_types::internal::{Collation, Datum, Result, Type, TypeArena, Volatility};
+use sql_types::internal::{
+    CastContext, Collation, Datum, Dictionary, Mapping, Result, Type, TypeArena, Volatility,
+};
 
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
@@ -21,7 +23,7 @@ use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
     pub oid: Oid,
-    /// Empty unless it is a type, routine, operator or extension.
+    /// Empty unless it is a type, routine, operator, extension or text search object.
     pub schema: String,
     pub name: String,
     pub owner: String,
@@ -59,11 +61,39 @@ pub enum Definition {
     Extension,
     /// It calls this routine, whose parameters are its operands.
     Operator(Oid),
+    Cast(Cast),
+    SearchConfiguration(Mapping),
+    Dictionary(Dictionary),
     /// Holds the comment of the database and its privileges.
     Database,
     /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in
     /// one schema or else in any.
     DefaultGrants(char, Option<Oid>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Cast {
+    pub source: Type,
+    pub target: Type,
+    /// `e`, `a` or `i`, as in `pg_cast`.
+    pub context: char,
+    /// Without one, the value is converted through its text.
+    pub function: Option<Oid>,
+}
+
+impl Cast {
+    /// The name of its object, by which it is found.
+    pub fn name(source: Type, target: Type) -> String {
+        format!("{} {}", source.oid(), target.oid())
+    }
+
+    pub fn context(&self) -> CastContext {
+        match self.context {
+            'i' => CastContext::Implicit,
+            'a' => CastContext::Assignment,
+            _ => CastContext::Explicit,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -379,7 +409,10 @@ impl Object {
         trigger: Trigger -> Trigger,
         policy: Policy -> Policy,
         role: Role -> Role,
-        operator: Operator -> Oid
+        operator: Operator -> Oid,
+        cast: Cast -> Cast,
+        search_mapping: SearchConfiguration -> Mapping,
+        dictionary: Dictionary -> Dictionary
     );
     accessors!(
         options: Options -> RelationOptions,
@@ -430,6 +463,9 @@ impl Object {
     pub fn fifth_format_feature(&self) -> Option<&'static str> {
         match &self.definition {
             Definition::Operator(_) => Some("an operator"),
+            Definition::Cast(_) => Some("a cast"),
+            Definition::SearchConfiguration(_) => Some("a text search configuration"),
+            Definition::Dictionary(_) => Some("a text search dictionary"),
             Definition::Options(own) if !own.delete_set_columns.is_empty() => {
                 Some("a referential action with a column list")
             }
@@ -466,6 +502,7 @@ impl Object {
     /// Every type that it is declared with.
     pub fn types(&self) -> Vec<Type> {
         match &self.definition {
+            Definition::Cast(cast) => vec![cast.source, cast.target],
             Definition::Composite(table) | Definition::Domain(table, _) => table
                 .visible_columns()
                 .map(|(_, column)| column.ty)
@@ -494,6 +531,7 @@ impl Object {
 
     pub fn types_mut(&mut self) -> Vec<&mut Type> {
         match &mut self.definition {
+            Definition::Cast(cast) => vec![&mut cast.source, &mut cast.target],
             Definition::Composite(table) | Definition::Domain(table, _) => table
                 .columns
                 .iter_mut()

@@ -589,6 +589,23 @@ nodes! {
         initdeferred: bool,
     }
     CompositeTypeStmt { typevar: RangeVar, coldeflist: Vec<ColumnDef> }
+    AlterTsConfigurationStmt {
+        kind: String,
+        cfgname: Names,
+        tokentype: Names,
+        dicts: Vec<Node>,
+        r#override: bool,
+        replace: bool,
+        missing_ok: bool,
+    }
+    AlterTsDictionaryStmt { dictname: Names, options: Vec<DefElem> }
+    CreateCastStmt {
+        sourcetype: TypeName,
+        targettype: TypeName,
+        func: Option<ObjectWithArgs>,
+        context: String,
+        inout: bool,
+    }
     CreateDomainStmt {
         domainname: Names,
         type_name: TypeName,

@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::internal::{
-    DateStyle, Datum, Error, Function, IntervalStyle, Letters, Result, TimeZone, now,
+    DateStyle, Datum, Dictionary, Error, Function, IntervalStyle, Letters, Mapping, Result,
+    TimeZone, now,
 };
 
 /// The session in which an expression is evaluated.
@@ -38,6 +39,16 @@ pub trait Env: Send + Sync {
     /// The letters of the database's locale.
     fn letters(&self) -> Letters {
         Letters::Ascii
+    }
+
+    /// The user-defined text search configuration with this OID.
+    fn search_mapping(&self, _oid: u32) -> Option<&Mapping> {
+        None
+    }
+
+    /// The user-defined text search dictionary with this OID.
+    fn search_dictionary(&self, _oid: u32) -> Option<Dictionary> {
+        None
     }
 
     /// The next result of `random()`.

@@ -94,6 +94,7 @@ pub mod internal {
         is_hashed_as_released, partition_hash, released_partition_hash,
     };
     pub use crate::quote::{parse_qualified_name, quote_ident, quote_literal};
+    pub use crate::search::{BuiltinConfiguration, Dictionary, Language, Mapping, TokenType};
     pub use crate::sqlstate;
     pub use crate::tally::Tally;
     pub use crate::text::{number_literal, utf8};

@@ -7,11 +7,10 @@ use std::str::FromStr;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::format::Format;
-use crate::functions::{dictionary_name, dictionary_oid};
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, TimeZone, Type};
 use crate::limits::truncate_name;
 use crate::network::Network;
-use crate::search::{Configuration, Query, Vector};
+use crate::search::{BuiltinConfiguration, Dictionary, Query, Vector};
 use crate::{array, datetime, json, multirange, range};
 
 pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
@@ -80,8 +79,7 @@ impl Datum {
             _ if ty.is_oid() => match text.parse::<u32>() {
                 Ok(oid) => oid.into(),
                 Err(_) if text == "-" => 0.into(),
-                Err(_) if ty == Type::RegDictionary => dictionary_oid(text)?.into(),
-                Err(_) if ty == Type::RegConfig => Configuration::oid_of(text)?.into(),
+                Err(_) if let Some(oid) = builtin_search_object(text, ty)? => oid.into(),
                 Err(_)
                     if ty == Type::RegType
                         && let Ok((found, _)) = Type::parse(text)
@@ -195,6 +193,24 @@ impl Datum {
     }
 }
 
+/// The OID of a text search configuration or dictionary that needs no catalog.
+fn builtin_search_object(text: &str, ty: Type) -> Result<Option<u32>> {
+    if !matches!(ty, Type::RegConfig | Type::RegDictionary) {
+        return Ok(None);
+    }
+    let parts = crate::parse_qualified_name(text)?;
+    let (schema, name) = match &parts[..] {
+        [name] => (None, name),
+        [schema, name] => (Some(schema.as_str()), name),
+        _ => return Ok(None),
+    };
+    if ty == Type::RegConfig {
+        Ok(BuiltinConfiguration::named(schema, name)?.map(|own| own.oid))
+    } else {
+        Dictionary::builtin_oid(schema, name)
+    }
+}
+
 fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
     match ty {
         _ if oid == 0 => Some("-".into()),
@@ -203,10 +219,17 @@ fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
         {
             Some(ty.to_string())
         }
-        Type::RegDictionary => dictionary_name(oid).map(String::from),
-        Type::RegConfig => Configuration::from_oid(oid, env.letters())
-            .ok()
-            .map(|(_, name)| name.into()),
+        Type::RegDictionary
+            if let Some((_, name)) = Dictionary::builtin().find(|own| own.0 == oid as u32) =>
+        {
+            // The catalog knows the schema of one that belongs to an extension.
+            let qualified = env.call("regdictionaryout", &[oid.into()]).ok();
+            let qualified = qualified.as_ref().and_then(Datum::as_str);
+            Some(qualified.map_or(name, String::from))
+        }
+        Type::RegConfig if let Some(builtin) = BuiltinConfiguration::from_oid(oid as u32) => {
+            Some(builtin.name.into())
+        }
         _ => env
             .call(&format!("{ty}out"), &[oid.into()])
             .ok()?

@@ -101,28 +101,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         "pg_transform",
         "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc",
     ),
-    (
-        3602,
-        "pg_ts_config",
-        "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid",
-    ),
-    (
-        3600,
-        "pg_ts_dict",
-        "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, \
-         dictinitoption text",
-    ),
-    (
-        3601,
-        "pg_ts_parser",
-        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend \
-         regproc, prsheadline regproc, prslextype regproc",
-    ),
-    (
-        3764,
-        "pg_ts_template",
-        "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc",
-    ),
     (2613, "pg_largeobject", "loid oid, pageno int4, data bytea"),
     (
         6243,
@@ -170,11 +148,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         6102,
         "pg_subscription_rel",
         "srsubid oid, srrelid oid, srsubstate char, srsublsn text",
-    ),
-    (
-        3603,
-        "pg_ts_config_map",
-        "mapcfg oid, maptokentype int4, mapseqno int4, mapdict oid",
     ),
     (
         1418,

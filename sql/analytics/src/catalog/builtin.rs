@@ -21,6 +21,7 @@ use super::{Declaration, Source, SystemTable, array, routines};
 pub(super) const PG_TYPE: Oid = 1247;
 pub(super) const PG_PROC: Oid = 1255;
 pub(super) const PG_OPERATOR: Oid = 2617;
+pub(super) const PG_CAST: Oid = 2605;
 pub(super) const PG_COLLATION: Oid = 3456;
 pub(super) const PG_OPCLASS: Oid = 2616;
 pub(super) const PG_AM: Oid = 2601;
@@ -78,11 +79,11 @@ pub(super) const TABLES: &[Declaration] = &[
         source: Source::Builtin(functions::operators, Some(routines::operators)),
     },
     Declaration {
-        oid: 2605,
+        oid: PG_CAST,
         name: "pg_cast",
         columns: "oid oid, castsource oid, casttarget oid, castfunc oid=0, castcontext char, \
             castmethod char",
-        source: Source::Builtin(types::casts, None),
+        source: Source::Builtin(types::casts, Some(routines::casts)),
     },
     Declaration {
         oid: PG_COLLATION,

@@ -8,12 +8,13 @@ use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_types::Type;
 
-use super::builtin::{PG_OPERATOR, PG_PROC, PG_TYPE};
+use super::builtin::{PG_CAST, PG_OPERATOR, PG_PROC, PG_TYPE};
 use super::constraints::{self, PG_CONSTRAINT};
 use super::names::{schema_oid, user_oid};
 use super::relations::{self, PG_ATTRDEF, PG_CLASS};
 use super::routines::{PG_LANGUAGE, PLPGSQL};
 use super::server::{PG_DATABASE, PG_EXTENSION, PG_NAMESPACE, PLPGSQL_EXTENSION};
+use super::text_search::{PG_TS_CONFIG, PG_TS_DICT};
 use super::triggers::{PG_POLICY, PG_TRIGGER};
 use super::{Declaration, Selection, Source, object, ordinal, partitions, types};
 
@@ -95,6 +96,9 @@ pub(super) fn address(object: &Object) -> Option<Address> {
         Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => PG_TYPE,
         Definition::Routine(_) => PG_PROC,
         Definition::Operator(_) => PG_OPERATOR,
+        Definition::Cast(_) => PG_CAST,
+        Definition::SearchConfiguration(_) => PG_TS_CONFIG,
+        Definition::Dictionary(_) => PG_TS_DICT,
         Definition::Trigger(_) => PG_TRIGGER,
         Definition::Policy(_) => PG_POLICY,
         Definition::Extension => PG_EXTENSION,

@@ -4,14 +4,18 @@
 use std::sync::Arc;
 
 use sql_executor::internal::{Context, Property};
+use sql_planner::binder::find_search_object;
 use sql_planner::metadata::{IndexKey, Oid, Table, TableKind};
 use sql_planner::objects::{Event, Object, RoutineKind, Timing, entries_visited};
-use sql_types::internal::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
+use sql_syntax::ast::Names;
+use sql_types::internal::{
+    Datum, Error, Result, TokenType, Type, parse_qualified_name, quote_ident, sqlstate,
+};
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_OPERATOR, PG_PROC, PG_TYPE};
 use super::{
     Selection, acl_functions, array, constraints, definitions, dependencies, identification, names,
-    object, partitions, privileges, relation, routines, triggers, types, usage,
+    object, partitions, privileges, relation, routines, text_search, triggers, types, usage,
 };
 
 const DEFAULT_TABLESPACE: Oid = 1663;
@@ -110,11 +114,14 @@ fn unsupported(name: &str) -> Error {
 
 /// Reads a value of one of the aliases of `oid`.
 fn parse(context: &Context, ty: &str, text: &str) -> Result<Oid> {
+    let search_object = |ty| find_search_object(context, &Names(parse_qualified_name(text)?), ty);
     match ty {
         "regclass" => names::parse_class(context, text),
         "regnamespace" => names::parse_schema(context, text),
         "regtype" => names::parse_type(context, text),
         "regproc" | "regprocedure" => names::parse_routine(context, text, ty == "regprocedure"),
+        "regconfig" => search_object(Type::RegConfig),
+        "regdictionary" => search_object(Type::RegDictionary),
         "regoperator" => Err(Error::unsupported("looking up an operator by its name")),
         "regrole" => names::parse_role(context, &parse_qualified_name(text)?.join(".")),
         _ => Err(Error::new(
@@ -142,7 +149,8 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
     };
     let is_in_tree = objects.is_partitioned(oid) || objects.options(oid).partition_of.is_some();
     Ok(match name {
-        "regclassout" => names::format_object(context, oid).into(),
+        "regclassout" | "regconfigout" => names::format_object(context, oid).into(),
+        "regdictionaryout" => text_search::format_dictionary(context, oid).into(),
         "regnamespaceout" => names::schema_name(context, oid).map(quote_ident).into(),
         "regroleout" => names::user_name(oid).as_deref().map(quote_ident).into(),
         "regtypeout" => types::format_oid(context, oid).into(),
@@ -168,6 +176,15 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_type_is_visible" => is_visible(PG_TYPE),
         "pg_function_is_visible" => is_visible(PG_PROC),
         "pg_collation_is_visible" => builtin::is_visible(PG_COLLATION, oid).into(),
+        "pg_ts_config_is_visible" => text_search::is_visible(context, oid, Type::RegConfig).into(),
+        "pg_ts_dict_is_visible" => {
+            text_search::is_visible(context, oid, Type::RegDictionary).into()
+        }
+        "pg_ts_parser_is_visible" => (oid == TokenType::PARSER_OID).then_some(true).into(),
+        "pg_ts_template_is_visible" => {
+            let exists = text_search::TEMPLATES.iter().any(|(own, _)| *own == oid);
+            exists.then_some(true).into()
+        }
         "pg_opclass_is_visible" | "pg_opfamily_is_visible" => {
             builtin::is_visible(PG_OPCLASS, oid).into()
         }
@@ -280,10 +297,6 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_get_ruledef"
         | "pg_conversion_is_visible"
         | "pg_statistics_obj_is_visible"
-        | "pg_ts_config_is_visible"
-        | "pg_ts_dict_is_visible"
-        | "pg_ts_parser_is_visible"
-        | "pg_ts_template_is_visible"
         | "pg_get_statisticsobjdef"
         | "pg_get_statisticsobjdef_columns"
         | "pg_get_function_sqlbody" => Datum::Null,

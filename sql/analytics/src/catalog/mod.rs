@@ -37,6 +37,7 @@ mod search;
 mod server;
 mod standard_views;
 mod statistics;
+mod text_search;
 mod triggers;
 mod types;
 mod untracked;
@@ -113,6 +114,7 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         server::TABLES,
         statistics::TABLES,
         statistics::PER_RELATION,
+        text_search::TABLES,
         triggers::TABLES,
         types::TABLES,
         usage::TABLES,

@@ -14,7 +14,7 @@ use sql_types::internal::{
     ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate,
 };
 
-use super::{INFORMATION_SCHEMA, PG_CATALOG, builtin, object};
+use super::{INFORMATION_SCHEMA, PG_CATALOG, builtin, object, text_search};
 
 /// Owns the built-in objects.
 pub(super) const BOOTSTRAP_USER: &str = "default";
@@ -176,6 +176,12 @@ pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
     let found = match object(context, oid).map(|object| &object.definition) {
         Some(Definition::Routine(routine)) => {
             find_routine(context, None, name, Some(&signature(routine)))
+        }
+        Some(Definition::SearchConfiguration(_)) => {
+            return text_search::is_visible(context, oid, Type::RegConfig);
+        }
+        Some(Definition::Dictionary(_)) => {
+            return text_search::is_visible(context, oid, Type::RegDictionary);
         }
         None if member.is_none() => class_oid(context, None, name),
         _ => parse_type(context, &quote_ident(name)).ok(),

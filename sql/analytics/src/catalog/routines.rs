@@ -76,6 +76,22 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
         .collect()
 }
 
+/// The users' rows of `pg_cast`.
+pub(super) fn casts(selection: &Selection) -> Vec<Row> {
+    let describe = |object: &Object| {
+        let cast = object.cast()?;
+        Some(row![
+            object.oid,
+            cast.source.oid(),
+            cast.target.oid(),
+            cast.function.unwrap_or(0),
+            cast.context.to_string(),
+            if cast.function.is_some() { "f" } else { "i" },
+        ])
+    };
+    selection.objects().filter_map(describe).collect()
+}
+
 /// The users' rows of `pg_operator`.
 pub(super) fn operators(selection: &Selection) -> Vec<Row> {
     let context = selection.context;

@@ -143,6 +143,19 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
         }
         Definition::Trigger(trigger) => vec![&trigger.function],
         Definition::Operator(function) => return [*function].into(),
+        Definition::Cast(cast) => {
+            let types = object.types().into_iter().filter_map(type_reference);
+            return types.chain(cast.function).collect();
+        }
+        Definition::SearchConfiguration(mapping) => {
+            let is_defined = |oid: &Oid| sql_types::internal::Dictionary::from_oid(*oid).is_none();
+            return mapping
+                .values()
+                .flatten()
+                .copied()
+                .filter(is_defined)
+                .collect();
+        }
         _ => Vec::new(),
     };
     let callees = callees.into_iter().filter_map(|callee| {

@@ -9,7 +9,8 @@ use sql_planner::internal::{Query, RowVisitor, Runtime, Subquery, SubqueryCache}
 use sql_planner::metadata::{Oid, Privilege};
 use sql_storage::SequenceOptions;
 use sql_types::internal::{
-    Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility,
+    Datum, Dictionary, Env, Error, Function, Mapping, OutputStyle, Result, TimeZone, Type,
+    Volatility,
 };
 
 use super::query::QueryPlan;
@@ -55,6 +56,14 @@ impl Env for Context {
 
     fn letters(&self) -> sql_types::internal::Letters {
         self.catalog().locale().letters()
+    }
+
+    fn search_mapping(&self, oid: Oid) -> Option<&Mapping> {
+        self.catalog().objects().get(oid)?.search_mapping()
+    }
+
+    fn search_dictionary(&self, oid: Oid) -> Option<Dictionary> {
+        self.catalog().objects().get(oid)?.dictionary().copied()
     }
 
     fn random(&self) -> f64 {

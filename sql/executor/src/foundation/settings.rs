@@ -40,6 +40,7 @@ enum Kind {
     Bool,
     Duration,
     Fraction,
+    SearchConfiguration,
     /// An integer from one to this.
     Count(u32),
     Choice(&'static [&'static str]),
@@ -82,12 +83,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     (
         "default_text_search_config",
         "pg_catalog.english",
-        Kind::Only(&[
-            "english",
-            "simple",
-            "pg_catalog.english",
-            "pg_catalog.simple",
-        ]),
+        Kind::SearchConfiguration,
     ),
     ("default_with_oids", "off", Kind::Fixed(&["false"])),
     ("default_transaction_deferrable", "off", Kind::Bool),
@@ -603,7 +599,6 @@ fn properties(name: &str) -> Parameter {
         Kind::Duration => "ms".to_owned(),
         Kind::Fraction => "real".to_owned(),
         _ if default.parse::<i64>().is_ok() => "int".to_owned(),
-        _ if name == "default_text_search_config" => "text".to_owned(),
         Kind::Choice(choices) | Kind::Only(choices) => choices.join("|") + "|",
         _ if matches!(default, "on" | "off") => "bool".to_owned(),
         _ => "text".to_owned(),
@@ -655,6 +650,7 @@ pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
             "parameter \"{name}\" cannot be changed"
         ),
         Kind::Text => Some(value.to_owned()),
+        Kind::SearchConfiguration => search_configuration(value)?,
         Kind::Bool => parse_bool(value).map(|value| format_bool(value).to_owned()),
         Kind::Fraction => value
             .parse::<f64>()
@@ -682,6 +678,21 @@ pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
         }
     };
     normalized.ok_or_else(|| invalid(name, value))
+}
+
+/// No catalog is at hand, so a user's configuration needs its schema, and is looked up when it is
+/// used.
+fn search_configuration(value: &str) -> Result<Option<String>> {
+    let builtin = |name: &str| {
+        let found = sql_types::internal::BuiltinConfiguration::named(None, name)?;
+        Ok(found.map(|own| format!("pg_catalog.{}", own.name)))
+    };
+    match sql_types::parse_qualified_name(value).as_deref() {
+        Ok([name]) => builtin(name),
+        Ok([schema, name]) if schema == "pg_catalog" => builtin(name),
+        Ok([_, _]) => Ok(Some(value.to_owned())),
+        _ => Ok(None),
+    }
 }
 
 fn unrecognized(name: &str) -> Error {

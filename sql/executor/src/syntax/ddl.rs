@@ -27,18 +27,20 @@ macro_rules! tags {
 const OTHER_OBJECTS: &[(&str, &str, &str)] = tags!(
     "AGGREGATE" "AGGREGATE",
     "ATTRIBUTE" "TYPE",
+    "CAST" "CAST",
     "DATABASE" "DATABASE",
     "DOMAIN" "DOMAIN",
     "DOMCONSTRAINT" "DOMAIN",
     "EXTENSION" "EXTENSION",
-    "FUNCTION"
-        "FUNCTION",
+    "FUNCTION" "FUNCTION",
     "OPERATOR" "OPERATOR",
     "POLICY" "POLICY",
     "PROCEDURE" "PROCEDURE",
     "ROLE" "ROLE",
     "ROUTINE" "ROUTINE",
     "TRIGGER" "TRIGGER",
+    "TSCONFIGURATION" "TEXT SEARCH CONFIGURATION",
+    "TSDICTIONARY" "TEXT SEARCH DICTIONARY",
     "TYPE" "TYPE"
 );
 
@@ -53,8 +55,16 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
                 "CREATE FUNCTION"
             }
         }
-        Node::DefineStmt(definition) if definition.kind == "OBJECT_AGGREGATE" => "CREATE AGGREGATE",
-        Node::DefineStmt(definition) if definition.kind == "OBJECT_OPERATOR" => "CREATE OPERATOR",
+        Node::DefineStmt(definition) => match definition.kind.as_str() {
+            "OBJECT_AGGREGATE" => "CREATE AGGREGATE",
+            "OBJECT_OPERATOR" => "CREATE OPERATOR",
+            "OBJECT_TSCONFIGURATION" => "CREATE TEXT SEARCH CONFIGURATION",
+            "OBJECT_TSDICTIONARY" => "CREATE TEXT SEARCH DICTIONARY",
+            _ => return None,
+        },
+        Node::CreateCastStmt(_) => "CREATE CAST",
+        Node::AlterTsConfigurationStmt(_) => "ALTER TEXT SEARCH CONFIGURATION",
+        Node::AlterTsDictionaryStmt(_) => "ALTER TEXT SEARCH DICTIONARY",
         Node::CreateEnumStmt(_) | Node::CompositeTypeStmt(_) => "CREATE TYPE",
         Node::CreateDomainStmt(_) => "CREATE DOMAIN",
         Node::CreateTrigStmt(_) => "CREATE TRIGGER",

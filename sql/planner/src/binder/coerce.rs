@@ -20,7 +20,7 @@ impl Binder<'_> {
             .map_err(|error| source.attach_to(error))
     }
 
-    fn build_cast(
+    pub(super) fn build_cast(
         &mut self,
         mut expr: Expr,
         ty: Type,
@@ -48,6 +48,11 @@ impl Binder<'_> {
             .as_literal()
             .and_then(Datum::as_str)
             .filter(|_| from == Type::Unknown);
+        if let Some(name) = text
+            && let Some(oid) = self.search_constant(name, ty)?
+        {
+            return Ok(Expr::literal(oid, ty));
+        }
         let is_fixed = text.is_some_and(|text| is_fixed_literal(text, ty));
         // `IntervalStyle` decides whether the sign of `-1 2:00` applies to both parts.
         let depends_on_style = ty == Type::Interval
@@ -121,6 +126,7 @@ impl Binder<'_> {
         mut expr: Expr,
         (ty, typmod): (Type, i32),
     ) -> Result<Expr> {
+        expr = self.apply_user_cast(expr, ty, CastContext::Explicit)?;
         if let (Type::Int4 | Type::Int8, (Type::Bit, length)) = (expr.ty, ty.base_with(typmod)) {
             expr = self.call(
                 "bits_of_integer",
@@ -153,6 +159,7 @@ impl Binder<'_> {
         typmod: i32,
         column: Option<&str>,
     ) -> Result<Expr> {
+        let expr = self.apply_user_cast(expr, ty, CastContext::Assignment)?;
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
             let target =
                 column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));
@@ -172,6 +179,7 @@ impl Binder<'_> {
 
     /// Converts the argument of a construct that takes one type.
     pub(super) fn require(&mut self, expr: Expr, ty: Type, construct: &str) -> Result<Expr> {
+        let expr = self.apply_user_cast(expr, ty, CastContext::Assignment)?;
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
             return Err(Error::new(
                 sqlstate::DATATYPE_MISMATCH,

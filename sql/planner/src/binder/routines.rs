@@ -279,9 +279,26 @@ impl<'a> Binder<'a> {
         (function, element): (Oid, Option<Type>),
         operands: Vec<Expr>,
     ) -> Result<Expr> {
+        let call = self.call_by_oid(function, element, operands)?;
+        self.note(|notes| {
+            notes.last_operator = None;
+            notes.user_operators.insert(operation.location.0, function);
+        });
+        Ok(call)
+    }
+
+    /// Calls the function of an operator or cast.
+    pub(super) fn call_by_oid(
+        &mut self,
+        function: Oid,
+        element: Option<Type>,
+        operands: Vec<Expr>,
+    ) -> Result<Expr> {
         let object = self.catalog.objects().get(function);
         let Some((object, routine)) = object.and_then(|own| Some((own, own.routine()?))) else {
-            return Err(Error::internal("the function of an operator is missing"));
+            return Err(Error::internal(
+                "the function of an operator or cast is missing",
+            ));
         };
         super::reject(&[(routine.returns_set, "an operator that returns a set")])?;
         let inputs = routine
@@ -300,10 +317,6 @@ impl<'a> Binder<'a> {
             args,
             ..
         } = self.routine_call(&candidate, operands, element)?;
-        self.note(|notes| {
-            notes.last_operator = None;
-            notes.user_operators.insert(operation.location.0, function);
-        });
         let ty = bound.ret;
         Ok(Expr::new(ExprKind::Call(bound), args, ty))
     }

@@ -263,6 +263,9 @@ impl Printer<'_> {
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
         let (piece, needs_cast) = match value {
             Datum::Int(oid) if ty == Type::RegClass => (Piece::Class(oid as u32), false),
+            Datum::Int(oid) if self.is_user_search_object(oid as u32, ty) => {
+                (Piece::SearchObject(oid as u32), true)
+            }
             Datum::Null => (Piece::Text("NULL".to_owned()), true),
             _ if ty.user_type().is_some() && !is_kept_as_written(ty, typmod) => {
                 (Piece::Value(ty.oid(), Constant(ty.to_stored(&value))), true)
@@ -277,6 +280,14 @@ impl Printer<'_> {
         self.pieces.push(piece);
         if needs_cast && ty != Type::Unknown {
             self.type_name("::", (ty, typmod));
+        }
+    }
+
+    fn is_user_search_object(&self, oid: u32, ty: Type) -> bool {
+        match ty {
+            Type::RegConfig => self.env.search_mapping(oid).is_some(),
+            Type::RegDictionary => self.env.search_dictionary(oid).is_some(),
+            _ => false,
         }
     }
 

@@ -38,6 +38,8 @@ enum Piece {
     Column(Oid, usize),
     /// Prints nothing, but depends on a column.
     Uses(Oid, usize),
+    /// Prints nothing, but depends on an object.
+    Needs(Oid),
     /// A table or view in `FROM`. Its column names are listed if any of them differs from the
     /// present one.
     Relation {
@@ -55,6 +57,8 @@ enum Piece {
     },
     /// A `regclass` constant.
     Class(Oid),
+    /// The name of a user-defined text search configuration or dictionary, as a string.
+    SearchObject(Oid),
     /// The name of a type or routine.
     Object(Oid),
     /// The name of a function of an extension.
@@ -106,6 +110,8 @@ impl<'a> Printer<'a> {
             has_bare_names,
         };
         print(&mut printer)?;
+        let casts = notes.user_casts.iter().copied().map(Piece::Needs);
+        printer.pieces.extend(casts);
         printer
             .pieces
             .dedup_by(|next, previous| match (next, previous) {
@@ -225,7 +231,9 @@ pub fn references(stored: &str) -> BTreeMap<Oid, BTreeSet<usize>> {
     for piece in pieces(stored) {
         match piece {
             Piece::Relation { oid, .. }
+            | Piece::Needs(oid)
             | Piece::Class(oid)
+            | Piece::SearchObject(oid)
             | Piece::Object(oid)
             | Piece::Member(oid, _)
             | Piece::Operator(oid, _) => _ = found.entry(oid).or_default(),
@@ -308,7 +316,10 @@ fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -
     let texts = pieces.iter().filter_map(|piece| match piece {
         Piece::Text(text) => Some(text.clone()),
         Piece::Optional(parenthesis) => (!style.is_pretty).then(|| parenthesis.to_string()),
-        Piece::Alias(_) | Piece::Uses(..) => None,
+        Piece::Alias(_) | Piece::Uses(..) | Piece::Needs(_) => None,
+        Piece::SearchObject(oid) => Some(quote_string(
+            &(style.class_name)(*oid).unwrap_or_else(|| oid.to_string()),
+        )),
         Piece::Object(oid) => Some(object(*oid)),
         Piece::Member(oid, name) => Some(
             (style.class_name)(*oid).unwrap_or_else(|| format!("{OID_SCHEMA}."))

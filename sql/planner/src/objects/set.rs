@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Type, TypeArena, UserKind};
 
-use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
+use super::{Cast, Definition, Groups, IndexOptions, Object, RelationOptions, counted};
 use crate::metadata::{Column, Grants, Oid, Privilege, Table};
 
 /// A clone shares its memory with the original.
@@ -120,6 +120,15 @@ impl Objects {
     /// The types of an operator's operands.
     pub fn operands(&self, operator: &Object) -> Option<Vec<Type>> {
         Some(self.get(*operator.operator()?)?.routine()?.signature())
+    }
+
+    /// The user-defined cast between two types, with its OID.
+    pub fn cast(&self, source: Type, target: Type) -> Option<(Oid, &Cast)> {
+        if source == target || source == Type::Unknown {
+            return None;
+        }
+        self.named(&Cast::name(source, target))
+            .find_map(|object| Some((object.oid, object.cast()?)))
     }
 
     pub fn is_partitioned(&self, table: Oid) -> bool {

@@ -59,7 +59,7 @@ pub use resolve::{
     Resolution, choose_user_operator, function_kind, resolve_call, resolve_function,
     resolve_operator, resolve_procedure, resolve_spread, resolve_symbol,
 };
-pub(crate) use unicode::{dictionary_name, dictionary_oid};
+pub(crate) use unicode::without_accents;
 
 use crate::internal::{Datum, Env, Error, Interval, Json, Numeric, Result, Type, TypeArena};
 use crate::limits::check_size;

@@ -9,8 +9,8 @@ use crate::internal::{Datum, Json, Result, Type};
 use crate::json::Shallow;
 use crate::limits::check_depth;
 use crate::search::{
-    Configuration, DEFAULT_WEIGHTS, Query, Vector, WEIGHT_LETTERS, headline, parse_weight, rank,
-    rank_by_cover,
+    Configuration, DEFAULT_WEIGHTS, Dictionary, Lookup, Query, TokenType, Vector, WEIGHT_LETTERS,
+    headline, parse_weight, rank, rank_by_cover,
 };
 
 pub(super) fn register(r: &mut Registry) {
@@ -78,6 +78,57 @@ pub(super) fn register(r: &mut Registry) {
     register_vectors(r);
     r.level_6(register_documents);
     r.level_6(register_queries);
+    r.level_6(register_dictionaries);
+}
+
+fn register_dictionaries(r: &mut Registry) {
+    r.set(
+        "ts_token_type(T) tokid:int4,alias:text,description:text for oid text",
+        |c| {
+            let exists = match &c.args[0] {
+                Datum::Int(oid) => *oid == i64::from(TokenType::PARSER_OID),
+                _ => matches!(c.text(0)?, "default" | "pg_catalog.default"),
+            };
+            ensure!(
+                exists,
+                UNDEFINED_OBJECT,
+                "the only text search parser is default"
+            );
+            Ok(Box::new(TokenType::all().map(|ty| {
+                Ok(vec![
+                    ty.number().into(),
+                    ty.alias().into(),
+                    ty.description().into(),
+                ])
+            })))
+        },
+    );
+    r.scalar("ts_lexize(regdictionary, text) _text", |c| {
+        let oid = c.int(0)? as u32;
+        let found = Dictionary::from_oid(oid).or_else(|| c.env.search_dictionary(oid));
+        let dictionary = found.ok_or_else(|| {
+            error!(
+                UNDEFINED_OBJECT,
+                "text search dictionary with OID {oid} does not exist"
+            )
+        })?;
+        let word = c.text(1)?;
+        let letters = c.env.letters();
+        let lexemes = match dictionary {
+            // A filter keeps the case, and does not know a word that it leaves unchanged.
+            Dictionary::Unaccent => {
+                let plain = super::without_accents(word);
+                (plain != word).then(|| vec![plain.into()])
+            }
+            _ if word.is_empty() => Some(Vec::new()),
+            _ => match dictionary.look_up(letters.lower(word), letters) {
+                Lookup::Lexeme(lexeme) => Some(vec![lexeme.into()]),
+                Lookup::StopWord => Some(Vec::new()),
+                Lookup::Passed(_) => None,
+            },
+        };
+        Ok(lexemes.map_or(Datum::Null, |items: Vec<Datum>| items.into()))
+    });
 }
 
 fn register_documents(r: &mut Registry) {
@@ -240,16 +291,15 @@ fn default_configuration(c: &Call) -> Result<i64> {
     let name = c
         .env
         .call("current_setting", &["default_text_search_config".into()])?;
-    Configuration::oid_of(name.as_str().unwrap_or_default()).map(i64::from)
+    let oid = Datum::from_text(name.as_str().unwrap_or_default(), Type::RegConfig, c.env)?;
+    oid.as_int().ok_or_else(|| c.function.misused())
 }
 
-fn configuration(c: &Call) -> Result<Configuration> {
-    Ok(Configuration::from_oid(
-        c.optional_int(0)
-            .map_or_else(|| default_configuration(c), Ok)?,
-        c.env.letters(),
-    )?
-    .0)
+fn configuration<'a>(c: &'a Call) -> Result<Configuration<'a>> {
+    let oid = c
+        .optional_int(0)
+        .map_or_else(|| default_configuration(c), Ok)?;
+    Configuration::from_oid(oid as u32, c.env)
 }
 
 /// A `tsvector`, or the words of a text or of the strings in a JSON document.

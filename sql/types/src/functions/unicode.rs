@@ -5,12 +5,10 @@ use icu_properties::props::GeneralCategory;
 
 use super::Call;
 use super::registry::Registry;
-use crate::error::{ensure, error};
+use crate::error::error;
 use crate::internal::{Collation, Datum, Result, utf8};
 use crate::locale::category;
 
-/// The only dictionary.
-const UNACCENT_OID: u32 = 13_514;
 /// The characters that `unaccent` replaces although they have no decomposition into ASCII. Each is
 /// followed by its replacement.
 const REPLACEMENTS: &str = "ÆAE æae ÐD ðd ØO øo ÞTH þth ßss ẞSS ĐD đd ĦH ħh ıi ĸq ĿL ŀl ŁL łl ŉ'n \
@@ -26,13 +24,7 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar(
         "unaccent(text) text stable in:unaccent; unaccent(regdictionary, text) text stable \
          in:unaccent",
-        |c| {
-            let mut out = String::new();
-            c.text(c.args.len() - 1)?
-                .chars()
-                .for_each(|next| unaccent(next, &mut out));
-            Ok(out.into())
-        },
+        |c| Ok(without_accents(c.text(c.args.len() - 1)?).into()),
     );
     register_collations(r);
 }
@@ -85,6 +77,12 @@ fn normalized(c: &Call) -> Result<String> {
     Ok(result.into_owned())
 }
 
+pub(crate) fn without_accents(text: &str) -> String {
+    let mut out = String::new();
+    text.chars().for_each(|next| unaccent(next, &mut out));
+    out
+}
+
 /// Latin and Greek letters lose their accents, and ligatures and full-width forms become ASCII.
 fn unaccent(character: char, out: &mut String) {
     use GeneralCategory::{
@@ -123,20 +121,4 @@ fn unaccent(character: char, out: &mut String) {
     } else {
         out.push(character);
     }
-}
-
-/// The input of `regdictionary`. The name can have the schema of the extension.
-pub(crate) fn dictionary_oid(name: &str) -> Result<u32> {
-    ensure!(
-        crate::parse_qualified_name(name)?
-            .last()
-            .is_some_and(|last| last == "unaccent"),
-        UNDEFINED_OBJECT,
-        "text search dictionary \"{name}\" does not exist"
-    );
-    Ok(UNACCENT_OID)
-}
-
-pub(crate) fn dictionary_name(oid: i64) -> Option<&'static str> {
-    (oid == i64::from(UNACCENT_OID)).then_some("unaccent")
 }

@@ -1,17 +1,26 @@
 //! Text search. Values of `tsvector` and `tsquery` are stored as their canonical text.
 
+mod configuration;
+mod dictionary;
 mod headline;
+mod language;
 mod query;
 mod rank;
 mod rewrite;
+mod token_type;
 mod vector;
 mod words;
 
+pub(crate) use self::configuration::Configuration;
+pub use self::configuration::{BuiltinConfiguration, Mapping};
+pub use self::dictionary::Dictionary;
+pub(crate) use self::dictionary::Lookup;
 pub(crate) use self::headline::headline;
+pub use self::language::Language;
 pub(crate) use self::query::{Operator, Query, Term};
 pub(crate) use self::rank::{DEFAULT_WEIGHTS, rank, rank_by_cover};
+pub use self::token_type::TokenType;
 pub(crate) use self::vector::{Vector, WEIGHT_LETTERS, parse_weight};
-pub(crate) use self::words::Configuration;
 
 /// Unescapes a word that is quoted, or else ends before one of `stops` or a space. Returns the text
 /// after it.

@@ -450,7 +450,7 @@ fn check_distance(distance: i64) -> Result<u32> {
 struct Parser<'a> {
     text: &'a str,
     rest: &'a str,
-    configuration: Option<Configuration>,
+    configuration: Option<Configuration<'a>>,
     nodes: usize,
 }
 

@@ -1,106 +1,79 @@
-//! Splits text into words and reduces them to lexemes. In the C locale, every non-ASCII
-//! character is a letter without case.
+//! Splits text into tokens. In the C locale, every non-ASCII character is a letter without case.
 
 use std::borrow::Cow;
 
-use rust_stemmers::{Algorithm, Stemmer};
-
-use crate::Result;
-use crate::error::error;
+use super::TokenType;
 use crate::locale::{Letters, is_mark};
 
 const WORD_BYTES_MAX: usize = 2046;
-/// The English stop words of the Snowball project, without contractions.
-const STOP_WORDS: &str = "a about above after again against all am an and any are as at be because \
-    been before being below between both but by can did do does doing don down during each few for \
-    from further had has have having he her here hers herself him himself his how i if in into is \
-    it its itself just me more most my myself no nor not now of off on once only or other our ours \
-    ourselves out over own s same she should so some such t than that the their theirs them \
-    themselves then there these they this those through to too under until up very was we were \
-    what when where which while who whom why will with you your yours yourself yourselves";
 
-#[derive(Clone, Copy, PartialEq)]
-enum Language {
-    Simple,
-    English,
+/// Each token in lower case, with its type.
+pub(super) fn tokens(text: &str, letters: Letters) -> impl Iterator<Item = (TokenType, String)> {
+    let text = without_symbols(text, letters);
+    let mut start = 0;
+    let groups = std::iter::from_fn(move || {
+        let mut rest = Some(&text[start..]).filter(|rest| !rest.is_empty())?;
+        let group = next_tokens(&mut rest);
+        start = text.len() - rest.len();
+        let typed = (0..group.len())
+            .map(|position| (type_of(&group, position), letters.lower(group[position])));
+        Some(Vec::from_iter(typed))
+    });
+    groups
+        .flatten()
+        .filter(|(_, token)| token.len() <= WORD_BYTES_MAX)
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct Configuration {
-    language: Language,
-    letters: Letters,
+/// Replaces each byte of the non-ASCII characters that are not letters with a separator.
+pub(super) fn without_symbols(text: &str, letters: Letters) -> Cow<'_, str> {
+    if letters == Letters::Ascii || text.is_ascii() {
+        return text.into();
+    }
+    let mut out = String::with_capacity(text.len());
+    for next in text.chars() {
+        if next.is_ascii() || letters.is_alphanumeric(next) || is_mark(next) {
+            out.push(next);
+        } else {
+            out.extend(std::iter::repeat_n(' ', next.len_utf8()));
+        }
+    }
+    out.into()
 }
 
-impl Configuration {
-    const ALL: [(Language, u32, &str); 2] = [
-        (Language::Simple, 3748, "simple"),
-        (Language::English, 13_200, "english"),
-    ];
-
-    pub(crate) fn oid_of(name: &str) -> Result<u32> {
-        let bare = name.to_ascii_lowercase().replace('"', "");
-        let found = Self::ALL
-            .iter()
-            .find(|known| known.2 == bare.trim_start_matches("pg_catalog."));
-        found.map(|known| known.1).ok_or_else(|| {
-            crate::Error::unsupported(format_args!("text search configuration \"{name}\""))
-                .with_hint("Use simple or english.")
-        })
+/// The type of one of the tokens that [`next_tokens`] has returned together.
+fn type_of(group: &[&str], position: usize) -> TokenType {
+    use TokenType::*;
+    let token = group[position];
+    if group.len() > 1 && group[0].contains('/') {
+        return [Url, Host, UrlPath][position];
     }
-
-    pub(crate) fn from_oid(oid: i64, letters: Letters) -> Result<(Self, &'static str)> {
-        let found = Self::ALL.iter().find(|known| i64::from(known.1) == oid);
-        found
-            .map(|&(language, _, name)| (Self { language, letters }, name))
-            .ok_or_else(|| {
-                error!(
-                    UNDEFINED_OBJECT,
-                    "text search configuration with OID {oid} does not exist"
-                )
-            })
+    let unsigned = token.trim_start_matches(['-', '+']);
+    if unsigned.chars().all(|c| c.is_ascii_digit() || c == '.') {
+        return match unsigned.matches('.').count() {
+            0 if unsigned == token => Unsigned,
+            0 => Signed,
+            1 => Decimal,
+            _ => Version,
+        };
     }
-
-    /// One item for each position. A stop word is `None`.
-    pub(super) fn lexemes(self, text: &str) -> impl Iterator<Item = Option<String>> {
-        let text = self.without_symbols(text);
-        let mut start = 0;
-        let tokens = std::iter::from_fn(move || {
-            let mut rest = Some(&text[start..]).filter(|rest| !rest.is_empty())?;
-            let tokens = next_tokens(&mut rest);
-            start = text.len() - rest.len();
-            Some(Vec::from_iter(
-                tokens.into_iter().map(|token| self.letters.lower(token)),
-            ))
-        });
-        tokens
-            .flatten()
-            .filter(|token| token.len() <= WORD_BYTES_MAX)
-            .map(move |word| {
-                if self.language == Language::Simple
-                    || word.starts_with('-')
-                    || !word.chars().all(|c| is_letter(c) || c == '-')
-                {
-                    return Some(word);
-                }
-                (!STOP_WORDS.split(' ').any(|stop| stop == word))
-                    .then(|| Stemmer::create(Algorithm::English).stem(&word).into_owned())
-            })
+    if token.contains('@') {
+        return Email;
+    } else if host_length(token) == Some(token.len()) {
+        return Host;
+    } else if !token.chars().all(|c| is_word(c) || c == '-') {
+        return File;
     }
-
-    /// Replaces each byte of the non-ASCII characters that are not letters with a separator.
-    pub(super) fn without_symbols(self, text: &str) -> Cow<'_, str> {
-        if self.letters == Letters::Ascii || text.is_ascii() {
-            return text.into();
-        }
-        let mut out = String::with_capacity(text.len());
-        for next in text.chars() {
-            if next.is_ascii() || self.letters.is_alphanumeric(next) || is_mark(next) {
-                out.push(next);
-            } else {
-                out.extend(std::iter::repeat_n(' ', next.len_utf8()));
-            }
-        }
-        out.into()
+    let [of_ascii, of_letters, with_digits] = match (group.len(), position) {
+        (1, _) => [AsciiWord, Word, NumberedWord],
+        (_, 0) => [AsciiCompound, Compound, NumberedCompound],
+        _ => [AsciiPart, Part, NumberedPart],
+    };
+    if token.contains(|c: char| c.is_ascii_digit()) {
+        with_digits
+    } else if token.is_ascii() {
+        of_ascii
+    } else {
+        of_letters
     }
 }
 

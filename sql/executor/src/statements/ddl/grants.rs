@@ -10,7 +10,6 @@ use super::objects::noun;
 use super::{Editor, column_position};
 use crate::catalog::Property;
 use crate::catalog::stored::type_reference;
-use crate::foundation::names::is_system_schema;
 use crate::syntax::{Name, ObjectKind, Role, text};
 
 /// The most privileges on one object. Each role, column and kind of privilege counts.
@@ -23,12 +22,11 @@ impl Editor {
     pub(super) async fn grant(&mut self, statement: &ast::GrantStmt) -> Result<()> {
         self.check_grantor(statement.grantor.as_ref()).await?;
         let grantees = self.grantees(statement).await?;
-        if statement.objtype == "OBJECT_LANGUAGE" {
-            return grant_on_languages(statement, &grantees);
-        }
         let mut targets = Vec::new();
         for object in &statement.objects {
-            targets.extend(self.grant_targets(statement, object).await?);
+            if !self.grant_on_builtin(statement, object, &grantees)? {
+                targets.extend(self.grant_targets(statement, object).await?);
+            }
         }
         for oid in targets {
             let catalog = self.catalog();
@@ -116,11 +114,6 @@ impl Editor {
         let oid = match kind {
             "SCHEMA" => {
                 let name = text(object)?;
-                ensure!(
-                    !is_system_schema(&name),
-                    FEATURE_NOT_SUPPORTED,
-                    "changing the privileges on schema {name} is not supported"
-                );
                 let schema = catalog.schema(&name);
                 schema
                     .ok_or_else(|| error!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist"))?
@@ -323,26 +316,6 @@ impl Editor {
         }
         Ok(())
     }
-}
-
-/// Everyone may use every language, so only taking that away would have an effect.
-fn grant_on_languages(statement: &ast::GrantStmt, grantees: &[String]) -> Result<()> {
-    requested(statement, &[Privilege::Usage], None)?;
-    for language in &statement.objects {
-        let name = text(language)?;
-        ensure!(
-            matches!(&*name, "sql" | "plpgsql" | "wasm"),
-            UNDEFINED_OBJECT,
-            "language \"{name}\" does not exist"
-        );
-    }
-    let restricts = !statement.is_grant && grantees.iter().any(|name| name == PUBLIC);
-    ensure!(
-        !restricts,
-        FEATURE_NOT_SUPPORTED,
-        "revoking the use of a language from PUBLIC is not supported"
-    );
-    Ok(())
 }
 
 /// The privileges that a statement names, for an object that has `all`.

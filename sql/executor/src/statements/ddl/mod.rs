@@ -6,6 +6,8 @@
 mod alter;
 mod analyze;
 mod attachments;
+mod builtin_grants;
+mod casts;
 mod columns;
 mod constraints;
 mod create;
@@ -35,6 +37,7 @@ mod sequences;
 mod split;
 mod storage;
 mod temporary;
+mod text_search;
 mod triggers;
 mod types;
 

@@ -5,6 +5,7 @@ use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::internal::{EXTENSIONS, Error, Result, Type};
 
+use super::text_search::names;
 use super::{Editor, find_constraint};
 use crate::syntax::{Name, ObjectKind, Role, text};
 
@@ -23,6 +24,9 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Role(_) => "role",
         Definition::Extension => "extension",
         Definition::Operator(_) => "operator",
+        Definition::Cast(_) => "cast",
+        Definition::SearchConfiguration(_) => "text search configuration",
+        Definition::Dictionary(_) => "text search dictionary",
         Definition::Database => "database",
         Definition::Options(_) => "options",
         Definition::DefaultGrants(..) => "default privileges",
@@ -32,6 +36,9 @@ pub(super) fn noun(object: &Object) -> &'static str {
 
 /// The name, with the signature of a routine.
 pub(super) fn label(object: &Object) -> String {
+    if let Some(cast) = object.cast() {
+        return format!("from {} to {}", cast.source, cast.target);
+    }
     object.routine().map_or_else(
         || object.name.clone(),
         |routine| call_label(&object.name, &routine.signature()),
@@ -53,10 +60,15 @@ impl Editor {
     pub(super) async fn apply_to_object(&mut self, tree: &Node) -> Result<()> {
         match tree {
             Node::CreateFunctionStmt(create) => self.create_routine(create).await,
-            Node::DefineStmt(create) if create.kind == "OBJECT_OPERATOR" => {
-                self.create_operator(create).await
-            }
-            Node::DefineStmt(create) => self.create_aggregate(create).await,
+            Node::DefineStmt(create) => match create.kind.as_str() {
+                "OBJECT_OPERATOR" => self.create_operator(create).await,
+                "OBJECT_TSCONFIGURATION" => self.create_search_configuration(create).await,
+                "OBJECT_TSDICTIONARY" => self.create_dictionary(create).await,
+                _ => self.create_aggregate(create).await,
+            },
+            Node::CreateCastStmt(create) => self.create_cast(create).await,
+            Node::AlterTsConfigurationStmt(change) => self.alter_search_configuration(change).await,
+            Node::AlterTsDictionaryStmt(change) => self.alter_dictionary(change).await,
             Node::AlterFunctionStmt(change) => self.alter_routine(change).await,
             Node::CreateEnumStmt(create) => self.create_enum(create).await,
             Node::AlterEnumStmt(change) => self.alter_enum(change).await,
@@ -125,6 +137,9 @@ impl Editor {
             }
             (kind @ ("TRIGGER" | "POLICY"), _) => Name::with_member(object)
                 .and_then(|(table, name)| self.owned_member(&kind.to_lowercase(), &table, &name)),
+            ("CAST", _) => self.owned_cast(object),
+            ("TSCONFIGURATION", _) => self.owned_search_object(&names(object)?, Type::RegConfig),
+            ("TSDICTIONARY", _) => self.owned_search_object(&names(object)?, Type::RegDictionary),
             ("ROLE", _) => self.role(&Role::Named(text(object)?)).await,
             ("EXTENSION", _) => {
                 let name = text(object)?;

@@ -1,7 +1,6 @@
 //! User-defined operators. Each is another name for a function with one or two parameters.
 
 use sql_planner::binder::bind_type;
-use sql_planner::metadata::Privilege;
 use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
@@ -67,30 +66,12 @@ impl Editor {
                     .with_hint("An operator needs a user-defined function."),
             );
         };
-        let user = self.context.user();
-        ensure!(
-            self.context.holds(
-                user,
-                object.oid,
-                &object.owner,
-                &object.grants,
-                Privilege::Execute
-            ),
-            INSUFFICIENT_PRIVILEGE,
-            "permission denied for function {}",
-            object.name
-        );
+        self.require_execute(object)?;
         Ok(object.oid)
     }
 
     pub(super) fn find_operator(&self, name: &ast::ObjectWithArgs) -> Result<Object> {
-        let mut types = Vec::new();
-        for operand in &name.objargs {
-            // The other case is the `NONE` of a prefix operator.
-            if let Node::TypeName(ty) = operand {
-                types.push(bind_type(ty, &*self.context)?.0);
-            }
-        }
+        let types = self.argument_types(name)?;
         let (qualifier, symbol) = name.objname.split()?;
         let objects = self.context.catalog().objects();
         for schema in sql_planner::internal::Catalog::schemas(&*self.context, qualifier)? {

@@ -2,7 +2,7 @@
 
 use sql_planner::binder::{Place, bind_type, define_scalar};
 use sql_planner::internal::Catalog as _;
-use sql_planner::metadata::Table;
+use sql_planner::metadata::{Privilege, Table};
 use sql_planner::objects::{
     Aggregate, Callee, Definition, Language, Mode, Object, Parameter, Routine, RoutineKind,
 };
@@ -58,15 +58,38 @@ impl Editor {
             .collect())
     }
 
-    pub(super) fn find_routine(&self, kind: &str, name: &ast::ObjectWithArgs) -> Result<Object> {
-        let types = name.objargs.iter().filter_map(|ty| {
-            if let Node::TypeName(ty) = ty {
-                Some(bind_type(ty, &*self.context).map(|(ty, _)| ty))
-            } else {
-                None
+    /// The types that follow the name of a routine or operator.
+    pub(super) fn argument_types(&self, name: &ast::ObjectWithArgs) -> Result<Vec<Type>> {
+        let mut types = Vec::new();
+        for argument in &name.objargs {
+            // The other case is the `NONE` of a prefix operator.
+            if let Node::TypeName(ty) = argument {
+                types.push(bind_type(ty, &*self.context)?.0);
             }
-        });
-        let types = types.collect::<Result<Vec<_>>>()?;
+        }
+        Ok(types)
+    }
+
+    pub(super) fn require_execute(&self, routine: &Object) -> Result<()> {
+        let Object {
+            oid,
+            owner,
+            grants,
+            name,
+            ..
+        } = routine;
+        let user = self.context.user();
+        ensure!(
+            self.context
+                .holds(user, *oid, owner, grants, Privilege::Execute),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for function {name}"
+        );
+        Ok(())
+    }
+
+    pub(super) fn find_routine(&self, kind: &str, name: &ast::ObjectWithArgs) -> Result<Object> {
+        let types = self.argument_types(name)?;
         let mut found = self.routines_named(&name.objname)?;
         let word = kind.to_lowercase();
         found.retain(|(_, routine)| {

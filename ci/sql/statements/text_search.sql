@@ -1,0 +1,36 @@
+-- The built-in languages.
+select to_tsvector('french', 'Les chevaux et ils mangeaient des pommes'), to_tsvector('german', 'Dass unsere Häuser an den Straßen stehen');
+select to_tsvector('spanish', 'Vosotros cantabais las canciones'), to_tsvector('russian', 'Кошки и running dogs'), to_tsvector('hungarian', 'az első házak');
+select cfgname, to_tsvector(oid::regconfig, 'de internationales non-stops 12-ab v1.2') from pg_ts_config
+  where cfgname in ('simple', 'danish', 'dutch', 'finnish', 'italian', 'norwegian', 'portuguese', 'romanian', 'swedish', 'turkish', 'tamil', 'arabic');
+select websearch_to_tsquery('pg_catalog.french', '"chevaux de course" -mangé'), ts_headline('german', 'Die Häuser', to_tsquery('german', 'Haus'));
+select ts_lexize('english_stem', 'Stars'), ts_lexize('english_stem', 'a'), ts_lexize('simple', 'A'); select 'nosuch'::regconfig; select 'nosuch'::regdictionary;
+set default_text_search_config = french; show default_text_search_config; select to_tsvector('les chevaux'); reset default_text_search_config;
+select * from ts_token_type('default'); select * from ts_token_type('nosuch');
+
+-- Configurations and dictionaries.
+create extension unaccent; create schema s; create text search configuration s.plain (copy = french);
+alter text search configuration s.plain alter mapping for hword, hword_part, word with unaccent, french_stem;
+select to_tsvector('s.plain', 'Hôtels de la Mer-Égée'), to_tsquery('s.plain', 'hôtel'), ts_lexize('unaccent', 'Hôtel'), ts_lexize('unaccent', 'a');
+create text search dictionary stops (template = pg_catalog.simple, stopwords = english, accept = false); select ts_lexize('stops', 'The'), ts_lexize('stops', 'cat');
+create text search dictionary stems (template = snowball, language = english); create text search dictionary bad (template = snowball);
+create text search dictionary bad (stopwords = english); create text search dictionary bad (template = nosuch); create text search dictionary bad (template = simple, a = 1);
+create text search configuration sparse (parser = "default"); create text search configuration bad (parser = nosuch); select to_tsvector('sparse', 'a b');
+alter text search configuration sparse add mapping for asciiword with stops, stems; alter text search configuration sparse add mapping for nosuch with simple;
+alter text search configuration sparse add mapping for uint, email, host, hword_numpart, version with simple;
+select to_tsvector('sparse', 'The 12 cats -3 1.5 1.2.3 a@b.org example.org/x ab-c3 /tmp/x r2d2 é');
+alter text search configuration sparse drop mapping for uint; alter text search configuration sparse drop mapping for uint;
+alter text search configuration sparse drop mapping if exists for uint; alter text search configuration sparse alter mapping replace stems with simple;
+select maptokentype, mapseqno, mapdict::regdictionary from pg_ts_config_map where mapcfg = 'sparse'::regconfig;
+alter text search dictionary stops (accept = true, stopwords); select to_tsvector('sparse', 'The cats');
+set default_text_search_config = 's.plain'; select to_tsvector('Hôtels'), get_current_ts_config(); reset default_text_search_config;
+
+-- Stored definitions follow a configuration, and keep it from being dropped.
+create table page (body text, words tsvector generated always as (to_tsvector('s.plain', body)) stored); create index on page using gin (to_tsvector('s.plain', body));
+insert into page values ('Les hôtels'), ('Un été'); alter text search configuration s.plain rename to folded; alter text search configuration s.folded set schema public;
+select * from page where to_tsvector('folded', body) @@ to_tsquery('folded', 'hotel'); select indexdef from pg_indexes where tablename = 'page';
+comment on text search configuration folded is 'No accents'; select obj_description('folded'::regconfig, 'pg_ts_config');
+ann: select to_tsvector('folded', 'étés'); alter text search configuration folded drop mapping for word; drop text search dictionary stems;
+drop text search configuration folded; drop text search configuration folded cascade; table page; drop text search configuration if exists folded;
+drop text search dictionary stops; drop text search dictionary stops cascade; select 'sparse'::regconfig; alter text search dictionary stems owner to ann;
+ann: drop text search dictionary stems;
