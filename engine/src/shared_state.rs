@@ -10,6 +10,7 @@ use crate::groups::Groups;
 use crate::indexes::cursors::Cursors;
 use crate::memory::DefragSignals;
 use crate::memory::capacity_forecast::CapacityForecast;
+use crate::memory::compression::SharedCompression;
 use crate::memory::pressure::MemoryPressure;
 use crate::memory::sql::SqlMemory;
 use crate::memory::transient::MemoryAccounts;
@@ -109,6 +110,7 @@ pub struct SharedState {
     pub(crate) memory_accounts: MemoryAccounts,
     /// The spill logs, with `disk-limit`.
     pub(crate) spill: SharedSpill,
+    pub(crate) compression: SharedCompression,
     /// Measured fragmentation and `MEMORY PURGE` requests.
     pub(crate) defrag: DefragSignals,
     /// Users and authentication state.
@@ -251,6 +253,7 @@ impl SharedState {
             sql_memory: SqlMemory::default(),
             memory_accounts: MemoryAccounts::new(placement.core_count()),
             spill: SharedSpill::default(),
+            compression: SharedCompression::default(),
             defrag: DefragSignals::default(),
             access: Access::default(),
             system: SystemRecords::default(),

@@ -5,6 +5,9 @@
 //! to the start of the arena; otherwise the kernel would merge them and the gaps between them into
 //! huge pages again.
 //!
+//! A *drain* is a cheaper cycle of one pass. It only empties the emptiest record pages into the
+//! others, and reads no other record.
+//!
 //! A pass visits the timing wheel, the key tables and the large collections. The wheel cannot look
 //! up a handle, so a record with an expiry time moves when the pass reaches its wheel entry. Before
 //! that, a sweep frees dead slots and rebuilds the wheel's own chunks.
@@ -54,6 +57,8 @@ struct Pass {
     relocation: Relocation,
     position: Position,
     is_last: bool,
+    /// The pages to empty are chosen after the sweep, which changes their counts.
+    plans_drain: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -87,15 +92,16 @@ pub(crate) struct Context<'a> {
 }
 
 impl Defrag {
-    /// Starts a cycle, replacing the current one.
-    pub(crate) fn begin(&mut self, expirer: &mut Expirer) {
+    /// Starts a cycle or a drain, replacing the current one.
+    pub(crate) fn begin(&mut self, expirer: &mut Expirer, is_drain: bool) {
         expirer.start_sweep();
         self.pass = Some(Box::new(Pass {
             relocation: Relocation::new(None),
             position: Position::Sweep {
                 entries: 2 * expirer.wheel().len(),
             },
-            is_last: false,
+            is_last: is_drain,
+            plans_drain: is_drain,
         }));
     }
 
@@ -123,6 +129,10 @@ impl Defrag {
                 return true;
             }
             work += 1;
+            if pass.plans_drain && !matches!(pass.position, Position::Sweep { .. }) {
+                pass.plans_drain = false;
+                pass.relocation = cx.heap.plan_drain();
+            }
             if let Some(next) =
                 relocate_at(cx, pass.position, &mut pass.relocation, &mut self.counts)
             {
@@ -134,6 +144,7 @@ impl Defrag {
                     relocation: Relocation::new(Some(frontier)),
                     position: Position::Wheel { cursor: 0 },
                     is_last: true,
+                    plans_drain: false,
                 })),
                 _ => None,
             };
@@ -161,20 +172,22 @@ fn relocate_at(
             }
         }
         Position::Wheel { cursor } => {
-            let next = cx.expirer.relocate_armed(cx.heap, cursor, |heap, handle| {
-                let key = Key::new(heap.record(handle).key(), cx.key_seed);
-                let hash = key.hash;
-                let partition = key.partition();
-                let moved = cx.dbs.iter_mut().find_map(|keyspace| {
-                    let (place, _) = keyspace
-                        .table(partition)?
-                        .find(hash, |other| other == handle)?;
-                    heap.relocate(pass, handle, |_, new| {
-                        keyspace.relocate(partition, place, new)
-                    })
+            let next = cx
+                .expirer
+                .relocate_armed(cx.heap, pass, cursor, |heap, pass, handle| {
+                    let key = Key::new(heap.record(handle).key(), cx.key_seed);
+                    let hash = key.hash;
+                    let partition = key.partition();
+                    let moved = cx.dbs.iter_mut().find_map(|keyspace| {
+                        let (place, _) = keyspace
+                            .table(partition)?
+                            .find(hash, |other| other == handle)?;
+                        heap.relocate(pass, handle, |_, new| {
+                            keyspace.relocate(partition, place, new)
+                        })
+                    });
+                    counts.count_key(moved).unwrap_or(handle)
                 });
-                counts.count_key(moved).unwrap_or(handle)
-            });
             next.map_or(
                 Position::Keys {
                     db: 0,

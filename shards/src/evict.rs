@@ -27,6 +27,7 @@ pub use policy::{Eviction, Lfu};
 pub(crate) use reclaim::{evict_one, reclaim};
 pub(crate) use sample::{Context, Counts, Victim};
 
+use crate::key::Db;
 use crate::key_queue::KeyQueue;
 use ledger::Membership;
 use pace::Pace;
@@ -48,6 +49,14 @@ pub(crate) struct Evictor {
     pool: Pool,
     /// The evicted keys that have yet to be logged.
     evicted: KeyQueue,
+}
+
+/// The keys that are evicted before others.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Preference {
+    /// Those of this database, by its own policy.
+    pub(crate) db: Option<Db>,
+    pub(crate) spares_keys_on_disk: bool,
 }
 
 /// What eviction needs from its shard.
@@ -77,6 +86,9 @@ pub(crate) trait Host {
 
     /// Continues the sweep of the timer wheel, and returns whether one is running.
     fn sweep_timers(&mut self, budget: usize) -> bool;
+
+    /// Where to look first for a victim of the shard's own limit.
+    fn preference(&self) -> Option<Preference>;
 
     /// Whether [`Host::is_pinned`] can be true.
     fn may_pin_keys(&self) -> bool;

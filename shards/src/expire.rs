@@ -17,7 +17,7 @@ pub(crate) use reports::ExpiryReports;
 
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::Keyspace;
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record::{self, Deadline};
 use crate::storage::table::Place;
 use crate::wheel::{BATCH, Batch, Wheel};
@@ -217,18 +217,24 @@ impl Expirer {
     }
 
     /// Offers the records of a few timers to `relocate`, which returns the handle that a record has
-    /// afterwards. Returns the next cursor, or `None` at the end.
+    /// afterwards, and moves dead slots itself. Returns the next cursor, or `None` at the end.
     pub(crate) fn relocate_armed(
         &mut self,
         heap: &mut Heap,
+        pass: &mut Relocation,
         cursor: u64,
-        relocate: impl FnOnce(&mut Heap, Handle) -> Handle,
+        relocate: impl FnOnce(&mut Heap, &mut Relocation, Handle) -> Handle,
     ) -> Option<u64> {
         self.wheel.update_at(cursor, |id| {
             let handle = handle_of(*id);
-            if !record::is_dead(heap.bytes(handle)) {
-                *id = relocate(heap, handle).bits();
+            if pass.skips(handle) {
+                return;
             }
+            let moved = match record::is_dead(heap.bytes(handle)) {
+                true => self.dead.relocate(heap, pass, handle),
+                false => relocate(heap, pass, handle),
+            };
+            *id = moved.bits();
         })
     }
 }

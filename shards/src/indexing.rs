@@ -24,6 +24,8 @@ const FEED_BYTES_MAX: usize = 64 << 20;
 #[derive(Default)]
 pub(crate) struct Indexing {
     prefixes: Vec<(Db, Vec<u8>)>,
+    /// Those of the indexes with vectors.
+    addressed_prefixes: Vec<(Db, Vec<u8>)>,
     feed: ModifiedKeys,
     /// Index memory by database.
     bytes: Vec<usize>,
@@ -39,9 +41,16 @@ impl Indexing {
     }
 
     fn covers(&self, db: Db, key: &[u8]) -> bool {
-        self.prefixes
-            .iter()
-            .any(|(indexed, prefix)| *indexed == db && key.starts_with(prefix))
+        any_covers(&self.prefixes, db, key)
+    }
+
+    /// Whether an index may read this hash's vectors by their address.
+    pub(crate) fn uses_addresses_of(&self, db: Db, key: &[u8]) -> bool {
+        any_covers(&self.addressed_prefixes, db, key)
+    }
+
+    pub(crate) fn set_addressed_prefixes(&mut self, prefixes: Vec<(Db, Vec<u8>)>) {
+        self.addressed_prefixes = prefixes;
     }
 
     pub(crate) fn note_key(&mut self, db: Db, key: &[u8]) {
@@ -116,6 +125,11 @@ impl Indexing {
             self.set_bytes(heap, db, self.bytes_of(db).saturating_sub(expected_bytes));
         }
     }
+}
+
+fn any_covers(prefixes: &[(Db, Vec<u8>)], db: Db, key: &[u8]) -> bool {
+    let covers = |(indexed, prefix): &(Db, Vec<u8>)| *indexed == db && key.starts_with(prefix);
+    prefixes.iter().any(covers)
 }
 
 fn entry_of(by_db: &mut Vec<usize>, db: Db) -> &mut usize {

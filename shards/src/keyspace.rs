@@ -5,8 +5,8 @@
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::item::TagHash;
-use crate::storage::record::Deadline;
-use crate::storage::stub::charged_bytes;
+use crate::storage::record::{Deadline, Record};
+use crate::storage::stub::{Stub, charged_bytes};
 use crate::storage::table::{Entry, Place, Table};
 use crate::storage::tag_index::TagIndex;
 
@@ -15,6 +15,9 @@ const TABLES_BYTES: usize = PARTITION_COUNT as usize * (size_of::<Table>() + siz
 
 /// The cost of a table entry at the typical load factor.
 pub(crate) const ENTRY_BYTES: usize = 10;
+
+/// About what a key whose value is on disk takes in memory, apart from its name.
+const DISK_STUB_BYTES: usize = 50;
 
 /// A database.
 #[derive(Default)]
@@ -32,7 +35,39 @@ pub(crate) struct Keyspace {
     /// Memory used by records, excluding the elements of large collections. A cold value counts as
     /// if it were in memory.
     record_bytes: usize,
+    stubs: StubTotals,
     tags: TagIndex,
+}
+
+/// Sums over stubs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StubTotals {
+    /// The part of the records' memory that is counted, but not in use.
+    saved_bytes: isize,
+    /// About the memory of those whose value is on disk.
+    disk_stub_bytes: usize,
+}
+
+impl StubTotals {
+    pub(crate) fn of(record: Record<'_>) -> StubTotals {
+        StubTotals {
+            saved_bytes: Stub::of(record).map_or(0, |stub| stub.saved_bytes as isize),
+            disk_stub_bytes: match record.is_on_disk() {
+                true => record.key().len() + DISK_STUB_BYTES,
+                false => 0,
+            },
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: StubTotals) {
+        self.saved_bytes += other.saved_bytes;
+        self.disk_stub_bytes += other.disk_stub_bytes;
+    }
+
+    fn subtract(&mut self, other: StubTotals) {
+        self.saved_bytes -= other.saved_bytes;
+        self.disk_stub_bytes -= other.disk_stub_bytes;
+    }
 }
 
 /// One table's part of the totals in a [`Keyspace`].
@@ -43,6 +78,7 @@ struct TableTotals {
     hashes_timed: usize,
     deadline_sum: u128,
     record_bytes: usize,
+    stubs: StubTotals,
 }
 
 impl Keyspace {
@@ -78,6 +114,35 @@ impl Keyspace {
     /// Memory used by records, including their share of the tables and of the tag index.
     pub(crate) fn record_bytes(&self) -> usize {
         self.record_bytes + self.len * ENTRY_BYTES + self.tags.bytes()
+    }
+
+    /// The part of [`Keyspace::record_bytes`] that is in memory.
+    pub(crate) fn resident_bytes(&self) -> usize {
+        self.record_bytes()
+            .saturating_add_signed(-self.stubs.saved_bytes)
+    }
+
+    /// About the memory of the keys whose value is on disk.
+    pub(crate) fn disk_stub_bytes(&self) -> usize {
+        self.stubs.disk_stub_bytes
+    }
+
+    pub(crate) fn stub_totals(&self) -> StubTotals {
+        self.stubs
+    }
+
+    /// Call when a stub has entered its table. It then counts as much as its original.
+    pub(crate) fn add_stub(&mut self, stub: Record<'_>) {
+        let totals = StubTotals::of(stub);
+        self.record_bytes = self.record_bytes.strict_add_signed(totals.saved_bytes);
+        self.stubs.add(totals);
+    }
+
+    /// Call before a stub leaves its table.
+    pub(crate) fn remove_stub(&mut self, stub: Record<'_>) {
+        let totals = StubTotals::of(stub);
+        self.record_bytes = self.record_bytes.strict_add_signed(-totals.saved_bytes);
+        self.stubs.subtract(totals);
     }
 
     pub(crate) fn tags(&self) -> &TagIndex {
@@ -174,6 +239,7 @@ impl Keyspace {
         self.hashes_timed += other.hashes_timed;
         self.deadline_sum += other.deadline_sum;
         self.record_bytes += other.record_bytes;
+        self.stubs.add(other.stubs);
     }
 
     fn totals_of(&self, heap: &Heap, index: usize) -> TableTotals {
@@ -184,6 +250,7 @@ impl Keyspace {
         self.tables[index].visit(&mut |entry| {
             let record = heap.record(entry.handle);
             totals.record_bytes += charged_bytes(record, heap.bytes_of(entry.handle));
+            totals.stubs.add(StubTotals::of(record));
             totals.hashes_timed += usize::from(record.has_field_deadlines());
             if let Some(deadline) = record.deadline() {
                 totals.timed += 1;
@@ -199,6 +266,8 @@ impl Keyspace {
         self.hashes_timed = self.hashes_timed - removed.hashes_timed + added.hashes_timed;
         self.deadline_sum = self.deadline_sum - removed.deadline_sum + added.deadline_sum;
         self.record_bytes = self.record_bytes - removed.record_bytes + added.record_bytes;
+        self.stubs.subtract(removed.stubs);
+        self.stubs.add(added.stubs);
     }
 
     /// Reserves capacity for `entries` in an empty partition.
@@ -406,6 +475,13 @@ pub(crate) struct ScanPosition {
 }
 
 impl ScanPosition {
+    pub(crate) fn at_start_of(db: Db) -> ScanPosition {
+        ScanPosition {
+            db: db.0,
+            ..ScanPosition::default()
+        }
+    }
+
     /// The database that the scan is in, or `None` if it has passed all of them.
     pub(crate) fn db(&self, dbs: &[Keyspace]) -> Option<Db> {
         (usize::from(self.db) < dbs.len()).then_some(Db(self.db))

@@ -50,10 +50,21 @@ impl Quotas {
         self.bounds.get(usize::from(db.0)).copied()
     }
 
-    /// Measures the large collections if any database has a memory quota. O(n) in their number.
-    pub(crate) fn measure_larges(&mut self, larges: &Larges, heap: &Heap, db_count: usize) {
+    /// Measures the large collections if any database has a memory quota, or if the databases
+    /// `have_shares` of memory. O(n) in their number.
+    pub(crate) fn measure_larges(
+        &mut self,
+        larges: &Larges,
+        heap: &Heap,
+        db_count: usize,
+        have_shares: bool,
+    ) {
         self.large_bytes.clear();
-        if self.bounds.iter().any(|bound| bound.bytes_max.is_some()) {
+        if self
+            .bounds
+            .iter()
+            .any(|bound| bound.bytes_max.is_some() || have_shares)
+        {
             self.large_bytes.resize(db_count, 0);
             larges.add_bytes_by_db(heap, &mut self.large_bytes);
         }

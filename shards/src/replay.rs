@@ -132,6 +132,12 @@ impl Shard {
                         if is_lost {
                             Ok(())
                         } else {
+                            self.restore_collections(
+                                logged.command,
+                                logged.args,
+                                entry.db,
+                                entry.clock_ms,
+                            );
                             run(self, &mut logged)
                         }
                     });

@@ -11,6 +11,7 @@
 
 mod change_index;
 mod collections;
+mod compression;
 mod damage;
 mod defrag;
 mod digest;
@@ -27,6 +28,7 @@ mod invariants;
 mod items;
 mod load;
 pub(crate) mod long_reply;
+mod memory_shares;
 mod observers;
 pub(crate) mod partitions;
 mod prefetch;

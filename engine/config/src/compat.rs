@@ -69,6 +69,7 @@ impl Settings {
                 "stream-idmp-maxsize" => extended.idmp_window.len = parse(name, text)?,
                 "tcp-backlog" => extended.tcp_backlog = parse(name, text)?,
                 "threads" => extended.threads = parse(name, text)?,
+                "value-compression" => extended.value_compression = Some(parse(name, text)?),
                 _ => {}
             }
         }
@@ -113,7 +114,7 @@ impl Settings {
 }
 
 /// The name and text of each field. An absent value or a flag that is off has no text.
-fn entries(extended: ExtendedSettings) -> [(&'static str, String); 30] {
+fn entries(extended: ExtendedSettings) -> [(&'static str, String); 31] {
     let ExtendedSettings {
         announced_host,
         announced_port,
@@ -139,6 +140,7 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 30] {
         sql_locale,
         sql_memory_mib,
         threads,
+        value_compression,
     } = extended;
     let flag = |is_on: bool, text: &str| {
         if is_on {
@@ -198,6 +200,10 @@ fn entries(extended: ExtendedSettings) -> [(&'static str, String); 30] {
         ("stream-idmp-maxsize", idmp_window.len.to_string()),
         ("tcp-backlog", tcp_backlog.to_string()),
         ("threads", threads.to_string()),
+        (
+            "value-compression",
+            value_compression.map_or_else(String::new, |it| it.to_string()),
+        ),
     ]
 }
 
@@ -250,6 +256,7 @@ mod tests {
             sql_locale: "en_US.UTF-8".to_owned(),
             sql_memory_mib: 16_777_216,
             threads: 256,
+            value_compression: Some("off pages=auto".parse().unwrap()),
         };
         let mut settings = Settings::default();
         settings.set_extended(changed.clone());

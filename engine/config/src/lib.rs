@@ -27,6 +27,8 @@ pub mod replica_set;
 pub mod settings;
 mod text_file;
 pub mod tls;
+#[doc(hidden)]
+pub mod value_compression;
 mod xml;
 
 pub use error::{ConfigError, SettingError};

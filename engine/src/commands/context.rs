@@ -31,6 +31,7 @@ use persistence::snapshot::AfterSave;
 use persistence::wal::buffer::WalBuffer;
 use scripts::{Digest, Library};
 use shards::Db;
+use shards::cold::compression::Estimation;
 use shards::share::{Refusal, Tenant};
 use shards::wal::Lsn;
 use std::sync::Arc;
@@ -132,6 +133,20 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     /// False while another core has this core's shard for a transaction.
     pub(super) fn has_shard(&self) -> bool {
         !self.core.transfer.is_transferred()
+    }
+
+    /// This core's shard, for taking a sample.
+    pub(super) fn shard(&self) -> Option<&shards::Shard> {
+        self.core
+            .transfer
+            .is_available()
+            .then_some(&self.core.executor.shard)
+    }
+
+    /// See [`shards::Shard::sample_compression`].
+    pub(super) fn sample_compression(&mut self, db: Db) -> Option<Estimation> {
+        let is_available = self.core.transfer.is_available();
+        is_available.then(|| self.core.executor.shard.sample_compression(db))
     }
 
     /// The port that all cores share.

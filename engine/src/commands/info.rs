@@ -1,4 +1,5 @@
-//! `INFO`: the standard Redis sections, plus `engine`, `cores` and, with `disk-limit`, `spill`.
+//! `INFO`: the standard Redis sections, plus `engine` and `cores`, and `spill` and `compression` if
+//! those are in use.
 //!
 //! Fields for features that do not exist here, such as forks, have the value that Redis reports
 //! when they are unused.
@@ -43,6 +44,7 @@ const SECTIONS: &[&str] = &[
     "engine",
     "cores",
     "spill",
+    "compression",
     "keyspace",
 ];
 
@@ -53,7 +55,7 @@ const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 const WITHOUT_STATISTICS: &[&str] = &["server", "cpu", "modules", "cluster", "spill"];
 
 /// Sections that describe the whole server on a per-core port too. The others describe its core.
-const OF_SERVER: &[&str] = &["replication", "engine", "cores"];
+const OF_SERVER: &[&str] = &["replication", "engine", "cores", "compression"];
 
 /// `INFO [section ...]`
 pub(super) fn info<K: Kernel>(
@@ -63,6 +65,11 @@ pub(super) fn info<K: Kernel>(
 ) {
     let mut wanted = wanted_sections(request.args().iter_from(1));
     wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
+    let is_compression_relevant = || {
+        ctx.shared().compression.total().is_some()
+            || ctx.settings().extended().value_compression.is_some()
+    };
+    wanted.retain(|section| *section != "compression" || is_compression_relevant());
     let cores = cores_to_ask(&wanted, ctx.core_id(), ctx.slot_map());
     let node = ctx.node();
     ctx.scatter_to(
@@ -241,6 +248,7 @@ impl View {
                 .report()
                 .iter()
                 .for_each(|report| write_spill(report, text)),
+            "compression" => super::compression::write_info(ctx, self.usage.shard_bytes, text),
             "modules" => super::module::write_info(text),
             "commandstats" => self.write_commandstats(text),
             "errorstats" => self.write_errorstats(text),

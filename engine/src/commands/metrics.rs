@@ -260,6 +260,7 @@ fn collect_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], o
         .report()
         .iter()
         .for_each(|report| collect_spill(report, out));
+    super::compression::collect(ctx, usage.shard_bytes, out);
     let series = [
         ("records", usage.memory.records as u64),
         (

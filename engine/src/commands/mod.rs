@@ -11,6 +11,7 @@ mod client;
 mod cluster;
 mod command;
 mod commandlog;
+mod compression;
 mod config;
 mod connection;
 mod context;
@@ -192,6 +193,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "latency|latest" => latency::latest,
         "latency|reset" => latency::reset,
         "lolwut" => server::lolwut,
+        "memory|compressibility" => compression::estimate,
         "memory|doctor" => memory::doctor,
         "memory|malloc-stats" => memory::malloc_stats,
         "memory|purge" => memory::purge,

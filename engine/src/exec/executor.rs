@@ -214,6 +214,9 @@ impl Executor {
             has_rules = (self.quotas.rule_writes() || self.notices.needs_details())
                 && command.flags.has(Flags::WRITE);
         }
+        // After the admission, which may compress the same keys.
+        self.shard
+            .restore_collections(command, job.args, job.db, job.now);
         if has_rules {
             if let Some(error) = self
                 .shard

@@ -15,6 +15,9 @@ use shards::{Db, Deadline, Full, Shard};
 use std::collections::HashMap;
 use wire::{Args, Proto, Span};
 
+const OVER_SHARE: &[u8] = b"-OOM memory is full, and this namespace holds more than its share of \
+    it in data that cannot move to disk\r\n";
+
 /// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);
 
@@ -273,6 +276,10 @@ impl Executor {
         keys: impl Iterator<Item = (Db, &'k [u8])>,
         now: u64,
     ) -> Option<&'static [u8]> {
+        if self.shard.exceeds_memory_share(db) {
+            self.quotas.count(db).refusals += 1;
+            return Some(OVER_SHARE);
+        }
         let settings = self.settings.clone();
         let namespace = settings
             .namespaces

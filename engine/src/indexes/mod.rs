@@ -6,6 +6,7 @@
 //! each query slice.
 
 pub(crate) mod cursors;
+pub(crate) mod estimate;
 pub(crate) mod fanout;
 mod graphs;
 mod queries;
@@ -166,6 +167,7 @@ impl Indexes {
     ) -> Vec<Execution<Pending>> {
         let mut previous = std::mem::take(&mut self.local);
         let mut prefixes = Vec::new();
+        let mut vector_prefixes = Vec::new();
         for (db, schema) in catalog.iter().filter(|(db, _)| db.0 < shard.db_count()) {
             let kept = previous
                 .extract_if(.., |local| local.db == db && local.index.schema() == schema)
@@ -182,8 +184,13 @@ impl Indexes {
                     paused_by: None,
                 }
             }));
-            prefixes.extend(schema.prefixes().iter().map(|prefix| (db, prefix.clone())));
+            let own_prefixes = schema.prefixes().iter().map(|prefix| (db, prefix.clone()));
+            if schema.has_vectors() {
+                vector_prefixes.extend(own_prefixes.clone());
+            }
+            prefixes.extend(own_prefixes);
         }
+        shard.set_addressed_prefixes(vector_prefixes);
         shard.set_indexed_prefixes(prefixes);
         let mut orphans = Vec::new();
         for LocalIndex {

@@ -4,6 +4,9 @@
 //! (code, stacks, rounding), so the thresholds apply to the waste above a baseline: what the last
 //! cycle that made no difference left behind. Deleted data may have caused part of the baseline, so
 //! it falls by as much as the used memory does.
+//!
+//! Compression and spilling replace records with smaller ones, which leaves gaps that no new record
+//! fills. A shard that does either also starts a cheap *drain* whenever its gaps have grown.
 
 use super::allocator;
 use config::settings::DefragSettings;
@@ -25,6 +28,14 @@ const PAUSE_NS_MAX: u64 = 50_000_000;
 /// share, whatever the thresholds.
 const URGENT_WASTE_DIVISOR: u64 = 50;
 const URGENT_CPU_PERCENT: u64 = 90;
+
+/// New gaps of this fraction of a shard, and at least this size, start a drain.
+const DRAIN_GAP_DIVISOR: usize = 32;
+const DRAIN_GAP_BYTES_MIN: usize = 1 << 20;
+/// A drain with fewer moves has made no difference.
+const DRAIN_MOVES_MIN: u64 = 1000;
+/// A drain that has fallen behind its CPU share takes several steps at once, for up to this long.
+const CATCH_UP_NS_MAX: u64 = 500_000;
 
 /// Process-wide inputs of all cores' schedulers.
 #[derive(Debug, Default)]
@@ -77,6 +88,10 @@ pub(crate) struct Defragmenter {
     baseline_bytes: u64,
     /// The used memory that the baseline applies to.
     baseline_used_bytes: u64,
+    /// The shard's count of moves at the start of the last drain.
+    moves_before: u64,
+    /// The gaps that draining cannot close.
+    gap_bytes_min: usize,
     requests_seen: u64,
     total_ns: u64,
 }
@@ -88,6 +103,7 @@ struct Cycle {
     waste_bytes: u64,
     cpu_percent: u64,
     is_requested: bool,
+    is_drain: bool,
 }
 
 impl Defragmenter {
@@ -138,6 +154,7 @@ impl Defragmenter {
                 self.finish(now);
                 self.settling = None;
             }
+            (Some(cycle), _) if cycle.is_drain => {}
             (Some(cycle), _) => {
                 cycle.cpu_percent = cycle
                     .cpu_percent
@@ -154,9 +171,35 @@ impl Defragmenter {
                     waste_bytes,
                     cpu_percent,
                     is_requested,
+                    is_drain: false,
                 });
             }
             (None, _) => {}
+        }
+    }
+
+    /// Starts a drain if the shard's gaps have grown. Call it before [`Defragmenter::plan`].
+    pub(crate) fn plan_drain(
+        &mut self,
+        shard: &mut Shard,
+        settings: &DefragSettings,
+        now: MonotonicNs,
+    ) {
+        let gap_bytes = shard.gap_bytes();
+        self.gap_bytes_min = self.gap_bytes_min.min(gap_bytes);
+        let growth_bytes_max = (shard.used_bytes() / DRAIN_GAP_DIVISOR).max(DRAIN_GAP_BYTES_MIN);
+        let has_grown = gap_bytes > self.gap_bytes_min + growth_bytes_max;
+        if has_grown && settings.is_enabled && self.cycle.is_none() {
+            shard.drain_begin();
+            self.cycle = Some(Cycle {
+                started: now,
+                step_next: now,
+                waste_bytes: 0,
+                cpu_percent: settings.cpu_percent_max,
+                is_requested: false,
+                is_drain: true,
+            });
+            self.moves_before = shard.defrag_counts().hits;
         }
     }
 
@@ -182,12 +225,30 @@ impl Defragmenter {
         now: MonotonicNs,
     ) {
         let started_ns = kernel.stamp_ns();
-        let has_more = shard.defrag_step(settings.step_len);
-        let step_ns = kernel.stamp_ns().saturating_sub(started_ns);
+        let drain = self.cycle.as_ref().filter(|cycle| cycle.is_drain);
+        let is_drain = drain.is_some();
+        // Long iterations would otherwise leave it a small part of its share.
+        let owed_ns = drain.map_or(0, |cycle| {
+            now.since(cycle.step_next) * cycle.cpu_percent / 100
+        });
+        let (has_more, step_ns) = loop {
+            let has_more = shard.defrag_step(settings.step_len);
+            let step_ns = kernel.stamp_ns().saturating_sub(started_ns);
+            if !has_more || step_ns >= owed_ns.min(CATCH_UP_NS_MAX) {
+                break (has_more, step_ns);
+            }
+        };
         if has_more && let Some(cycle) = &mut self.cycle {
             cycle.step_next = MonotonicNs(
                 now.0 + (step_ns * 100 / cycle.cpu_percent.max(1)).min(step_ns + PAUSE_NS_MAX),
             );
+        } else if is_drain {
+            self.finish(now);
+            // If it has moved little, the gaps that are left cannot be closed.
+            let moves = shard.defrag_counts().hits.saturating_sub(self.moves_before);
+            if moves < DRAIN_MOVES_MIN {
+                self.gap_bytes_min = shard.gap_bytes();
+            }
         } else {
             self.finish(now);
             allocator::release_thread_cache();
@@ -198,7 +259,9 @@ impl Defragmenter {
     fn finish(&mut self, now: MonotonicNs) {
         if let Some(cycle) = self.cycle.take() {
             self.total_ns += now.since(cycle.started);
-            self.settling = Some((now, cycle.waste_bytes));
+            if !cycle.is_drain {
+                self.settling = Some((now, cycle.waste_bytes));
+            }
         }
     }
 

@@ -1,8 +1,9 @@
-//! Enforces `maxmemory` across the cores, and schedules defragmentation.
+//! Enforces `maxmemory` across the cores, and schedules compression and defragmentation.
 
 pub(crate) mod allocator;
 #[doc(hidden)]
 pub mod capacity_forecast;
+pub(crate) mod compression;
 mod defrag;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
@@ -81,6 +82,7 @@ pub(crate) struct MemoryBudget {
     /// The least that the I/O backend has used. The rest depends on the traffic.
     kernel_bytes_min: Option<usize>,
     pub(crate) defrag: Defragmenter,
+    pub(crate) compression: compression::CompressionDriver,
 }
 
 impl MemoryBudget {

@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Settings of one node that decide what data survives while it leads.
-const COMPARED_SETTINGS: [&str; 4] = [
+const COMPARED_SETTINGS: [&str; 5] = [
     "databases",
     "durability",
     "history-max-percent",
     "maxmemory-policy",
+    "value-compression",
 ];
 
 impl ReplicaSet {

@@ -401,9 +401,15 @@ impl<K: Kernel> Core<K> {
         {
             tracing::warn!("cannot apply tcp-keepalive: {error}");
         }
+        self.memory
+            .compression
+            .configure(&mut self.executor.shard, &settings);
         self.executor.settings = settings;
         self.refresh_users();
         self.share_memory();
+        if self.transfer.is_available() {
+            self.tick_compression();
+        }
         self.limit_namespaces();
     }
 

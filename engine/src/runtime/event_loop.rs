@@ -158,6 +158,9 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
+        if self.memory.compression.is_on() {
+            self.poll_compression();
+        }
         if self.spiller.is_some() {
             self.poll_spill();
         }
@@ -418,6 +421,7 @@ impl<K: Kernel> Core<K> {
             || self.txn.has_ready_rounds()
             || !self.listings.is_empty()
             || !self.long_reads.is_empty()
+            || self.memory.compression.has_work()
             || self.connection_migration.is_detaching()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()
@@ -572,6 +576,7 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_available() {
             self.executor.shard.age_access_times(self.now.wall.0);
             self.share_memory();
+            self.tick_compression();
             self.executor
                 .quotas
                 .share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);

@@ -102,6 +102,7 @@ impl<K: Kernel> Core<K> {
 
     /// Advances recovery. This core starts serving once every core has finished.
     pub(crate) fn poll_recovery(&mut self) {
+        self.compress_while_loading();
         // After a failure `recovery` stays set, so that the rest of the iteration serves no
         // requests.
         let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else {
@@ -121,17 +122,24 @@ impl<K: Kernel> Core<K> {
                         .open_graph_file(GraphFile::new(DataDir::new(dir), identity));
                 }
                 self.open_libraries();
+                if self.executor.shard.compresses() {
+                    self.executor.shard.hurry_compression();
+                }
             }
             RecoveryStep::Failed => self.stop = Stop::Stopped,
             RecoveryStep::Pending => {}
         }
         let delayed = recovery.delays_requests();
-        let is_ready =
-            self.wal.is_open() && !self.member.is_loading() && !self.has_lost_protected_keys();
+        let compression = &self.memory.compression;
+        let is_ready = self.wal.is_open()
+            && !self.member.is_loading()
+            && !self.has_lost_protected_keys()
+            && !compression.must_finish_before_serving(&self.executor.shard);
         let is_over = recovery.poll_ready(&mut persistence_context!(self), is_ready);
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
         if is_over {
+            self.compress_while_loading();
             if self.executor.shard.spills() {
                 self.executor.shard.end_recovery();
                 self.executor.report_removals(self.now.wall.0);

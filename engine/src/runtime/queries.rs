@@ -34,7 +34,10 @@ impl<K: Kernel> Core<K> {
                 let counts = [shard.fill_lease_count(*db), shard.tag_entries(*db)];
                 return CoreResponse::Counts(counts.map(|count| count as u64).into());
             }
-            CoreQuery::Stats => return CoreResponse::Stats(Box::new(self.stats())),
+            CoreQuery::Stats => {
+                self.publish_compression_stats();
+                return CoreResponse::Stats(Box::new(self.stats()));
+            }
             CoreQuery::ResetStats => {
                 self.executor.metrics.reset();
                 self.executor.quotas.reset_counts();

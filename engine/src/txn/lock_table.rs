@@ -263,7 +263,17 @@ impl KeyLocks {
 
     /// Appends a waiter and reserves its footprint.
     pub(crate) fn enqueue(&mut self, waiter: ShardTask) {
-        let footprint = waiter.footprint();
+        self.reserve(waiter.footprint());
+        self.queue.push_back(waiter);
+    }
+
+    /// Like [`KeyLocks::enqueue`], for a task that waits for the disk.
+    pub(crate) fn enqueue_for_disk(&mut self, waiter: ShardTask) {
+        self.reserve(waiter.footprint_while_reading());
+        self.queue.push_back(waiter);
+    }
+
+    fn reserve(&mut self, footprint: Footprint<'_>) {
         let reserved = &mut self.reserved;
         reserved.part |= footprint.logs_part;
         reserved.barrier |= footprint.reach == Reach::Barrier;
@@ -275,7 +285,6 @@ impl KeyLocks {
                 .keys
                 .extend(footprint.keys.into_iter().map(Box::from));
         }
-        self.queue.push_back(waiter);
     }
 
     /// Queues a waiter that has found this key held.

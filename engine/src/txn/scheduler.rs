@@ -31,7 +31,7 @@ impl<K: Kernel> Core<K> {
             )
         {
             spiller.note_waiter(&self.executor.shard);
-            return self.executor.holds.enqueue(task);
+            return self.executor.holds.enqueue_for_disk(task);
         }
         let locks = &self.executor.holds;
         if !locks.is_empty()

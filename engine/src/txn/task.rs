@@ -92,6 +92,22 @@ impl ShardTask {
         }
     }
 
+    /// What it reserves while it waits for the disk. A script on one shard has had no effect
+    /// anywhere yet, so requests for keys that it does not declare may go first.
+    pub(crate) fn footprint_while_reading(&self) -> Footprint<'_> {
+        match self {
+            ShardTask::Transaction(from, handle, transaction)
+                if !transaction.requests.iter().any(uses_any_key) =>
+            {
+                Footprint {
+                    client: Some((*from, handle.conn)),
+                    ..transaction.declared_footprint()
+                }
+            }
+            _ => self.footprint(),
+        }
+    }
+
     /// What it must stay in order with.
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         match self {
@@ -170,14 +186,14 @@ impl Transaction {
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {
-        let may_use_any_key = |request: &Request| {
-            is_script(request)
-                || request.may_read_undeclared_keys()
-                || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
-        };
+        let may_use_any_key = |request: &Request| is_script(request) || uses_any_key(request);
         if self.requests.iter().any(may_use_any_key) {
             return Footprint::of(Reach::WritesAll);
         }
+        self.declared_footprint()
+    }
+
+    fn declared_footprint(&self) -> Footprint<'_> {
         let named = self
             .requests
             .iter()
@@ -189,6 +205,12 @@ impl Transaction {
             ..Footprint::default()
         }
     }
+}
+
+/// Whether a request other than a script reaches beyond the keys that it names.
+fn uses_any_key(request: &Request) -> bool {
+    let spread = COMMANDS_BY_NUMBER[usize::from(request.command)].spread;
+    !is_script(request) && (request.may_read_undeclared_keys() || spread == Spread::Everywhere)
 }
 
 /// The keys that a command names.

@@ -305,6 +305,13 @@ impl Schema {
         &self.prefixes
     }
 
+    /// Whether any field is a vector.
+    #[doc(hidden)]
+    pub fn has_vectors(&self) -> bool {
+        let is_vector = |field: &Field| matches!(field.kind, Kind::Vector(_));
+        self.fields.iter().any(is_vector)
+    }
+
     /// The JSONPath of each field, or `None` for an index of hashes. The caller validates them.
     #[doc(hidden)]
     pub fn json_paths(&self) -> Option<impl Iterator<Item = &str>> {

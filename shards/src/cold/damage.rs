@@ -59,7 +59,7 @@ impl DamageSearch {
             let partition = self.position.visit_bucket(dbs, |_, entry| {
                 bucket.entry_count += 1;
                 let record = heap.record(entry.handle);
-                let is_damaged = Stub::of(record).is_some_and(|stub| log.is_damaged(stub.id));
+                let is_damaged = Stub::spill_id(record).is_some_and(|id| log.is_damaged(id));
                 if is_damaged && policies.allow(db, record) {
                     bucket.damaged_keys.push(record.key().to_vec());
                 }
@@ -136,28 +136,28 @@ impl Residency {
     /// Reads a raw record's value if it is cold, and keeps a copy for [`Residency::resolve`].
     /// Returns `false` if it is unreadable. It reads nothing unless damage is tolerated.
     pub(crate) fn try_load(&self, record: Record<'_>) -> bool {
-        let Some(stub) = Stub::of(record) else {
+        let Some(id) = Stub::spill_id(record) else {
             return true;
         };
-        let Some(log) = self.log_to_try(stub.id) else {
+        let Some(log) = self.log_to_try(id) else {
             return true;
         };
-        let Some(value) = log.try_read(stub.id) else {
+        let Some(value) = log.try_read(id) else {
             return false;
         };
-        let whole = || with_value(record, stub.tag, &value);
-        self.tier().copies.get_or_insert_with(stub.id, whole);
+        let whole = || with_value(record, Stub::expect(record).tag, &value);
+        self.tier().copies.get_or_insert_with(id, whole);
         true
     }
 
     /// Like [`Residency::resolve_once`], but `None` if the value is unreadable and damage is
     /// tolerated.
     pub(crate) fn try_resolve_once<'s>(&'s self, record: Record<'s>) -> Option<Cow<'s, [u8]>> {
-        if let Some(stub) = Stub::of(record)
-            && let Some(log) = self.log_to_try(stub.id)
+        if let Some(id) = Stub::spill_id(record)
+            && let Some(log) = self.log_to_try(id)
         {
-            let value = log.try_read(stub.id)?;
-            return Some(Cow::Owned(with_value(record, stub.tag, &value)));
+            let value = log.try_read(id)?;
+            return Some(with_value(record, Stub::expect(record).tag, &value).into());
         }
         Some(self.resolve_once(record))
     }

@@ -4,7 +4,7 @@ use super::{Location, Residency, SpillId, with_value};
 use crate::storage::heap::Heap;
 use crate::storage::item::{TAGS_MAX, TagHash};
 use crate::storage::record::{Kind, Record, Shape, Tag};
-use crate::storage::stub::{STUB_VALUE_BYTES, Stub};
+use crate::storage::stub::{ColdValue, Form, STUB_VALUE_BYTES, Stub};
 use crate::value::Type;
 
 /// What a snapshot holds of a cold value, besides its location. The format stores it as a string
@@ -68,8 +68,9 @@ impl Residency {
         &self,
         record: Record<'a>,
     ) -> Option<(Location, Placeholder<'a>)> {
-        let stub = Stub::of(record)?;
-        let location = self.tier().log.linked_location(stub.id)?;
+        let id = Stub::spill_id(record)?;
+        let location = self.tier().log.linked_location(id)?;
+        let stub = Stub::expect(record);
         let placeholder = Placeholder {
             record,
             tag: stub.tag,
@@ -93,12 +94,18 @@ impl Residency {
         let stub_bytes = memory_with(STUB_VALUE_BYTES + size_of_val(tags));
         let whole_bytes = memory_with(self.tier().log.entry_bytes(id));
         let stub = Stub {
-            id,
+            value: ColdValue::OnDisk(id),
             saved_bytes: (whole_bytes as isize - stub_bytes as isize) as i32,
             tag,
+            form: match tag.is(Kind::String) {
+                true => Form::Packed,
+                false => Form::Unknown,
+            },
             first_byte,
+            tags,
         };
-        let value = [&stub.encode(), tags.as_flattened()].concat();
+        let mut value = Vec::new();
+        stub.encode(&mut value);
         with_value(record, Tag::STUB, &value)
     }
 }

@@ -1,17 +1,22 @@
-//! Residency: whether a key's value is in memory or *cold*, in the spill log.
+//! Residency: whether a key's value is plain, *compressed* in memory, or *on disk* in the spill
+//! log. The last two are *cold*.
 //!
-//! A cold string or packed collection leaves a [stub](crate::storage::stub) in its table. Moving a
-//! value in either direction is not a change: it is not logged, and is invisible to observers and
-//! digests.
+//! A cold value leaves a [stub](crate::storage::stub) in its table, and has the packed form, even
+//! if it is a large collection otherwise. Moving a value in any direction is not a change: it is
+//! not logged, and is invisible to observers and digests.
 //!
-//! This file reads cold values and brings them back; `shard/residency.rs` follows one read from
-//! start to end. `hand` and `victims` spill values, `damage` and `lost` handle unreadable ones, and
-//! `linked` refers to them from incremental snapshots.
+//! This file reads cold values; `shard/residency.rs` follows one read from start to end. `stubs`
+//! replaces records with stubs and back. `compression` compresses values, `hand` and `victims`
+//! spill them, `damage` and `lost` handle unreadable ones, and `linked` refers to them from
+//! incremental snapshots.
 
+pub mod compression;
 mod damage;
 mod hand;
 mod linked;
 mod lost;
+mod recent_reads;
+mod stubs;
 #[cfg(test)]
 mod tests;
 mod victims;
@@ -23,25 +28,18 @@ pub use store::spill::{Contents, Location, Reader, Spill, SpillId};
 pub(crate) use hand::{Hand, Source, SpillProgress};
 pub(crate) use linked::Placeholder;
 pub(crate) use lost::LostKeys;
+pub(crate) use stubs::{Context, Selection};
 
-use crate::collection::compact;
-use crate::expire::Expirer;
-use crate::key::{Db, PartitionId};
-use crate::keyspace::Keyspace;
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::Handle;
 use crate::storage::record::{self, Record, Shape, Tag};
 use crate::storage::retained::Retained;
-use crate::storage::stub::{Stub, charged_bytes};
-use crate::storage::table::Place;
+use crate::storage::stub::{ColdValue, Stub};
+use compression::Compressor;
+use recent_reads::RecentReads;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// How many cold reads are remembered. A value that is read again within about this many returns to
-/// memory.
-const RECENT_READS: usize = 4096;
-
-/// One in this many other cold reads also promotes its value, so that memory follows a slowly
-/// changing working set.
+/// See [`RecentReads::new`].
 const PROMOTE_ONE_IN: u64 = 16;
 
 /// How a shard uses its spill log.
@@ -68,11 +66,14 @@ pub struct SpillPlan {
     pub promote_below_bytes: usize,
 }
 
-/// A shard's state for cold values. Without a spill log there are no stubs, and every value is
-/// resident.
+/// A shard's state for cold values. Without a spill log and a compressor there are no stubs.
 #[derive(Default)]
 pub struct Residency {
     tier: Option<Box<DiskTier>>,
+    /// It stays once it exists, because values may remain compressed.
+    compressor: Option<Box<Compressor>>,
+    /// The number of stubs that stand for a large collection, or may.
+    large_stubs: usize,
 }
 
 struct DiskTier {
@@ -81,9 +82,7 @@ struct DiskTier {
     plan: SpillPlan,
     /// The whole records of the stubs that were resolved lately. Their access bits may be outdated.
     copies: Retained<SpillId>,
-    /// A direct-mapped cache of the entries that clients have read.
-    recent_reads: Box<[Option<SpillId>]>,
-    reads: u64,
+    recent_reads: RecentReads,
     promotions: u64,
     /// See [`Residency::credit_bytes`].
     credit_bytes: usize,
@@ -94,13 +93,6 @@ struct DiskTier {
     /// The WAL is being replayed, so no eviction can be logged yet.
     is_recovering: bool,
     lost: LostKeys,
-}
-
-/// The parts of a shard that change when a record and its stub replace each other.
-pub(crate) struct Context<'a> {
-    pub(crate) heap: &'a mut Heap,
-    pub(crate) dbs: &'a mut [Keyspace],
-    pub(crate) expirer: &'a mut Expirer,
 }
 
 impl Residency {
@@ -116,8 +108,7 @@ impl Residency {
                 promote_below_bytes: 0,
             },
             copies: Retained::new(),
-            recent_reads: vec![None; RECENT_READS].into(),
-            reads: 0,
+            recent_reads: RecentReads::new(PROMOTE_ONE_IN),
             promotions: 0,
             credit_bytes: 0,
             hand: Hand::default(),
@@ -168,7 +159,18 @@ impl Residency {
         }
     }
 
-    /// The number of values that have returned to memory.
+    /// Whether any stub stands for a large collection, or may.
+    #[inline(always)]
+    pub fn has_large_stubs(&self) -> bool {
+        self.large_stubs > 0
+    }
+
+    /// Whether only the disk limit prevents spilling.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.tier().plan.is_disk_full
+    }
+
+    /// The number of values that have returned from the disk.
     #[inline]
     pub fn promotions(&self) -> u64 {
         self.tier.as_ref().map_or(0, |tier| tier.promotions)
@@ -185,44 +187,53 @@ impl Residency {
 
 // Reading a value that stays cold.
 impl Residency {
-    /// Starts to read the value of a raw record if it is cold. Returns whether there is nothing to
-    /// wait for.
+    /// Starts to read the value of a raw record if it is on disk. Returns whether there is nothing
+    /// to wait for.
     #[inline]
     pub(crate) fn prefetch(&self, record: Record<'_>, reader: Reader) -> bool {
-        let Some(stub) = Stub::of(record) else {
+        let Some(id) = Stub::spill_id(record) else {
             return true;
         };
         let tier = self.tier();
-        tier.copies.get(stub.id).is_some() || tier.log.prefetch(stub.id, reader)
+        tier.copies.get(id).is_some() || tier.log.prefetch(id, reader)
     }
 
     /// The record that a stub stands for. It blocks on the disk unless the value was prefetched,
     /// and keeps a copy for a while, because a command may look at its key several times.
     #[cold]
     pub(crate) fn resolve<'s>(&'s self, stub: Record<'s>) -> Record<'s> {
+        let Some(id) = Stub::spill_id(stub) else {
+            return self.compressor().resolve(stub);
+        };
         let tier = self.tier();
-        let id = Stub::expect(stub).id;
-        Record::trusted(tier.copies.get_or_insert_with(id, || tier.read_whole(stub)))
+        Record::trusted(
+            tier.copies
+                .get_or_insert_with(id, || tier.read_whole(stub, id)),
+        )
     }
 
     /// The bytes of a raw record, with its value if that is cold. Keeps no copy, so it suits scans.
     #[inline]
     pub(crate) fn resolve_once<'s>(&'s self, record: Record<'s>) -> Cow<'s, [u8]> {
-        let Some(stub) = Stub::of(record) else {
+        if !record.is_stub() {
             return Cow::Borrowed(record.bytes());
+        }
+        let Some(id) = Stub::spill_id(record) else {
+            return self.compressor().resolve_once(record);
         };
         let tier = self.tier();
-        match tier.copies.get(stub.id) {
+        match tier.copies.get(id) {
             Some(copy) => Cow::Borrowed(copy),
-            None => Cow::Owned(tier.read_whole(record)),
+            None => Cow::Owned(tier.read_whole(record, id)),
         }
     }
 
     /// The length of the value of a raw record.
     #[inline]
     pub(crate) fn value_len(&self, record: Record<'_>) -> usize {
-        match Stub::of(record) {
-            Some(stub) => self.tier().log.entry_bytes(stub.id),
+        match Stub::of(record).map(|stub| stub.value) {
+            Some(ColdValue::OnDisk(id)) => self.tier().log.entry_bytes(id),
+            Some(ColdValue::Compressed { frame, .. }) => compression::expanded_len(frame),
             None => record.value().len(),
         }
     }
@@ -232,6 +243,9 @@ impl Residency {
         if let Some(tier) = &mut self.tier {
             tier.copies.clear_above(0);
         }
+        if let Some(compressor) = &mut self.compressor {
+            compressor.drop_copies();
+        }
     }
 
     /// Drops the copies if they exceed their limit.
@@ -240,35 +254,41 @@ impl Residency {
         if let Some(tier) = &mut self.tier {
             tier.copies.clear_above(tier.options.copies_bytes_max);
         }
+        if let Some(compressor) = &mut self.compressor {
+            compressor.limit_copies();
+        }
     }
 
-    /// Like [`Residency::limit_copies`], unless this stub has a copy, which would then be read
-    /// twice.
+    /// Like [`Residency::limit_copies`], unless this stub has a copy, which would then be read from
+    /// the disk twice.
     pub(crate) fn limit_copies_before(&mut self, stub: Record<'_>) {
-        if self.tier().copies.get(Stub::expect(stub).id).is_none() {
+        if Stub::spill_id(stub).is_none_or(|id| self.tier().copies.get(id).is_none()) {
             self.limit_copies();
         }
     }
 
-    /// Call before a raw record's expiry time changes, because its copy has the old one.
+    /// Call before a raw record is freed or its expiry time changes, because its copy has the old
+    /// one.
     #[inline]
     pub(crate) fn drop_copy(&mut self, record: Record<'_>) {
-        if let Some(stub) = Stub::of(record) {
-            self.tier_mut().copies.remove(stub.id);
+        if let Some(id) = Stub::spill_id(record) {
+            self.tier_mut().copies.remove(id);
+        } else if record.is_stub() {
+            self.compressor_mut().drop_copy(record);
         }
     }
-}
 
-// Bringing a value back to memory, and deleting it.
-impl Residency {
     /// Counts a client's read of a cold value, and returns whether to [promote](Self::promote) it.
-    pub(crate) fn count_read(&mut self, stub: Record<'_>, used_bytes: usize) -> bool {
-        let id = Stub::expect(stub).id;
+    pub(crate) fn count_read(
+        &mut self,
+        (handle, stub): (Handle, Record<'_>),
+        used_bytes: usize,
+    ) -> bool {
+        let Some(id) = Stub::spill_id(stub) else {
+            return self.compressor_mut().count_read(handle, used_bytes);
+        };
         let tier = self.tier_mut();
-        tier.reads += 1;
-        let previous = tier.recent_reads[id.0 as usize % RECENT_READS].replace(id);
-        // A scan reads each value once, and must not push the working set out of memory.
-        let is_wanted = previous == Some(id) || tier.reads.is_multiple_of(PROMOTE_ONE_IN);
+        let is_wanted = tier.recent_reads.count(id.0);
         tier.plan.has_spare_memory(used_bytes) || (is_wanted && tier.plan.may_displace(used_bytes))
     }
 
@@ -277,61 +297,11 @@ impl Residency {
         let plan = &self.tier().plan;
         plan.has_spare_memory(used_bytes) || plan.may_displace(used_bytes)
     }
-
-    /// Replaces a stub with its whole record, and returns the handle of that.
-    pub(crate) fn promote(
-        &mut self,
-        cx: &mut Context<'_>,
-        db: Db,
-        partition: PartitionId,
-        (place, old): (Place, Handle),
-    ) -> Handle {
-        let stub = cx.heap.record(old);
-        let mut bytes = self.resolve_once(stub).into_owned();
-        let whole = Record::trusted(&bytes);
-        if let Some(value) = compact::compacted(whole.tag(), whole.value()) {
-            bytes = with_value(whole, whole.tag(), &value);
-        }
-        let access = stub.access();
-        // The record may have had spare capacity, or a request's buffer. A read must not change
-        // what its quota counts.
-        let original_bytes = charged_bytes(stub, cx.heap.bytes_of(old));
-        let new = cx.heap.take_sized(bytes.len(), original_bytes);
-        let target = cx.heap.bytes_mut(new);
-        target[..bytes.len()].copy_from_slice(&bytes);
-        record::set_access(target, access);
-
-        self.release(cx.heap, Some(&mut cx.dbs[usize::from(db.0)]), old);
-        self.tier_mut().promotions += 1;
-        cx.replace(db, partition, place, old, new);
-        new
-    }
-
-    /// Deletes the value of a stub that is about to be replaced or freed. `keyspace` is `None` if
-    /// its database was flushed.
-    #[cold]
-    pub(crate) fn release(&mut self, heap: &Heap, keyspace: Option<&mut Keyspace>, stub: Handle) {
-        let record = heap.record(stub);
-        let id = Stub::expect(record).id;
-        let stub_bytes = heap.bytes_of(stub);
-        let original_bytes = charged_bytes(record, stub_bytes);
-        // The keyspace counts the original, but will subtract the size of the stub.
-        if let Some(keyspace) = keyspace {
-            keyspace.note_bytes(original_bytes, stub_bytes);
-        }
-        let tier = self.tier_mut();
-        if tier.plan.is_disk_full {
-            tier.credit_bytes += original_bytes.saturating_sub(stub_bytes);
-        }
-        tier.copies.remove(id);
-        tier.log.release(id);
-    }
 }
 
 impl DiskTier {
-    fn read_whole(&self, record: Record<'_>) -> Vec<u8> {
-        let stub = Stub::expect(record);
-        with_value(record, stub.tag, &self.log.read(stub.id))
+    fn read_whole(&self, record: Record<'_>, id: SpillId) -> Vec<u8> {
+        with_value(record, Stub::expect(record).tag, &self.log.read(id))
     }
 }
 
@@ -347,18 +317,8 @@ impl SpillPlan {
     }
 }
 
-impl Context<'_> {
-    /// Replaces a record with its other form.
-    fn replace(&mut self, db: Db, partition: PartitionId, place: Place, old: Handle, new: Handle) {
-        self.dbs[usize::from(db.0)].replace(self.heap, partition, place, old, new);
-        // Only an empty timer wheel needs the time, and the old record is in it if the new one will
-        // be.
-        self.expirer.replace(self.heap, old, new, 0);
-    }
-}
-
 /// A record with the key and metadata of `record`.
-fn with_value(record: Record<'_>, tag: Tag, value: &[u8]) -> Vec<u8> {
+pub(crate) fn with_value(record: Record<'_>, tag: Tag, value: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; Shape::new(record.key().len(), value.len(), record.deadline()).bytes()];
     record::write(
         &mut bytes,

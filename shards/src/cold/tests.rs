@@ -1,7 +1,8 @@
-//! A shard that spills everything is compared with one that spills nothing.
+//! A shard that spills or compresses everything is compared with one whose values are all plain.
 
+use super::compression::tests::{compress_all, start_compressing};
 use super::{Contents, Spill, SpillId, SpillOptions, SpillStep};
-use crate::command::test_support::{execute, run};
+use crate::command::test_support::{command_of, execute, run, with_args};
 use crate::key::{Db, KeySeed, PartitionId};
 use crate::rng::Rng;
 use crate::savepoint::Savepoint;
@@ -48,7 +49,11 @@ fn spill_all(shard: &mut Shard) {
 }
 
 fn random_command(rng: &mut Rng) -> String {
-    let commands: Vec<&str> = COMMANDS.split(", ").collect();
+    command_from(COMMANDS, rng)
+}
+
+fn command_from(commands: &str, rng: &mut Rng) -> String {
+    let commands: Vec<&str> = commands.split(", ").collect();
     let (name, arguments) = commands[rng.below(commands.len())].split_once(' ').unwrap();
     let number = (1 + rng.below(9)).to_string();
     let argument = |argument: &str| match argument {
@@ -71,6 +76,10 @@ fn random_command(rng: &mut Rng) -> String {
 fn replies_snapshots_and_digests_do_not_depend_on_residency() {
     for seed in 0..20 {
         let (mut cold, mut hot, log) = shards();
+        let compresses = seed % 2 == 1;
+        if compresses {
+            start_compressing(&mut cold, true);
+        }
         let mut rng = Rng::new(seed);
         let partition = cold.key(b"{tag}").partition();
         let mut expected = None;
@@ -81,7 +90,10 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
                 execute(&mut hot, &line, now).escape_ascii().to_string(),
                 "{line}"
             );
-            if rng.below(4) > 0 {
+            if compresses && rng.below(4) > 0 {
+                compress_all(&mut cold);
+            }
+            if rng.below(4) > 2 * usize::from(compresses) {
                 spill_all(&mut cold);
             }
             match (expected, rng.below(8)) {
@@ -107,13 +119,88 @@ fn replies_snapshots_and_digests_do_not_depend_on_residency() {
                 _ => _ = [&mut cold, &mut hot].map(|shard| shard.tick(now, 100)),
             }
         }
-        assert!(log.reads() > 500 && cold.residency().promotions() > 50);
+        if compresses {
+            assert!(cold.compression_stats().expansions > 200 && log.reads() > 200);
+        } else {
+            assert!(log.reads() > 500 && cold.residency().promotions() > 50);
+        }
         cold.snapshot_abort();
         cold.clear(Db(0));
         cold.clear_stores();
         cold.change_stores(|stores| stores.free_garbage());
         (0..1000).for_each(|_| _ = cold.tick(NOW + 2000, 1000));
         assert_eq!(log.entries(), 0);
+        assert!(!compresses || cold.compression_stats().frame_bytes == 0);
+    }
+}
+
+/// Like [`COMMANDS`], for large collections. No reply depends on the order of a hash table.
+const LARGE_COMMANDS: &str = "HSET h N V, HDEL h N, HGET h N, HLEN h, HINCRBY h N0 1, HPEXPIRE t \
+    N0 FIELDS 1 N, HSET t N V, SADD s V, SREM s V, SISMEMBER s V, SINTERCARD 2 s r, SMOVE s r V, \
+    SUNIONSTORE r s r, SORT s ALPHA, ZADD z N V, ZRANK z V, ZRANGE z 0 -1 WITHSCORES, ZPOPMIN z, \
+    RPUSH l V, LPOP l, LINDEX l N, LRANGE l 0 -1, JSON.ARRAPPEND j $ N, JSON.NUMINCRBY j $[0] N, \
+    JSON.GET j, COPY h c REPLACE, RENAME c h, OBJECT ENCODING h, OBJECT ENCODING z, OBJECT \
+    ENCODING l, OBJECT ENCODING s, TYPE j, PEXPIRE h N0000, PERSIST h";
+
+#[test]
+fn large_collections_move_whole_and_keep_their_form() {
+    for seed in 0..6 {
+        let (mut cold, mut hot, log) = shards();
+        start_compressing(&mut cold, true);
+        let mut rng = Rng::new(seed);
+        let long = "x".repeat(if seed < 3 { 9000 } else { 20_000 });
+        let first = ["HSET h a", "HSET t a", "SADD s", "ZADD z 99", "RPUSH l"];
+        let first = first.map(|start| format!("{start} {long}"));
+        let document = format!(r#"JSON.SET j $ [1,"{long}"]"#);
+        for line in first.iter().chain([&document]) {
+            run(&mut cold, line, NOW);
+            run(&mut hot, line, NOW);
+        }
+        spill_all(&mut cold);
+        assert!(log.entries() == 6 && !cold.has_larges());
+        for now in NOW..NOW + 1000 {
+            let line = command_from(LARGE_COMMANDS, &mut rng);
+            let mut savepoint = (rng.below(8) == 0).then(|| Savepoint::new(&cold));
+            if let Some(savepoint) = &mut savepoint {
+                with_args(&line, |args| {
+                    savepoint.prepare(&mut cold, command_of(args), args, Db(0), now)
+                });
+            }
+            let reply = execute(&mut cold, &line, now);
+            match seed % 3 {
+                0 => spill_all(&mut cold),
+                1 => compress_all(&mut cold),
+                _ if rng.below(4) == 0 => spill_all(&mut cold),
+                _ => compress_all(&mut cold),
+            }
+            match savepoint {
+                Some(savepoint) => savepoint.roll_back(&mut cold, now),
+                None => assert_eq!(reply, execute(&mut hot, &line, now), "{line}"),
+            }
+            if now % 50 == 0 {
+                assert_eq!(cold.digest(Db(0), now), hot.digest(Db(0), now), "{line}");
+                cold.check();
+                _ = [&mut cold, &mut hot].map(|shard| shard.tick(now, 100));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_collection_that_was_loaded_cold_becomes_large_when_it_changes() {
+    let (mut source, _, source_log) = shards();
+    run(&mut source, &format!("HSET h a {}", "x".repeat(100)), NOW);
+    spill_all(&mut source);
+    source.snapshot_begin(source.key(b"h").partition(), NOW);
+    source.snapshot_set_incremental();
+    let mut items = Vec::new();
+    while source.snapshot_step(usize::MAX, usize::MAX, &mut items) == Step::More {}
+    for seed in 0..8 {
+        let read = |offset| source_log.read(SpillId(offset));
+        let (mut loaded, _) = load_items(&items, &mut Rng::new(seed), read).unwrap();
+        run(&mut loaded, "HSET h b 1", NOW);
+        assert!(loaded.has_larges() && !loaded.residency().has_large_stubs());
+        loaded.check();
     }
 }
 
@@ -180,14 +267,8 @@ fn a_rollback_restores_a_cold_value() {
     for line in ["APPEND a w", "DEL a", "RENAME a b"] {
         spill_all(&mut shard);
         let mut savepoint = Savepoint::new(&shard);
-        crate::command::test_support::with_args(line, |args| {
-            savepoint.prepare(
-                &mut shard,
-                crate::command::test_support::command_of(args),
-                args,
-                Db(0),
-                NOW,
-            )
+        with_args(line, |args| {
+            savepoint.prepare(&mut shard, command_of(args), args, Db(0), NOW)
         });
         run(&mut shard, line, NOW);
         spill_all(&mut shard);

@@ -151,6 +151,22 @@ impl Larges {
         self.free.push(id.0);
     }
 
+    /// Whether nothing but its record refers to a collection.
+    pub(crate) fn can_free_now(&self, id: LargeId) -> bool {
+        !self.is_in_snapshot(id) && !self.trimmed.contains(&id) && !self.get(id).is_undo_active()
+    }
+
+    /// Frees a collection for which [`Larges::can_free_now`] holds. O(n).
+    pub(crate) fn free_now(&mut self, heap: &mut Heap, id: LargeId) {
+        const STEP: usize = 4096;
+        let slot = self.slots[id.0 as usize].take();
+        let mut large = slot.expect("the ID refers to a live collection");
+        while with_large!(&mut large, large => LargeValue::free_some(large, heap, STEP)) > 0 {}
+        heap.note_directory(large.directory_bytes(), 0);
+        self.dbs[id.0 as usize] = NO_DB;
+        self.free.push(id.0);
+    }
+
     /// Schedules state that no key refers to, and whose memory is not charged to the heap yet, to
     /// be freed.
     pub(crate) fn adopt_and_free_later(&mut self, heap: &mut Heap, saved: Option<Large>) {
@@ -334,9 +350,7 @@ impl Larges {
 
     /// Whether a collection may move to another shard as it is.
     pub(crate) fn can_change_shard(&self, id: LargeId) -> bool {
-        !self.is_in_snapshot(id)
-            && !self.trimmed.contains(&id)
-            && !self.get(id).is_undo_active()
+        self.can_free_now(id)
             && self
                 .members(id)
                 .is_none_or(|members| members.store.is_detached())

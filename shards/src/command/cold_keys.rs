@@ -7,8 +7,35 @@ use crate::shard::Shard;
 use crate::store_host::ServiceCommand;
 use wire::Args;
 
+/// A read searches a shorter cold collection in its packed form, and leaves it cold.
+const RESTORED_BYTES_MIN: usize = 16 << 10;
+
 #[doc(hidden)]
 impl Shard {
+    /// Call before a command runs. Gives the cold collections that it changes, and the long ones
+    /// that it reads, their large form back.
+    #[inline(always)]
+    pub fn restore_collections(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
+        if self.residency().has_large_stubs() {
+            self.restore_keys_of(command, args, db, now);
+        }
+    }
+
+    #[inline(never)]
+    fn restore_keys_of(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
+        // A gathering read has no use for a collection.
+        if command.spread == Spread::Gather || !(command.properties().uses_value)(args) {
+            return;
+        }
+        let bytes_min = match command.flags.has(Flags::WRITE) {
+            true => 0,
+            false => RESTORED_BYTES_MIN,
+        };
+        for index in keys_of(command, args) {
+            self.restore_large(db, &self.key(args.get(index)), bytes_min, now);
+        }
+    }
+
     /// Whether a command must wait for the disk, to read its values or to free memory. Starts those
     /// reads.
     #[inline(never)]

@@ -12,6 +12,7 @@ use crate::value::{Stored, ValueType, with_type};
 /// `OBJECT ENCODING key`
 pub fn encoding(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let key = call.key_at(shard, 2);
+    shard.restore_large(call.db, &key, 0, call.now);
     match shard.stored(call.db, &key, call.now) {
         Some(value) => call.reply.bulk(encoding_of(value).as_bytes()),
         None => call.reply.null(),

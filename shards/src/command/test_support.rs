@@ -67,6 +67,7 @@ pub(crate) fn execute(shard: &mut Shard, line: &str, now: u64) -> Vec<u8> {
             .next()
             .map_or(b"", |index| args.get(index)),
     );
+    shard.restore_collections(command, args, Db(0), now);
     handler(
         shard,
         &mut Call {

@@ -3,7 +3,7 @@
 use super::ledger::RANK_NONE;
 use super::pace::EVICTIONS_PER_CALL_MAX;
 use super::sample::POOL;
-use super::{Eviction, Host, Victim, balance};
+use super::{Eviction, Host, Preference, Victim, balance};
 use crate::key::Db;
 use crate::keyspace::Keyspace;
 use crate::storage::heap::RECORD_BYTES_MIN;
@@ -139,6 +139,12 @@ fn may_hold_more(host: &mut impl Host) -> bool {
 /// The best candidate of all databases by the shard's policy, or of `only_db` by its own.
 #[inline(always)]
 pub(super) fn next_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -> Option<Victim> {
+    if only_db.is_none()
+        && let Some(preference) = host.preference()
+        && let Some(victim) = restricted_victim(host, preference, now)
+    {
+        return Some(victim);
+    }
     if only_db.is_none() && !host.may_pin_keys() {
         let (evictor, mut cx) = host.split();
         let victim = evictor.victim_from_pool(&mut cx, None, evictor.policies.shard, now)?;
@@ -146,12 +152,17 @@ pub(super) fn next_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -
             return Some(victim);
         }
     }
-    restricted_victim(host, only_db, now)
+    let preference = Preference {
+        db: only_db,
+        spares_keys_on_disk: false,
+    };
+    restricted_victim(host, preference, now)
 }
 
 /// Skips inboxes with messages, and the keys that the host pins. If the policy keeps choosing
 /// those, it takes any other.
-fn restricted_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -> Option<Victim> {
+fn restricted_victim(host: &mut impl Host, preference: Preference, now: u64) -> Option<Victim> {
+    let only_db = preference.db;
     let evictor = host.evictor_mut();
     // The shard-wide pool does not apply to a single database.
     let shard_pool = only_db.map(|_| std::mem::take(&mut evictor.pool));
@@ -167,6 +178,7 @@ fn restricted_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -> Opt
     let mut chosen = None;
     for eviction in attempts {
         let (evictor, mut cx) = host.split();
+        cx.spares_keys_on_disk = preference.spares_keys_on_disk;
         let Some(victim) = evictor.victim_from_pool(&mut cx, only_db, eviction, now) else {
             break;
         };

@@ -100,6 +100,8 @@ pub(crate) struct Context<'a> {
     pub(crate) access: &'a AccessTracker,
     pub(crate) rng: &'a mut Rng,
     pub(crate) counts: Counts,
+    /// Such keys are sampled only after several samples have found no other.
+    pub(crate) spares_keys_on_disk: bool,
 }
 
 impl Pool {
@@ -251,6 +253,7 @@ impl Evictor {
                     only_db,
                     eviction,
                     keys_per_eviction,
+                    spares_keys_on_disk: cx.spares_keys_on_disk && attempt < SAMPLE_ATTEMPTS,
                 };
                 sampler.refill_pool(cx.access, attempt, now);
                 attempt += 1;
@@ -348,6 +351,7 @@ struct Sampler<'a> {
     only_db: Option<Db>,
     eviction: Eviction,
     keys_per_eviction: usize,
+    spares_keys_on_disk: bool,
 }
 
 impl Sampler<'_> {
@@ -369,6 +373,10 @@ impl Sampler<'_> {
             && attempt != attempt_with_tables
             && self.has_few_volatile_keys();
         let sampled = match (eviction, access.tracking()) {
+            _ if self.spares_keys_on_disk => self.sample_tables(|record| {
+                let is_eligible = !eviction.spares_lasting() || record.deadline().is_some();
+                (is_eligible && !record.is_on_disk()).then(|| score(record))
+            }),
             _ if uses_wheel => self.sample_wheel(score),
             // The most common policies get their own loops.
             (Eviction::AllKeysLru, Tracking::Recency) => {
@@ -437,7 +445,7 @@ impl Sampler<'_> {
                     .expect("a partition with keys has a table"),
             )
         };
-        let tables_max = if eviction.spares_lasting() {
+        let tables_max = if eviction.spares_lasting() || self.spares_keys_on_disk {
             SAMPLE_TABLES_TIMED
         } else {
             SAMPLE_TABLES

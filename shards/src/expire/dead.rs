@@ -7,7 +7,7 @@
 //! Each size class has a list, threaded through its dead slots. It is doubly linked because a timer
 //! may fire for any of them.
 
-use crate::storage::heap::{CLASS_COUNT, Handle, Heap, RECORD_BYTES_MIN};
+use crate::storage::heap::{CLASS_COUNT, Handle, Heap, RECORD_BYTES_MIN, Relocation};
 use crate::storage::record::{self, Deadline};
 
 /// The layout of a dead slot after its flags: two links, and a time by which its timer fires.
@@ -94,6 +94,30 @@ impl DeadSlots {
         if let Some(next) = next {
             set_link(heap.bytes_mut(next), PREVIOUS_AT, previous);
         }
+    }
+
+    /// Moves a slot if that helps to empty its page. Returns its handle afterwards.
+    pub(super) fn relocate(
+        &mut self,
+        heap: &mut Heap,
+        pass: &mut Relocation,
+        old: Handle,
+    ) -> Handle {
+        if heap.is_large(old) {
+            return old;
+        }
+        let Some(new) = heap.relocate(pass, old, |_, _| {}) else {
+            return old;
+        };
+        let [previous, next] = [PREVIOUS_AT, NEXT_AT].map(|at| link(heap.bytes(new), at));
+        match previous {
+            Some(previous) => set_link(heap.bytes_mut(previous), NEXT_AT, Some(new)),
+            None => self.first[heap.class_of(new)] = Some(new),
+        }
+        if let Some(next) = next {
+            set_link(heap.bytes_mut(next), PREVIOUS_AT, Some(new));
+        }
+        new
     }
 
     /// Asserts that the lists hold only dead slots of their class, linked both ways.

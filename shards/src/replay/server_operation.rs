@@ -92,6 +92,7 @@ impl<'a> ServerOperation<'a> {
                 if let Some(log) = shard.residency().log() {
                     log.request_erasure();
                 }
+                shard.retire_dictionaries(None);
             }
         }
         Ok(())

@@ -233,7 +233,7 @@ impl Keys for PartitionKeys<'_> {
     }
 
     fn is_cold(&self, key: &Key<'_>) -> bool {
-        self.shard.spills() && self.raw_record(key).is_some_and(Record::is_stub)
+        self.shard.spills() && self.raw_record(key).is_some_and(Record::is_on_disk)
     }
 
     fn scan_bucket(&self, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32> {

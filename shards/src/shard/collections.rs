@@ -287,7 +287,7 @@ impl Shard {
 
     /// Builds the large form of a record's validated value. Returns the value of a record that
     /// refers to it.
-    fn unpack(&mut self, value_type: Type, value: &[u8]) -> Vec<u8> {
+    pub(super) fn unpack(&mut self, value_type: Type, value: &[u8]) -> Vec<u8> {
         let (prefix, packed) = value_type.split(value);
         let context = UnpackContext {
             heap: &mut self.heap,
@@ -316,6 +316,8 @@ impl Shard {
         now: u64,
     ) -> bool {
         self.indexing.note_key(db, key.bytes);
+        // The earlier parts may have been moved to make room.
+        self.restore_large(db, key, 0, 0);
         let Some(record) = self
             .live_record(db, key, 0)
             .filter(|record| record.tag() == part.tag().with_large(true))

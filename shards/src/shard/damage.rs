@@ -107,7 +107,7 @@ impl Shard {
 
     /// Whether a search would evict this raw record if its value were unreadable.
     fn may_omit(&self, db: Db, record: Record<'_>) -> bool {
-        record.is_stub()
+        record.is_on_disk()
             && self.evictor.policies().allow(db, record)
             && !self.change_index.tracks(db, record.key())
     }

@@ -6,7 +6,19 @@ use crate::defrag::{Context, DefragCounts};
 impl Shard {
     /// Starts a defragmentation cycle, replacing the current one.
     pub fn defrag_begin(&mut self) {
-        self.defrag.begin(&mut self.expirer);
+        self.defrag.begin(&mut self.expirer, false);
+    }
+
+    /// Like [`Shard::defrag_begin`], for a cheaper cycle that only frees [`Shard::gap_bytes`].
+    #[doc(hidden)]
+    pub fn drain_begin(&mut self) {
+        self.defrag.begin(&mut self.expirer, true);
+    }
+
+    /// The memory between the records in their pages.
+    #[doc(hidden)]
+    pub fn gap_bytes(&self) -> usize {
+        self.heap.gap_bytes() + self.expirer.dead_bytes()
     }
 
     /// Abandons the current cycle.
@@ -17,6 +29,8 @@ impl Shard {
     /// Visits about `budget` allocations, or fewer large ones. Returns whether the cycle has more
     /// work.
     pub fn defrag_step(&mut self, budget: usize) -> bool {
+        // The copies of compressed values are found by the address of their record.
+        self.residency.drop_copies();
         let mut context = Context {
             heap: &mut self.heap,
             dbs: &mut self.dbs,

@@ -16,6 +16,7 @@ use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::libraries::LIBRARIES;
 use crate::snapshot::digest::Digest;
 use crate::storage::heap::Handle;
+use crate::storage::record::Tag;
 use crate::system::SYSTEM_DB;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -23,8 +24,9 @@ use std::mem::take;
 /// Once the remembered keys take this much memory, the next step finishes the digest.
 const CHANGED_BYTES_MAX: usize = 64 << 20;
 
-/// A cold value counts as this many records, because it is read with a blocking call.
+/// A value on disk counts as this many records, because it is read with a blocking call.
 const COLD_RECORD_COST: usize = 128;
+const COMPRESSED_RECORD_COST: usize = 8;
 
 /// What the formula adds for every extension type. The value's own digest covers its type.
 const EXTENSION_TYPE_CODE: u64 = 5;
@@ -88,10 +90,10 @@ impl DigestScan {
             }
             let mut visited = 0;
             let next = table.visit_range(scan.hash, &mut |entry| {
-                visited += if shard.raw_record(entry.handle).is_stub() {
-                    COLD_RECORD_COST
-                } else {
-                    1
+                visited += match shard.raw_record(entry.handle).tag() {
+                    Tag::STUB => COLD_RECORD_COST,
+                    Tag::COMPRESSED => COMPRESSED_RECORD_COST,
+                    _ => 1,
                 };
                 if !scan.changed.contains(shard.raw_record(entry.handle).key()) {
                     add_record(digest, shard, db, entry.handle, *cutoff_ms);

@@ -64,8 +64,8 @@ impl Shard {
     /// these calls, to one second.
     #[doc(hidden)]
     pub fn age_access_times(&mut self, now: u64) {
-        // Spilling orders values by their last use, whatever the policy.
-        let needs_fine = self.evictor.policies().any_is_lru() || self.residency.is_attached();
+        // Spilling and compression order values by their last use, whatever the policy.
+        let needs_fine = self.evictor.policies().any_is_lru() || self.spills() || self.compresses();
         self.access.age(&mut self.heap, &self.dbs, needs_fine, now);
     }
 
@@ -89,8 +89,10 @@ impl Shard {
     /// The slow path of [`Shard::make_room`].
     #[inline(never)]
     fn reclaim(&mut self, now: u64) -> bool {
-        // Neither spilling nor another database's evictions are sure to free addresses in time.
-        if self.residency.has_relief() && !self.heap.is_almost_full() {
+        let has_relief =
+            (self.compresses() && self.compress_for_write(now)) || self.residency.has_relief();
+        // Neither that nor another database's evictions are sure to free addresses in time.
+        if has_relief && !self.heap.is_almost_full() {
             evict::defer_to_spilling(self);
             return true;
         }
@@ -229,6 +231,7 @@ impl evict::Host for Shard {
             key_seed: &self.config.key_seed,
             access: &self.access,
             rng: &mut self.rng,
+            spares_keys_on_disk: false,
             counts: evict::Counts {
                 hits: self.counts.hits,
                 evictions: self.counts.evicted,
@@ -263,6 +266,11 @@ impl evict::Host for Shard {
             self.expirer.sweep(&mut self.heap, budget);
         }
         is_sweeping
+    }
+
+    #[inline(always)]
+    fn preference(&self) -> Option<evict::Preference> {
+        self.eviction_preference()
     }
 
     #[inline(always)]

@@ -19,6 +19,12 @@ impl Shard {
         self.update_is_observed();
     }
 
+    /// Sets the prefixes of the hashes that [`Shard::field_address`] is used for. Those stay plain.
+    #[doc(hidden)]
+    pub fn set_addressed_prefixes(&mut self, prefixes: Vec<(Db, Vec<u8>)>) {
+        self.indexing.set_addressed_prefixes(prefixes);
+    }
+
     /// Whether the feed has entries.
     #[inline]
     pub fn has_indexed_changes(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::collection::LargeId;
 use crate::key::Db;
-use crate::keyspace::{ENTRY_BYTES, Keyspace};
+use crate::keyspace::{ENTRY_BYTES, Keyspace, StubTotals};
 use crate::storage::stub::charged_bytes;
 use crate::storage::tag_index::TagIndex;
 
@@ -27,6 +27,7 @@ impl Shard {
             let mut hashes_timed = 0;
             let mut len = 0;
             let mut record_bytes = keyspace.tags().bytes();
+            let mut stubs = StubTotals::default();
             let mut tags = TagIndex::default();
             keyspace.visit(&mut |partition, entry| {
                 let record = self.raw_record(entry.handle);
@@ -56,6 +57,7 @@ impl Shard {
                     tags.insert(partition, entry.hash, record.tags());
                 }
                 len += 1;
+                stubs.add(StubTotals::of(record));
                 record_bytes +=
                     charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES;
                 timed += usize::from(record.deadline().is_some());
@@ -69,6 +71,7 @@ impl Shard {
                     (keyspace.len(), keyspace.timed(), keyspace.record_bytes())
                 );
                 assert_eq!(hashes_timed, keyspace.hashes_timed());
+                assert_eq!(stubs, keyspace.stub_totals());
                 assert_eq!(&tags, keyspace.tags());
             }
         }
@@ -89,7 +92,8 @@ impl Shard {
             directories
                 + self.larges.directory_bytes()
                 + self.stores().resident_bytes()
-                + self.access.bytes(),
+                + self.access.bytes()
+                + self.residency.overhead_bytes(),
             self.heap.bytes_directories() - self.indexing.bytes()
         );
         self.larges.check(&self.heap);

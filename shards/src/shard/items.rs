@@ -181,7 +181,8 @@ impl Shard {
     /// The argument of the `CACHE.ANNOTATE` that makes an item stale. `None` if its value is on
     /// disk.
     pub fn stale_prefix(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
-        let record = self.live_raw_record(db, key, now)?;
+        let (_, handle) = self.locate_live(db, key, now)?;
+        let record = (!self.raw_record(handle).is_on_disk()).then(|| self.record(handle))?;
         let (mut prefix, _) = (record.tag() == Tag::ITEM).then(|| Prefix::split(record.value()))?;
         prefix.fresh_until = Some(STALE);
         // The fill of a memcached client is overtaken too.

@@ -4,9 +4,7 @@ use super::Shard;
 use crate::cold::{Contents, Placeholder};
 use crate::key::{Db, Key, PartitionId};
 use crate::snapshot::{Extent, Loaded, SnapshotItem};
-use crate::storage::heap::Heap;
 use crate::storage::record::{MalformedRecord, Record};
-use crate::storage::stub::charged_bytes;
 use crate::wal::{LogError, refused};
 use store::StoreId;
 
@@ -145,10 +143,8 @@ impl Shard {
                 let stub = self.residency.stub_for(placeholder, id);
                 let record = Record::trusted(&stub);
                 self.insert_copy(db, &key, record, now);
-                // Quotas count a cold value as if it were in memory.
-                let stub_bytes = Heap::bytes_for(stub.len());
-                self.dbs[usize::from(db.0)]
-                    .note_bytes(stub_bytes, charged_bytes(record, stub_bytes));
+                let keyspace = &mut self.dbs[usize::from(db.0)];
+                self.residency.register(keyspace, record);
             }
         }
         Some(())

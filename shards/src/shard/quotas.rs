@@ -29,8 +29,9 @@ impl Shard {
     /// Measures the large collections again. Call it periodically while quotas are set. O(n) in
     /// their number.
     pub fn weigh_larges(&mut self) {
+        let have_shares = self.spills();
         self.quotas
-            .measure_larges(&self.larges, &self.heap, self.dbs.len());
+            .measure_larges(&self.larges, &self.heap, self.dbs.len(), have_shares);
     }
 
     /// Memory used by each database: records, their table entries and large collections. This

@@ -1,4 +1,4 @@
-//! The shard's side of the disk tier: reading cold values, and spilling resident ones.
+//! The shard's side of residency: reading cold values, and spilling resident ones.
 //!
 //! A cold read goes like this:
 //!
@@ -12,14 +12,21 @@
 //!    a stub. Code that needs only a key's metadata calls [`Shard::raw_record`] and reads nothing.
 //! 5. The engine drops the copies in every event-loop iteration.
 //!
-//! Steps 1 and 2 only save time. Without them, the read blocks the core.
+//! Steps 1 and 2 only save time. Without them, the read blocks the core. A compressed value needs
+//! neither.
+//!
+//! The copy of a large collection is packed, which is correct for every handler, but linear in
+//! time. So [`Shard::restore_large`] runs first if a command changes it, or if it is long.
 
 use super::Shard;
-use crate::cold::{Context, Reader, Residency, Source, SpillPlan, SpillStep};
+use crate::cold::{self, Context, Reader, Residency, Selection, Source, SpillPlan, SpillStep};
+use crate::collection::compact;
 use crate::key::{Db, Key, PartitionId};
 use crate::storage::heap::Handle;
-use crate::storage::record::Record;
+use crate::storage::record::{Kind, Record, Tag};
+use crate::storage::stub::{Form, Stub};
 use crate::storage::table::Place;
+use crate::value::{Type, ValueType, with_type};
 
 /// A read did not happen, because it must wait for the disk.
 pub(crate) struct Deferred;
@@ -77,19 +84,18 @@ impl Shard {
             self.mark_used(stub, now);
         }
         let used_bytes = self.used_bytes();
-        let handle = if self
-            .residency
-            .count_read(self.heap.record(stub), used_bytes)
-        {
-            self.promote(db, key.partition(), found)
+        let record = self.heap.record(stub);
+        let handle = if self.residency.count_read((stub, record), used_bytes) {
+            let is_large = self.is_large_when_resident(stub);
+            self.promote(db, key.partition(), found, is_large)
         } else {
             stub
         };
         Ok(Some((handle, self.record(handle))))
     }
 
-    /// Brings a value back to memory if it is cold, and returns its handle. A change in place needs
-    /// this first.
+    /// Makes a cold value plain and packed, and returns its handle. A change in place needs this
+    /// first.
     #[inline]
     pub(crate) fn make_resident(
         &mut self,
@@ -98,20 +104,91 @@ impl Shard {
         found: (Place, Handle),
     ) -> Handle {
         if self.raw_record(found.1).is_stub() {
-            self.promote(db, partition, found)
+            self.promote(db, partition, found, false)
         } else {
             found.1
         }
     }
 
+    /// Gives a cold collection of at least `bytes_min` its large form back, if it had that.
+    pub(crate) fn restore_large(&mut self, db: Db, key: &Key<'_>, bytes_min: usize, now: u64) {
+        let Some(found @ (_, handle)) = self.locate_live(db, key, now) else {
+            return;
+        };
+        let record = self.raw_record(handle);
+        if record.is_stub()
+            && self.residency.value_len(record) >= bytes_min
+            && self.is_large_when_resident(handle)
+        {
+            self.promote(db, key.partition(), found, true);
+        }
+    }
+
+    /// Reads the stub's value if the stub does not know.
+    fn is_large_when_resident(&self, stub: Handle) -> bool {
+        match Stub::expect(self.raw_record(stub)).form {
+            Form::Packed => false,
+            Form::Large => true,
+            Form::Unknown => {
+                let record = self.record(stub);
+                let value_type = Type::of(record);
+                let (_, packed) = value_type.split(record.value());
+                !with_type!(value_type, T => T::fits(packed, &self.pack_limits))
+            }
+        }
+    }
+
     #[cold]
-    fn promote(&mut self, db: Db, partition: PartitionId, found: (Place, Handle)) -> Handle {
+    fn promote(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        is_large: bool,
+    ) -> Handle {
+        let mut bytes = self
+            .residency
+            .resolve_once(self.raw_record(found.1))
+            .into_owned();
+        let whole = Record::trusted(&bytes);
+        if is_large {
+            let value = self.unpack(Type::of(whole), whole.value());
+            bytes = cold::with_value(whole, whole.tag().with_large(true), &value);
+        } else if let Some(value) = compact::compacted(whole.tag(), whole.value()) {
+            bytes = cold::with_value(whole, whole.tag(), &value);
+        }
+        self.with_cold_context(0, |residency, cx, _| {
+            residency.promote(cx, (db, partition), found, Record::trusted(&bytes))
+        })
+    }
+
+    /// Lends the residency what it needs to move values.
+    pub(super) fn with_cold_context<R>(
+        &mut self,
+        now: u64,
+        change: impl FnOnce(&mut Residency, &mut Context<'_>, Selection<'_>) -> R,
+    ) -> R {
         let mut context = Context {
             heap: &mut self.heap,
             dbs: &mut self.dbs,
             expirer: &mut self.expirer,
+            larges: &mut self.larges,
+            quotas: &mut self.quotas,
+            limits: &self.pack_limits,
         };
-        self.residency.promote(&mut context, db, partition, found)
+        let snapshot = self.snapshot.as_deref();
+        let indexing = &self.indexing;
+        let must_stay = |db, record: Record<'_>| {
+            let is_large_hash = record.tag() == Tag::large(Kind::Hash);
+            snapshot.is_some_and(|scan| scan.is_slicing(db, record.key()))
+                || (is_large_hash && indexing.uses_addresses_of(db, record.key()))
+        };
+        let selection = Selection {
+            access: &self.access,
+            must_stay: &must_stay,
+            now,
+        };
+        change(&mut self.residency, &mut context, selection)
     }
 
     /// Deletes the value of a stub that is about to be replaced or freed. `db` is `None` if the
@@ -201,18 +278,9 @@ impl Shard {
             .choose_source(used_bytes, store_bytes, &mut self.rng);
         let progress = match source {
             Source::Leaves => self.change_stores(self.residency.leaf_step(bytes)),
-            Source::Values => {
-                let mut context = Context {
-                    heap: &mut self.heap,
-                    dbs: &mut self.dbs,
-                    expirer: &mut self.expirer,
-                };
-                let snapshot = self.snapshot.as_deref();
-                let must_stay =
-                    |db, key: &[u8]| snapshot.is_some_and(|scan| scan.is_slicing(db, key));
-                self.residency
-                    .spill_values(&mut context, &self.access, &must_stay, bytes, now)
-            }
+            Source::Values => self.with_cold_context(now, |residency, cx, selection| {
+                residency.spill_values(cx, selection, bytes)
+            }),
         };
         self.residency.end_step(source, progress, self.used_bytes())
     }

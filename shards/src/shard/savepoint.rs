@@ -52,6 +52,7 @@ impl Savepoint {
         }
         let (db, name) = &key;
         shard.evict_unreadable_key(*db, name, now);
+        shard.restore_large(*db, &shard.key(name), 0, now);
         let record = shard.live_record(*db, &shard.key(name), now);
         if let Some(id) = self.images.save(key, record, overwritten) {
             shard.larges.begin_undo(id);

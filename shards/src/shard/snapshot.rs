@@ -392,7 +392,7 @@ impl SnapshotScan {
                 continue;
             }
             let record = shard.raw_record(*handle);
-            if record.is_stub() {
+            if record.is_on_disk() {
                 if !self.emit_location(shard, *db, record) {
                     shard.residency.prefetch(record, Reader::Background);
                     self.cold.push_back((*db, record.key().into()));

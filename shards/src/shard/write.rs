@@ -192,6 +192,7 @@ impl Shard {
         self.touch_database(db);
         self.before_replacing_dbs(&[db]);
         self.larges.swap_dbs(db, None);
+        self.retire_dictionaries(Some(db));
         let cleared = std::mem::take(&mut self.dbs[usize::from(db.0)]);
         if cleared.has_tables() {
             self.pending_free.push(cleared);
@@ -205,6 +206,9 @@ impl Shard {
         self.touch_database(b);
         self.before_replacing_dbs(&[a, b]);
         self.larges.swap_dbs(a, Some(b));
+        if self.compresses() {
+            self.residency.compressor_mut().swap_databases(a, b);
+        }
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
     }
 

@@ -7,7 +7,7 @@
 //! [`Prefix::is_claimed`]. A string without any of that is stored as a plain one.
 
 use super::record::{DEADLINE_BYTES, Deadline, Record, Tag, short_deadline};
-use super::stub::STUB_VALUE_BYTES;
+use super::stub::Stub;
 
 const HAS_FRESH_UNTIL: u8 = 1 << 0;
 const HAS_TAGS: u8 = 1 << 1;
@@ -227,7 +227,7 @@ impl<'a> Record<'a> {
     pub(crate) fn tags(self) -> &'a [TagHash] {
         match self.tag() {
             Tag::ITEM if self.value()[0] & HAS_TAGS != 0 => Prefix::split(self.value()).0.tags,
-            Tag::STUB => self.value()[STUB_VALUE_BYTES..].as_chunks().0,
+            Tag::STUB | Tag::COMPRESSED => Stub::expect(self).tags,
             _ => &[],
         }
     }

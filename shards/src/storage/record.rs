@@ -83,6 +83,9 @@ impl Tag {
     /// shard's memory.
     pub(crate) const STUB: Tag = Tag(KIND_STUB);
 
+    /// The same for a stub that holds its value in compressed form.
+    pub(crate) const COMPRESSED: Tag = Tag(KIND_STUB | FLAG_EXTENDED);
+
     /// The tag that the record in `slot` has if it is a string or an item.
     #[inline(always)]
     pub(crate) fn of_string_in(slot: &[u8]) -> Tag {
@@ -278,7 +281,7 @@ const _: () = assert!(
 const KIND_MASK: u8 = 0x0F;
 /// The last usable type code: 7 with [`KIND_LARGE`] would be [`KIND_DEAD`].
 const KIND_EXTENSION: u8 = 0x06;
-/// The value is on disk.
+/// The value is on disk or, with [`FLAG_EXTENDED`], compressed.
 const KIND_STUB: u8 = 0x07;
 /// The value is a large collection's ID.
 const KIND_LARGE: u8 = 0x08;
@@ -485,7 +488,13 @@ impl<'a> Record<'a> {
         Tag(self.head().kind_flags & (KIND_MASK | FLAG_EXTENDED))
     }
 
-    /// Whether it stands for a record whose value is cold.
+    /// Whether it is a stub whose value is in the spill log.
+    #[inline]
+    pub(crate) fn is_on_disk(self) -> bool {
+        self.tag() == Tag::STUB
+    }
+
+    /// Whether it stands for a record whose value is on disk or compressed.
     #[inline(always)]
     pub(crate) fn is_stub(self) -> bool {
         self.head().kind_flags & KIND_MASK == KIND_STUB

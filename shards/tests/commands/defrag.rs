@@ -73,3 +73,37 @@ fn survivors_of_every_type_are_compacted() {
         );
     }
 }
+
+#[test]
+fn a_drain_frees_pages_by_moving_only_what_the_emptiest_hold() {
+    for add in ["SET # $", "SET # $ EX 1000"] {
+        let mut session = Session::new();
+        (0..COUNT).for_each(|number| run(&mut session, add, number));
+        (0..COUNT)
+            .step_by(4)
+            .for_each(|number| run(&mut session, "DEL #", number));
+        let gap_bytes = session.with_shard_mut(|shard, _| {
+            shard.drain_begin();
+            while shard.defrag_counts().hits == 0 {
+                assert!(shard.defrag_step(50));
+            }
+            shard.gap_bytes()
+        });
+        // With a TTL, these leave dead slots in the pages that are being emptied.
+        (1..COUNT)
+            .step_by(100)
+            .for_each(|number| run(&mut session, "DEL #", number));
+        session.with_shard_mut(|shard, now| {
+            let digest = shard.digest(Db(0), now);
+            while shard.defrag_step(50) {}
+            shard.check();
+            assert_eq!(shard.digest(Db(0), now), digest);
+            assert!(
+                shard.gap_bytes() < gap_bytes / 8,
+                "{add}: {}",
+                shard.gap_bytes()
+            );
+            assert!(shard.defrag_counts().key_hits < COUNT as u64 / 4, "{add}");
+        });
+    }
+}

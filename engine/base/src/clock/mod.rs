@@ -2,6 +2,8 @@
 
 pub mod boot;
 pub mod entry;
+#[doc(hidden)]
+pub mod stopwatch;
 pub mod timestamp;
 
 use netio::MonotonicNs;

@@ -19,8 +19,11 @@ const REDIS_DEFAULT_SAVE: &str = "3600 1 300 100 60 10000";
 pub(super) const EVICTING_DEFAULT: (&str, &str) = ("maxmemory-policy", "allkeys-adaptive");
 
 /// What `cache yes` changes. Any other source overrides these.
-pub(super) const CACHE_DEFAULTS: [(&str, &str); 2] =
-    [EVICTING_DEFAULT, ("stop-writes-on-bgsave-error", "no")];
+pub(super) const CACHE_DEFAULTS: [(&str, &str); 3] = [
+    EVICTING_DEFAULT,
+    ("stop-writes-on-bgsave-error", "no"),
+    ("value-compression", "auto"),
+];
 
 /// Every name that a configuration may contain.
 pub(crate) fn known_names() -> impl Iterator<Item = &'static str> {

@@ -27,9 +27,9 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub options: ServerOptions,
 
-    /// Run as a cache: evict keys when memory is full, and keep accepting writes if a snapshot
-    /// fails. This changes only the defaults of maxmemory-policy (allkeys-adaptive) and
-    /// stop-writes-on-bgsave-error.
+    /// Run as a cache: compress values and evict keys when memory is full, and keep accepting
+    /// writes if a snapshot fails. This changes only the defaults of value-compression (auto),
+    /// maxmemory-policy (allkeys-adaptive) and stop-writes-on-bgsave-error.
     #[arg(long)]
     cache: bool,
 

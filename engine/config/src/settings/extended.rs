@@ -8,6 +8,7 @@
 use super::Settings;
 use super::kind::put;
 use crate::memcached::MemcachedSettings;
+use crate::value_compression::ValueCompression;
 use shards::{Eviction, IdmpWindow};
 use std::fmt;
 use std::str::FromStr;
@@ -66,6 +67,9 @@ pub struct ExtendedSettings {
     pub sql_memory_mib: u32,
     /// The requested number of workers; 0 for automatic. Fixed at start.
     pub threads: u16,
+    /// `value-compression`. `None` if it was not configured: it is then off, unless the data that
+    /// is loaded would not fit otherwise.
+    pub value_compression: Option<ValueCompression>,
 }
 
 impl Default for ExtendedSettings {
@@ -95,6 +99,7 @@ impl Default for ExtendedSettings {
             sql_locale: String::new(),
             sql_memory_mib: 0,
             threads: 0,
+            value_compression: None,
         }
     }
 }

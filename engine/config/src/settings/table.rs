@@ -1066,6 +1066,21 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| format!("{:o}", s.unix_socket_mode.unwrap_or(0)),
         set: None,
     },
+    Setting {
+        name: "value-compression",
+        summary: "With auto, the least used values are compressed when memory is short. \
+            NAMESPACE=MODE overrides a namespace.",
+        kind: Text(crate::value_compression::FORM),
+        get: |s| {
+            s.extended()
+                .value_compression
+                .unwrap_or_default()
+                .to_string()
+        },
+        set: Some(|s, text| {
+            s.put_extended(|to| to.value_compression.insert(Default::default()), text)
+        }),
+    },
     field!(
         "zset-max-listpack-entries",
         pack_limits.sorted_set.0,

@@ -39,6 +39,7 @@ const RELOADED_ONLY_IF_EDITED: &[&str] = &[
     "snapshot-interval-s",
     "snapshot-keep",
     "stop-writes-on-bgsave-error",
+    "value-compression",
 ];
 
 /// Reloads the configuration that the server was started with.

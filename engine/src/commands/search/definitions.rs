@@ -2,6 +2,7 @@
 
 use super::{covers, restricted_user};
 use crate::commands::CommandContext;
+use crate::indexes::estimate::index_bytes;
 use crate::indexes::source::check_paths;
 use crate::mesh::scatter_gather::CoreQuery;
 use auth::User;
@@ -9,9 +10,9 @@ use base::request::Request;
 use netio::Kernel;
 use persistence::records::catalog::Catalog;
 use search::{Error, Result, Schema, Value};
-use shards::Db;
 use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
+use shards::{Db, Shard};
 use std::sync::Arc;
 use wire::Reply;
 use wire::error::SearchError;
@@ -35,7 +36,54 @@ pub(super) fn create<K: Kernel>(
     let schema = Schema::parse_at(ctx.shared().feature_level(), args)?;
     check_paths(&schema)?;
     require_write_access(&restricted_user(ctx), request, &schema)?;
+    if ctx
+        .shared()
+        .catalog
+        .get()
+        .get(request.db, schema.name().as_bytes())
+        .is_none()
+    {
+        require_memory(
+            ctx,
+            request.db,
+            &Arc::new(Schema::decode(schema.encoded())?),
+            None,
+        )?;
+    }
     change(ctx, request, |catalog| catalog.insert(request.db, schema))
+}
+
+/// Refuses an index that could be built only by evicting its documents from the disk tier.
+/// `replaced` is its earlier definition.
+fn require_memory<K: Kernel>(
+    ctx: &CommandContext<'_, K>,
+    db: Db,
+    schema: &Arc<Schema>,
+    replaced: Option<&Arc<Schema>>,
+) -> Result<()> {
+    let limit_bytes = ctx.settings().memory_bytes_max as usize;
+    // Without eviction, the backfill pauses at the limit, and nothing is lost.
+    let may_evict = |shard: &&Shard| shard.spills() && shard.can_evict(Some(db));
+    let Some(shard) = ctx.shard().filter(may_evict).filter(|_| limit_bytes > 0) else {
+        return Ok(());
+    };
+    let now = ctx.now().wall.0;
+    let replaced_bytes = replaced.map_or(0, |old| index_bytes(shard, db, old, now));
+    // This core's shard is a sample of all.
+    let core_count = usize::from(ctx.slot_map().core_count());
+    let needed_bytes =
+        index_bytes(shard, db, schema, now).saturating_sub(replaced_bytes) * core_count;
+    let fixed_bytes = ctx.shared().memory_accounts.fixed_bytes();
+    let taken_bytes = shard.unspillable_bytes_min() * core_count + fixed_bytes;
+    let free_bytes = limit_bytes.saturating_sub(taken_bytes);
+    if needed_bytes <= free_bytes {
+        return Ok(());
+    }
+    let why = format!(
+        "the index needs about {needed_bytes} bytes of memory, but maxmemory leaves {free_bytes} \
+         for it; raise the limit, or index fewer fields"
+    );
+    Err(Error::new("OOM", why))
 }
 
 pub(super) fn alter<K: Kernel>(
@@ -47,6 +95,11 @@ pub(super) fn alter<K: Kernel>(
         .feature_level()
         .require(FeatureLevel::V4, "FT.ALTER")?;
     let user = restricted_user(ctx);
+    if let Some(schema) = ctx.shared().catalog.get().resolve(request.db, args[0]) {
+        require_write_access(&user, request, schema)?;
+        let altered = Arc::new(schema.alter(&args[1..])?);
+        require_memory(ctx, request.db, &altered, Some(schema))?;
+    }
     change(ctx, request, |catalog| {
         let schema = catalog
             .resolve(request.db, args[0])

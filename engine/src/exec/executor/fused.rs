@@ -175,6 +175,10 @@ impl Executor {
                     is_deferred: false,
                 };
             }
+            if MAY_WRITE {
+                self.shard
+                    .restore_collections(command, job.args, job.db, job.now);
+            }
             let changes_before = self.shard.changes();
             if has_consumers {
                 self.shard.record_propagation(is_logged);

@@ -146,10 +146,8 @@ impl<K: Kernel> Core<K> {
     /// Whether background work may change the shard, and evictions can be logged.
     pub(crate) fn may_reclaim_memory(&self, how: Reclaim) -> bool {
         if self.is_loading() {
-            // Spilling leaves gaps between the records that stay, so it needs defragmentation
-            // during loading too.
             return how == Reclaim::Defragment
-                && self.spiller.is_some()
+                && self.moves_values()
                 && self.transfer.is_available();
         }
         self.transfer.is_available()
@@ -157,6 +155,12 @@ impl<K: Kernel> Core<K> {
             && self.clients.pause().is_none()
             && !self.shared.pending_pauses.is_held()
             && self.member.is_steady()
+    }
+
+    /// Spilling and compression leave gaps between the records that stay, so they need
+    /// defragmentation during loading too.
+    fn moves_values(&self) -> bool {
+        self.spiller.is_some() || self.memory.compression.is_on()
     }
 
     pub(crate) fn apply_memory_settings(&mut self) {
@@ -181,7 +185,13 @@ impl<K: Kernel> Core<K> {
             fixed_bytes,
             now,
         );
-        if !self.is_loading() || self.spiller.is_some() {
+        if self.moves_values() {
+            let (shard, settings) = (&mut self.executor.shard, &self.executor.settings.defrag);
+            self.memory
+                .defrag
+                .plan_drain(shard, settings, self.now.monotonic);
+        }
+        if !self.is_loading() || self.moves_values() {
             let shard = &mut self.executor.shard;
             self.memory.defrag.plan(
                 shard,

@@ -2,6 +2,7 @@
 //! returns.
 
 mod cluster;
+mod compression;
 mod groups;
 mod indexes;
 pub(crate) mod memory;

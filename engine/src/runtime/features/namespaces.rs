@@ -25,6 +25,7 @@ fn erase_cold_data(
     now: u64,
 ) {
     shard.residency().log().inspect(|log| log.request_erasure());
+    shard.retire_dictionaries(Some(db));
     if (is_member || shard.spills())
         && shard.feature_level() >= FeatureLevel::V5
         && !journal.refuses_all()
@@ -61,7 +62,7 @@ impl<K: Kernel> Core<K> {
             && settings
                 .namespaces
                 .iter()
-                .any(|namespace| namespace.rules_writes());
+                .any(|namespace| namespace.rules_writes() || self.executor.shard.spills());
         self.executor
             .quotas
             .set_rules(has_rules || self.executor.shard.tracks_changes());

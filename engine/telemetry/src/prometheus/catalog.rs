@@ -151,6 +151,18 @@ metrics! {
         "Failures to create or write a spill file.";
     SPILL_DAMAGED_KEYS_TOTAL: Counter "corewheel_spill_damaged_keys_total" []
         "Keys evicted because their cold value was unreadable.";
+    DATA_BYTES: Gauge "corewheel_data_bytes" [residency]
+        "Size of the data that is plain, compressed, or on disk. Keys and tables count as plain.";
+    COMPRESSED_VALUES: Gauge "corewheel_compressed_values" []
+        "Values that are compressed in memory. Absent without value-compression.";
+    COMPRESSED_ORIGINAL_BYTES: Gauge "corewheel_compressed_original_bytes" []
+        "Their size before compression. Divided by the compressed data, this is the ratio.";
+    COMPRESSION_RETIRED_DICTIONARIES: Gauge "corewheel_compression_retired_dictionaries" []
+        "Dictionaries that may contain erased data, until their values have been rewritten.";
+    COMPRESSION_OPERATIONS_TOTAL: Counter "corewheel_compression_operations_total" [operation]
+        "Values compressed and decompressed, and dictionaries trained.";
+    COMPRESSION_SECONDS_TOTAL: Counter "corewheel_compression_seconds_total" [operation]
+        "Time spent on that.";
     HISTORY_BYTES: Gauge "corewheel_history_bytes" []
         "History of versioned keys and state machines that may be compacted to free memory.";
     HISTORY_MEMORY_COMPACTIONS_TOTAL: Counter "corewheel_history_memory_compactions_total" []

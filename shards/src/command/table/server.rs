@@ -521,6 +521,14 @@ const LATENCY: &[Row] = &[
 ];
 
 const MEMORY: &[Row] = &[
+    Row::new("memory|compressibility", 2, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::NOSCRIPT, Flags::NO_MULTI])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "",
+            "Estimates what value-compression would save in the selected database.",
+        ),
     Row::new("memory|doctor", 2, Engine)
         .about("4.0.0", "O(1)")
         .tips(&[

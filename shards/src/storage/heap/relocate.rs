@@ -22,6 +22,8 @@ pub(crate) struct Relocation {
     frontier: Option<u32>,
     /// The page below the frontier that each size class is filling.
     targets: [u32; CLASS_COUNT],
+    /// If the pass only frees record pages, which of them it empties.
+    drained: Option<Vec<bool>>,
     /// Work done, in records visited.
     pub(crate) work: usize,
     /// Allocations moved, and allocations left in place.
@@ -34,10 +36,28 @@ impl Relocation {
         Relocation {
             frontier,
             targets: [NONE; CLASS_COUNT],
+            drained: None,
             work: 0,
             hits: 0,
             misses: 0,
         }
+    }
+
+    /// Whether the pass only empties the record pages that [`Heap::plan_drain`] has chosen.
+    pub(crate) fn only_drains(&self) -> bool {
+        self.drained.is_some()
+    }
+
+    /// Whether a record stays in any case. Finding that out does not read it.
+    #[inline]
+    pub(crate) fn skips(&self, record: Handle) -> bool {
+        self.only_drains() && !self.drains(record.page())
+    }
+
+    #[inline]
+    fn drains(&self, page: usize) -> bool {
+        let pages = self.drained.as_deref().unwrap_or_default();
+        pages.get(page) == Some(&true)
     }
 
     /// Whether the caller should copy an allocation of the global allocator. That allocator does
@@ -45,7 +65,9 @@ impl Relocation {
     /// compacts it.
     pub(crate) fn reallocates(&mut self, bytes: usize) -> bool {
         self.count(
-            self.frontier.is_none() && (1..=REALLOCATED_BYTES_MAX).contains(&bytes),
+            self.frontier.is_none()
+                && !self.only_drains()
+                && (1..=REALLOCATED_BYTES_MAX).contains(&bytes),
             bytes,
         )
     }
@@ -85,6 +107,38 @@ impl Relocation {
 }
 
 impl Heap {
+    /// The memory of the free slots in record pages.
+    pub(crate) fn gap_bytes(&self) -> usize {
+        let record_pages = self.arena.pages_used() - self.blocks.page_count();
+        (record_pages * PAGE_BYTES).saturating_sub(self.bytes_record)
+    }
+
+    /// A pass that empties the fewest records that free the most pages. It also makes allocations
+    /// fill the other pages first. O(n log n) in the pages with a free slot.
+    pub(crate) fn plan_drain(&mut self) -> Relocation {
+        let mut drained = vec![false; self.pages.len()];
+        for class in 0..CLASS_COUNT {
+            let is_page = |index: &u32| *index != NONE;
+            let next = |index: &u32| Some(self.pages[*index as usize].next).filter(is_page);
+            let first = Some(self.open[class]).filter(is_page);
+            let mut open: Vec<u32> = std::iter::successors(first, next).collect();
+            let used = |index: &u32| usize::from(self.pages[*index as usize].used);
+            open.sort_by_key(used);
+            let slots = usize::from(slots_per_page(class as u8));
+            let needed = open.iter().map(used).sum::<usize>().div_ceil(slots);
+            for index in &open[..open.len() - needed] {
+                drained[*index as usize] = true;
+            }
+            // The page that is linked last is filled first.
+            self.open[class] = NONE;
+            open.into_iter().for_each(|index| self.link(index));
+        }
+        Relocation {
+            drained: Some(drained),
+            ..Relocation::new(None)
+        }
+    }
+
     /// Moves a record if that helps to empty its page, and returns the new handle. `moved` runs
     /// while both handles are readable.
     pub(crate) fn relocate(
@@ -119,6 +173,15 @@ impl Heap {
             );
         }
         self.free_slot(old.page(), old.slot());
+        // An empty page may be used again at once.
+        if self.strides[old.page()] == 0
+            && let Some(is_drained) = pass
+                .drained
+                .as_mut()
+                .and_then(|all| all.get_mut(old.page()))
+        {
+            *is_drained = false;
+        }
         Some(new)
     }
 
@@ -127,6 +190,11 @@ impl Heap {
         let page = self.pages[source];
         let class = usize::from(page.class);
         let slots = slots_per_page(page.class);
+        if pass.only_drains() {
+            let first = self.open[class];
+            let moves = pass.drains(source) && first != NONE && !pass.drains(first as usize);
+            return moves.then_some(first);
+        }
         let Some(frontier) = pass.frontier else {
             let is_sparse = usize::from(page.used) * 100 < usize::from(slots) * DENSE_PERCENT;
             return Some(self.open[class]).filter(|first| is_sparse && *first as usize != source);

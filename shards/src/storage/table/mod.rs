@@ -450,10 +450,12 @@ impl Table {
         }
         let mut entries = Vec::with_capacity(2 * BUCKET_ENTRIES);
         let next = self.visit_range(from, &mut |entry| {
-            if !self.is_detached {
+            if self.is_detached {
+                entries.push(entry);
+            } else if !pass.skips(entry.handle) {
                 heap.prefetch(entry.handle);
+                entries.push(entry);
             }
-            entries.push(entry);
         });
         for Entry { hash, handle } in entries {
             if let Some(new) = relocate(heap, pass, handle) {

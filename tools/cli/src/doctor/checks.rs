@@ -62,6 +62,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         backend,
         memory_limit,
         cold_data,
+        super::compression::examine,
         access,
         certificates,
         durability,
@@ -201,8 +202,8 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
     } else if status == "ok" && facts.info.is("memory_full", "1") {
         (
             Verdict::Advice,
-            "Memory is full of data that cannot move to disk, such as keys, small values and large \
-             collections.",
+            "Memory is full of data that cannot move to disk, such as keys, small values, streams \
+             and collections above 4 MiB.",
             "split the collections that `corewheel cli --memkeys` finds, or raise maxmemory",
         )
     } else if reads >= READS_MIN && count("spill_read_p50_usec") > SLOW_READ_US {

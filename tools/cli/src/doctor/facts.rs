@@ -31,6 +31,7 @@ pub(super) struct Facts {
     pub(super) open_users: Vec<String>,
     /// The reply to `REGION STATUS ALL`; null if it is unavailable.
     pub(super) namespaces: serde_json::Value,
+    pub(super) compression: Option<super::compression::Estimate>,
     /// Whether the server runs on this host.
     pub(super) is_local: bool,
     pub(super) machine: Option<Machine>,
@@ -78,6 +79,7 @@ impl Facts {
         let facts = Facts::from_replies(&info, &config, &acl, endpoint.is_local());
         Ok(Facts {
             requires_password: requires_password(endpoint, login),
+            compression: super::compression::estimate(link, &facts.info),
             namespaces: facts
                 .info
                 .get("corewheel_version")

@@ -5,6 +5,7 @@
 
 mod bundle;
 mod checks;
+mod compression;
 mod facts;
 mod redaction;
 mod regions;

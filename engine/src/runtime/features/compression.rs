@@ -1,0 +1,93 @@
+//! Connects [value compression](crate::memory::compression) to the event loop.
+
+use crate::memory::compression::Pressure;
+use crate::runtime::core::Core;
+use base::slot_map::CoreId;
+use netio::Kernel;
+use shards::wal::FeatureLevel;
+
+impl<K: Kernel> Core<K> {
+    /// Call at the end of an iteration, if compression is on.
+    #[inline(never)]
+    pub(crate) fn poll_compression(&mut self) {
+        if !self.transfer.is_available() {
+            return self.memory.compression.pause();
+        }
+        if self.memory.compression.needs_plan(&self.executor.shard) {
+            self.plan_compression();
+        }
+        let is_loading = self.is_loading();
+        let driver = &mut self.memory.compression;
+        if !driver.poll(&mut self.executor.shard, is_loading, self.now.wall.0) {
+            return;
+        }
+        if driver.has_work() {
+            // A quiet iteration would not notice that.
+            self.timers.end_quiet();
+        } else {
+            self.publish_compression_stats();
+        }
+    }
+
+    /// Call on the periodic tick, if the shard is here.
+    pub(crate) fn tick_compression(&mut self) {
+        if self.memory.compression.is_on() {
+            self.plan_compression();
+            let is_loading = self.is_loading();
+            self.memory
+                .compression
+                .tick(&mut self.executor.shard, is_loading);
+            self.publish_compression_stats();
+        }
+    }
+
+    /// Call in each iteration of loading, and once after it.
+    pub(crate) fn compress_while_loading(&mut self) {
+        if !self.transfer.is_available() {
+            return;
+        }
+        let pressure = self.compression_pressure();
+        let (shard, settings) = (&mut self.executor.shard, &self.executor.settings);
+        if self.memory.compression.imply(shard, settings, pressure) && self.id == CoreId(0) {
+            tracing::warn!(
+                "the data exceeds maxmemory, so it is compressed while it is loaded; set \
+                 value-compression to auto to go on with that, or to off to prevent it"
+            );
+        }
+        if self.memory.compression.is_on() {
+            self.memory.compression.plan(shard, pressure);
+        }
+    }
+
+    pub(crate) fn publish_compression_stats(&self) {
+        if self.executor.shard.compresses() && self.transfer.is_available() {
+            let stats = self.executor.shard.compression_stats();
+            self.shared.compression.publish(self.id.0, stats);
+        }
+    }
+
+    fn plan_compression(&mut self) {
+        let pressure = self.compression_pressure();
+        self.memory
+            .compression
+            .plan(&mut self.executor.shard, pressure);
+    }
+
+    fn compression_pressure(&self) -> Pressure {
+        let settings = &self.executor.settings;
+        let is_loading = self.is_loading();
+        let enforces_limit = !is_loading && !self.member.is_replica(settings);
+        // A member of an earlier release could not hold what this leader would accept.
+        let leads_older_members = enforces_limit
+            && self.member.is_member()
+            && self.executor.shard.feature_level() < FeatureLevel::V6;
+        let limit_bytes = settings.memory_bytes_max as usize;
+        Pressure {
+            limit_bytes: (limit_bytes > 0 && !leads_older_members).then_some(limit_bytes),
+            total_bytes: self.publish_charged_memory() as usize,
+            core_count: self.placement.core_count().into(),
+            enforces_limit,
+            is_loading,
+        }
+    }
+}
