@@ -35,7 +35,7 @@ jobs:
           - name: simulator
             sections: simulator fuzz linearizability
           - name: raft-simulator
-            sections: raft_simulator regions spill
+            sections: compression raft_simulator regions spill
           - name: async-groups
             sections: async_groups fill_leases memcached
           - name: faults

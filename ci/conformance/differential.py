@@ -320,6 +320,7 @@ def main():
     parser.add_argument("--resp2", action="store_true", help="RESP2 only")
     parser.add_argument("--grammar", default="strings", choices=sorted(GRAMMARS))
     parser.add_argument("--cold", action="store_true", help="have the server under test keep every value on disk")
+    parser.add_argument("--compressed", action="store_true", help="have the server under test compress every value")
     parser.add_argument("--io", default=None, choices=["uring", "epoll"])
     options = parser.parse_args()
 
@@ -329,6 +330,8 @@ def main():
     ours = Server(options.server, cores=options.cores, io=options.io)
     if options.cold:
         ours.words += ["--dir", f"{ours.folder.name}/data", "--durability", "none", "--disk-limit", "4gb", "--disk-spill-all", "yes"]
+    if options.compressed:
+        ours.words += ["--value-compression", "all"]
     with Server(options.reference) as reference, ours:
         for server in (reference, ours):
             with server.client() as client:

@@ -69,6 +69,7 @@ def simulate(name: str, count: int, filters: str, variables: str = "") -> Job:
 
 def simulations() -> list[Job]:
     cold = "COREWHEEL_SIM_COLD=1"
+    compressed = "COREWHEEL_SIM_COMPRESSED=1"
     others = " ".join(f"--skip {name}" for name in ("sharding", "liveness", "regions", "asynchronous", "fills"))
     return [
         builds.cargo_test("simulator/seeds", "server", "--test simulator seeds::", seeds(32)),
@@ -86,6 +87,9 @@ def simulations() -> list[Job]:
         simulate("spill/pipelines", 2000, "pipelined_histories_with", cold),
         simulate("spill/crash", 32, "crash::", cold),
         simulate("spill/replica_set", 300, "replica_set::histories_are_linearizable replica_set::sharding", cold),
+        simulate("compression/pipelines", 2000, "pipelined_histories_with", compressed),
+        simulate("compression/crash", 32, "crash::", compressed),
+        simulate("compression/replica_set", 300, "replica_set::histories_are_linearizable replica_set::sharding", compressed),
     ]
 
 

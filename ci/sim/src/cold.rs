@@ -1,11 +1,21 @@
 //! Runs any simulation with every value on disk: for one test with [`with_all_cold`], or for all
-//! with `COREWHEEL_SIM_COLD=1`.
+//! with `COREWHEEL_SIM_COLD=1`. [`with_all_compressed`] and `COREWHEEL_SIM_COMPRESSED=1` compress
+//! every value instead.
 
 use config::settings::Settings;
 use std::cell::Cell;
 
 thread_local! {
     static IS_ALL_COLD: Cell<bool> = Cell::new(std::env::var_os("COREWHEEL_SIM_COLD").is_some());
+    static IS_ALL_COMPRESSED: Cell<bool> = Cell::new(std::env::var_os("COREWHEEL_SIM_COMPRESSED").is_some());
+}
+
+/// Calls `simulate`, whose servers compress every value.
+pub fn with_all_compressed<T>(simulate: impl FnOnce() -> T) -> T {
+    let before = IS_ALL_COMPRESSED.replace(true);
+    let result = simulate();
+    IS_ALL_COMPRESSED.set(before);
+    result
 }
 
 /// Calls `simulate`, whose servers spill every value if they have a data directory.
@@ -28,6 +38,10 @@ pub fn set_disk_limit(settings: &mut Settings, bytes: u64) {
 
 /// Adapts the settings of a server that is about to start.
 pub(crate) fn configure(settings: &mut Settings) {
+    if IS_ALL_COMPRESSED.get() {
+        let all = "all".parse().expect("it is a mode");
+        settings.change_extended(|extended| extended.value_compression = Some(all));
+    }
     if IS_ALL_COLD.get() {
         set_disk_limit(settings, 64 << 20);
         settings.change_extended(|extended| extended.spills_all = true);

@@ -385,6 +385,11 @@ fn pipelined_histories_with_shared_rounds_are_linearizable() {
 }
 
 #[test]
+fn pipelined_histories_of_compressed_values_are_linearizable() {
+    simulation::cold::with_all_compressed(pipelined_histories_with_crashes_are_linearizable);
+}
+
+#[test]
 fn pipelined_histories_of_cold_values_are_linearizable() {
     simulation::cold::with_all_cold(pipelined_histories_with_crashes_are_linearizable);
 }

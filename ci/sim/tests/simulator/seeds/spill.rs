@@ -476,6 +476,31 @@ fn a_power_loss_during_compaction_loses_nothing() {
     }
 }
 
+#[test]
+fn a_script_that_waits_for_the_disk_holds_up_only_its_keys() {
+    let recipe = Recipe::new(1, 1)
+        .with_directory("/data")
+        .set("durability", "none");
+    let mut world = with_all_cold(|| World::new(recipe));
+    world.recover();
+    let [mut script, mut same_key, mut other] = [(); 3].map(|()| world.client());
+    world.ask(&mut other, "SET a old");
+    world.pass(Duration::from_millis(150));
+    world.net.disk(0).set_options(DiskOptions {
+        latency_ns: 900_000_000..=900_000_000,
+        ..DiskOptions::default()
+    });
+    script.send_words(&[b"EVAL", b"return redis.call('GET', KEYS[1])", b"1", b"a"]);
+    world.pass(Duration::from_millis(50));
+    same_key.send("SET a new");
+    assert_eq!(world.ask(&mut other, "EXISTS b"), Value::Integer(0));
+    script.pump();
+    assert_eq!(script.take_reply(), None, "the read takes longer");
+    assert_eq!(world.reply(&mut script), Value::Bulk(b"old".to_vec()));
+    world.reply(&mut same_key);
+    assert_eq!(world.ask(&mut other, "GET a"), Value::Bulk(b"new".to_vec()));
+}
+
 /// A key expires while its value is being read, and another value gets its entry's ID.
 fn expiry_during_a_read(seed: u64) {
     let mut world = with_all_cold(|| {
