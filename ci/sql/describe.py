@@ -46,7 +46,8 @@ def main() -> None:
             server.tool("psql", "-X", "-v", "ON_ERROR_STOP=1", stdin=SCHEMA)
             outputs.append(server.tool("psql", "-X", "-v", "ON_ERROR_STOP=1", stdin="\n".join(COMPARED)).splitlines())
         errors = []
-        for command in commands(reference):
+        described = list(commands(reference))
+        for command in described:
             try:
                 ours.tool("psql", "-X", "-c", command)
             except AssertionError as error:
@@ -56,6 +57,7 @@ def main() -> None:
         assert outputs[0] == outputs[1], "\n".join(difflib.unified_diff(outputs[0], outputs[1], "PostgreSQL", "ours", lineterm=""))
         for program, *arguments in [("vacuumdb", "--analyze", "--jobs=2"), ("reindexdb", "--schema=shop"), ("pg_dumpall",)]:
             ours.tool(program, *arguments)
+    print(f"{len(described)} commands run, and {len(COMPARED)} print what they do for PostgreSQL")
 
 
 if __name__ == "__main__":
