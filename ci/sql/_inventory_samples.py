@@ -89,3 +89,5 @@ POLYMORPHIC = {
 # The usual samples would make these functions wait, or signal a session.
 HARMLESS_SAMPLES = {"integer": ["0"], "bigint": ["0::bigint"], "double precision": ["0::float8"], "interval": ["'0'::interval"]}
 NEEDS_HARMLESS_SAMPLES = {"pg_sleep", "pg_sleep_for", "pg_cancel_backend", "pg_terminate_backend", "pg_log_backend_memory_contexts"}
+# For the OID of a parser that does not exist, PostgreSQL reports an internal error.
+SPECIAL_SAMPLES = {"ts_token_type": {"oid": ["3722::oid"]}} | dict.fromkeys(NEEDS_HARMLESS_SAMPLES, HARMLESS_SAMPLES)

@@ -23,6 +23,8 @@ LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMA
     SET ROLE pg_monitor; GRANT SELECT ON late.cache TO PUBLIC; RESET ROLE;
     CREATE CAST (varchar AS late.mood) WITH INOUT AS IMPLICIT; CREATE FUNCTION late.rank(late.mood) RETURNS int LANGUAGE sql AS 'SELECT 1';
     CREATE CAST (late.mood AS int) WITH FUNCTION late.rank(late.mood);
+    CREATE TYPE late.span AS RANGE (subtype = int); CREATE TABLE late.slot (s late.span DEFAULT late.span(1, 2));
+    INSERT INTO late.slot VALUES ('(1,2]');
     CREATE VIEW late.ranks AS SELECT name::late.mood::int FROM late.author;
     CREATE EXTENSION unaccent SCHEMA late; CREATE TEXT SEARCH DICTIONARY late.stems (template = snowball, language = french);
     CREATE TEXT SEARCH CONFIGURATION late.plain (copy = german); CREATE INDEX ON late.author USING gin (to_tsvector('late.plain', name));

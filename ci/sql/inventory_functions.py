@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from judge.sql import Connection, Postgres, SqlServer
-from sql._inventory_samples import HARMLESS_SAMPLES, NEEDS_HARMLESS_SAMPLES, POLYMORPHIC, SAMPLES, SETUP
+from sql._inventory_samples import POLYMORPHIC, SAMPLES, SETUP, SPECIAL_SAMPLES
 from sql.scalars import Answer, answer, select
 
 MANUAL = Path("/usr/share/doc/postgresql-doc-15/html")
@@ -94,7 +94,7 @@ def functions(reference: Connection, manual: Manual) -> Iterator[Item]:
     for name, kind, direct, is_ordered_set, variadic, defaults, types, result in rows:
         passed = types if variadic == "-" else [*types[:-1], variadic, variadic]
         calls = []
-        for arguments in argument_lists(passed, SAMPLES | HARMLESS_SAMPLES if name in NEEDS_HARMLESS_SAMPLES else SAMPLES):
+        for arguments in argument_lists(passed, SAMPLES | SPECIAL_SAMPLES.get(name, {})):
             if is_ordered_set:
                 # A hypothetical row has as many values as there are sort keys.
                 given, keys = (arguments[:direct], arguments[direct:]) if variadic == "-" else (arguments[:1], arguments[1:])

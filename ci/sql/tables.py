@@ -48,6 +48,8 @@ UNSUPPORTED = {
     "GRANT SELECT ON pg_shadow TO ann": "granting more on a built-in table",
     "REVOKE EXECUTE ON FUNCTION md5(text) FROM PUBLIC": "built-in function from PUBLIC",
     "CREATE CAST (varchar AS json) WITHOUT FUNCTION": "WITHOUT FUNCTION",
+    "CREATE TYPE r AS RANGE (subtype = int, canonical = f)": "range type with canonical",
+    "CREATE TYPE r AS RANGE (subtype = int); SELECT range_agg(r(1, 2))": "multirange",
     "CREATE TEXT SEARCH DICTIONARY d (template = ispell)": "template ispell",
     "SET logical_decoding_work_mem = 1000": "work_mem",
     "COPY x FROM 'rows.csv'": "server file",

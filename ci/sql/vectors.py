@@ -21,7 +21,10 @@ EXPRESSIONS = {
     "'[1,2]'::vector + '[3,4]' - '[1,1]'::vector * '[2,0.5]'": "[2,5.5]",
     "subvector('[1,2]'::vector || '[3]', 2, 5)": "[2,3]",
     "l2_normalize(ARRAY[3, 4]::vector)::real[]": "{0.6,0.8}",
-    "(vector_dims('[3,4]'), vector_norm('[3,4]'), binary_quantize('[1,0,-1]'), B'110' <~> B'011')": "(2,5,100,2)",
+    "(vector_dims('[3,4]'::vector), vector_norm('[3,4]'), binary_quantize('[1,0,-1]'::vector), B'110' <~> B'011')": "(2,5,100,2)",
+    "'[0.1,2049]'::halfvec": "[0.099975586,2048]",
+    "('[2048,3]'::halfvec + '[1,1]')::vector": "[2048,4]",
+    "(l2_norm(ARRAY[3, 4]::halfvec), '[0.1]'::vector::halfvec(1), '[1,2]'::halfvec <-> '[4,6]'::vector)": "(5,[0.099975586],5)",
     "(SELECT (avg(v), sum(v))::text FROM unnest('{\"[1,2]\",\"[2,6]\",NULL}'::vector[]) v)": '("[1.5,4]","[3,8]")',
     "(SELECT array_agg(v ORDER BY v) FROM unnest('{[1],[-2],\"[-1,0]\",[-1]}'::vector[]) v)": '{[-2],[-1],"[-1,0]",[1]}',
 }
@@ -29,6 +32,9 @@ ERRORS = {
     "'[]'::vector": "22000",
     "'[NaN]'::vector": "22000",
     "'[1e39]'::vector": "22003",
+    "'[65520]'::halfvec": "22003",
+    "'[65504]'::halfvec * '[2]'": "22003",
+    "'[1,2]'::halfvec(3)": "22000",
     "'[1,]'::vector": "22P02",
     "'[1,2]'::vector(3)": "22000",
     "'[1]'::vector(16001)": "22023",
@@ -48,9 +54,11 @@ class Vectors(unittest.TestCase):
                 self.assertEqual(outcome(session, f"SELECT ({expression})::text"), [(text,)], expression)
             for expression, code in ERRORS.items():
                 self.assertEqual(outcome(session, f"SELECT {expression}"), code, expression)
-            binary = struct.pack(">hh2f", 2, 0, 1.5, -2)
-            echoed = session.pgconn.exec_params(b"SELECT $1::vector(2)", [binary], None, [Format.BINARY], Format.BINARY)
-            self.assertEqual(echoed.get_value(0, 0), binary)
+            for name, layout in [(b"vector", ">hh2f"), (b"halfvec", ">hh2e")]:
+                binary = struct.pack(layout, 2, 0, 1.5, -2)
+                echo = b"SELECT $1::%b(2), $1::%b::text" % (name, name)
+                echoed = session.pgconn.exec_params(echo, [binary], None, [Format.BINARY], Format.BINARY)
+                self.assertEqual([echoed.get_value(0, 0), echoed.get_value(0, 1)], [binary, b"[1.5,-2]"])
 
             rng = random.Random(1)
             target, *rows = [[rng.uniform(-1, 1) for _ in range(8)] for _ in range(100)]
@@ -68,6 +76,17 @@ class Vectors(unittest.TestCase):
                     for (actual, number), (expected, expected_number) in zip(found, nearest, strict=True):
                         self.assertEqual(number, expected_number, symbol)
                         self.assertAlmostEqual(actual, expected, 5, symbol)
+
+    def test_an_index_of_half_precision_has_more_dimensions(self) -> None:
+        with SqlServer() as server, server.connect() as session:
+            session.execute("""CREATE EXTENSION vector; CREATE TABLE wide (id int PRIMARY KEY, v vector(3072));
+                INSERT INTO wide SELECT n, array_fill(n, '{3072}') FROM generate_series(1, 9) n; SET enable_seqscan = off""")
+            self.assertEqual(outcome(session, "CREATE INDEX ON wide USING hnsw (v vector_l2_ops)"), "54000")
+            self.assertEqual(outcome(session, "CREATE INDEX ON wide USING hnsw (v halfvec_l2_ops)"), "42804")
+            session.execute("CREATE INDEX half ON wide USING hnsw ((v::halfvec(3072)) halfvec_l2_ops)")
+            search = f"SELECT id FROM wide ORDER BY v::halfvec(3072) <-> '{[4.2] * 3072}' LIMIT 2"
+            self.assertIn("Index Scan using half", str(outcome(session, f"EXPLAIN {search}")))
+            self.assertEqual(outcome(session, search), [(4,), (5,)])
 
 
 if __name__ == "__main__":

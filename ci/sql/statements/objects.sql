@@ -83,3 +83,15 @@ alter table city add foreign key (name) references country (name); alter table c
 create function estimated(query text) returns bool language plpgsql as $$declare plan json\; begin
   execute 'explain (format json) ' || query into plan\; return (plan -> 0 -> 'Plan' ->> 'Plan Rows')::numeric >= 0\; end$$;
 select estimated('select * from city'), estimated('delete from city'); select count(*) from city;
+
+-- Aggregates name operators by their functions.
+create aggregate merged(jsonb) (sfunc = jsonb_concat, stype = jsonb, initcond = '{}'); create aggregate product(numeric) (sfunc = numeric_mul, stype = numeric);
+select merged(jsonb_build_object(n, n)), product(n), textcat('a', 'b'), int4mi(1, 2), tsquery_and('a', 'b') from generate_series(1, 4) n; select int4pl(2147483647, 1);
+
+-- Joining text to a value is as immutable as the value's text.
+create table label (n int, at timestamptz, name text generated always as (n || ' s') stored); create index label_key on label (('#' || n));
+create index on label ((at || '')); insert into label values (2); table label; alter index label_key alter column 1 set statistics 100;
+select n + 1 as next into label_copy from label where n < 3; table label_copy;
+
+-- Each type of an extension keeps it from being dropped.
+create extension ltree; create table pattern (q lquery, n int); drop extension ltree; drop extension ltree cascade; table pattern;

@@ -53,6 +53,8 @@ pub enum Definition {
     Composite(Table),
     /// One column, named `value`, and its constraints.
     Domain(Table, BTreeMap<Oid, String>),
+    /// A range type, with its subtype.
+    Range(Type),
     Routine(Routine),
     Trigger(Trigger),
     Policy(Policy),
@@ -411,6 +413,7 @@ impl Object {
         role: Role -> Role,
         operator: Operator -> Oid,
         cast: Cast -> Cast,
+        subtype: Range -> Type,
         search_mapping: SearchConfiguration -> Mapping,
         dictionary: Dictionary -> Dictionary
     );
@@ -463,6 +466,7 @@ impl Object {
     pub fn fifth_format_feature(&self) -> Option<&'static str> {
         match &self.definition {
             Definition::Operator(_) => Some("an operator"),
+            Definition::Range(_) => Some("a range type"),
             Definition::Cast(_) => Some("a cast"),
             Definition::SearchConfiguration(_) => Some("a text search configuration"),
             Definition::Dictionary(_) => Some("a text search dictionary"),
@@ -495,7 +499,10 @@ impl Object {
     pub fn is_type(&self) -> bool {
         matches!(
             self.definition,
-            Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..)
+            Definition::Enum(_)
+                | Definition::Composite(_)
+                | Definition::Domain(..)
+                | Definition::Range(_)
         )
     }
 

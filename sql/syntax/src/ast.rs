@@ -357,6 +357,7 @@ nodes! {
     AlterTableCmd {
         subtype: String,
         name: String,
+        num: i32,
         newowner: RoleSpec,
         def: Node,
         behavior: DropBehavior,
@@ -631,6 +632,7 @@ nodes! {
         qual: Node,
         with_check: Node,
     }
+    CreateRangeStmt { type_name: Names, params: Vec<DefElem> }
     CreateRoleStmt { stmt_type: String, role: String, options: Vec<DefElem> }
     CreateTrigStmt {
         replace: bool,

@@ -47,6 +47,7 @@ pub(crate) fn remove_qualifiers(node: &mut dyn Any) -> Result<()> {
         CreateFunctionStmt: create => from_names(&mut create.funcname, 3),
         CreateTrigStmt: create => from_names(&mut create.funcname, 3),
         CreateEnumStmt: create => from_names(&mut create.type_name, 3),
+        CreateRangeStmt: create => from_names(&mut create.type_name, 3),
         CreateDomainStmt: create => from_names(&mut create.domainname, 3),
         DefineStmt: create => from_names(&mut create.defnames, 3),
         AlterEnumStmt: change => from_names(&mut change.type_name, 3),

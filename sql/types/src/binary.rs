@@ -325,7 +325,7 @@ impl Reader<'_> {
                     "binary input of type {ty}"
                 )));
             }
-            _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,
+            _ if ty.subtype().is_some() => self.range(ty)?,
             _ if let Some(range) = ty.member_range() => {
                 let ranges = Datum::collect((0..self.int()?).map(|_| self.with_length(range)))?;
                 multirange::pack(multirange::ranges(&ranges))
@@ -415,18 +415,18 @@ impl Reader<'_> {
         Ok(network.into())
     }
 
-    fn range(&mut self, subtype: Type) -> Result<Datum> {
+    fn range(&mut self, ty: Type) -> Result<Datum> {
         let [flags] = self.take()?;
         let mut bound = |flags: u8, side| {
             let value = if flags & RANGE_LOWER_UNBOUNDED == 0 {
-                self.with_length(subtype)?
+                self.with_length(range::subtype_of(ty))?
             } else {
                 Datum::Null
             };
             Result::Ok(Bound::new(value, flags & RANGE_LOWER_INCLUSIVE != 0, side))
         };
         if flags & RANGE_EMPTY == 0 {
-            range::build(bound(flags, -1)?, bound(flags >> 1, 1)?, subtype)
+            range::build(bound(flags, -1)?, bound(flags >> 1, 1)?, ty)
         } else {
             Ok(range::pack(None))
         }

@@ -61,14 +61,16 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         (Type::Time, Type::TimeTz)
         | (Type::MacAddr, Type::MacAddr8)
         | (Type::MacAddr8, Type::MacAddr)
-        | (Type::Vector, Type::Array(Type::Float4)) => Implicit,
+        | (Type::Vector, Type::Array(Type::Float4) | Type::HalfVector) => Implicit,
         (Type::TimeTz, Type::Time)
         | (Type::TimestampTz, Type::TimeTz)
         | (Type::Int4 | Type::Int8 | Type::Numeric, Type::Money)
         | (Type::Money, Type::Numeric)
-        | (Type::Array(Type::Int4 | Type::Float4 | Type::Float8 | Type::Numeric), Type::Vector) => {
-            Assignment
-        }
+        | (Type::HalfVector, Type::Array(Type::Float4) | Type::Vector)
+        | (
+            Type::Array(Type::Int4 | Type::Float4 | Type::Float8 | Type::Numeric),
+            Type::Vector | Type::HalfVector,
+        ) => Assignment,
         (Type::Inet, Type::Cidr) | (Type::Point, Type::Box) | (_, Type::Citext) => Assignment,
         (Type::Text | Type::Varchar | Type::Bpchar, _) if to.is_string() => Implicit,
         (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => {
@@ -239,8 +241,11 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         (Datum::Int(cents), Type::Numeric) if from == Type::Money => money::amount(*cents).into(),
         (Datum::Int(units), Type::Money) => money::of_amount(&Numeric::from(*units))?,
         (Datum::Numeric(amount), Type::Money) => money::of_amount(amount)?,
-        (_, Type::Vector) if from.element().is_some() => vector::of_array(&value, from, env)?,
-        (_, Type::Array(_)) if from == Type::Vector => vector::to_array(&value),
+        _ if to.is_vector() && from.element().is_some() => {
+            vector::round_to(to, vector::of_array(&value, from, env)?)?
+        }
+        _ if to.is_vector() && from.is_vector() => vector::round_to(to, value)?,
+        (_, Type::Array(_)) if from.is_vector() => vector::to_array(&value),
         (_, Type::Hstore) if from.element().is_some() => crate::hstore::of_array(&value)?,
         _ if to.member_range() == Some(from) => multirange::pack(crate::range::bounds(&value)),
         (_, Type::Box) if from == Type::Point => Rectangle::of(&value).to_datum(to),
@@ -437,7 +442,7 @@ impl Datum {
                     head.into()
                 }
             }
-            Datum::Bytea(_) if ty == Type::Vector => vector::fit(self, length)?,
+            Datum::Bytea(_) if ty.is_vector() => vector::fit(self, length)?,
             Datum::Bytea(_) if ty == Type::TimeTz => {
                 let own = ZonedTime::of(&self)?;
                 let time = round(own.time);

@@ -24,6 +24,7 @@ impl Format {
             Type::Lquery => &crate::ltree::PATTERN_FORMAT,
             Type::LtxtQuery => &crate::ltree::SEARCH_FORMAT,
             Type::Vector => &crate::vector::FORMAT,
+            Type::HalfVector => &crate::vector::HALF_FORMAT,
             _ => return None,
         })
     }

@@ -43,11 +43,11 @@ impl Bound {
         }
     }
 
-    /// Ranges of integers and dates include their lower bound and exclude their upper one.
-    fn canonical(self, offset: i64, subtype: Type) -> Result<Self> {
+    /// Built-in ranges of integers and dates include their lower bound and exclude their upper one.
+    fn canonical(self, offset: i64, range: Type) -> Result<Self> {
         let value = match self.value {
-            _ if self.offset == offset => return Ok(self),
-            Datum::Int(number) => fit_integer(number.checked_add(1), subtype)?,
+            _ if self.offset == offset || range.is_user_defined() => return Ok(self),
+            Datum::Int(number) => fit_integer(number.checked_add(1), subtype_of(range))?,
             Datum::Date(days) if !matches!(days, i32::MIN | i32::MAX) => {
                 Datum::Date(check_date(i64::from(days) + 1)?)
             }
@@ -59,6 +59,10 @@ impl Bound {
             offset,
         })
     }
+}
+
+pub(crate) fn subtype_of(range: Type) -> Type {
+    range.subtype().expect("only a range has bounds")
 }
 
 pub(crate) fn bounds(value: &Datum) -> Range {
@@ -86,7 +90,7 @@ pub(crate) fn pack(range: Range) -> Datum {
 }
 
 /// Checks and normalizes bounds that a user gave.
-pub(crate) fn build(lower: Bound, upper: Bound, subtype: Type) -> Result<Datum> {
+pub(crate) fn build(lower: Bound, upper: Bound, range: Type) -> Result<Datum> {
     let is_ordered = lower.value.is_null() || lower.value <= upper.value;
     ensure!(
         is_ordered,
@@ -96,11 +100,11 @@ pub(crate) fn build(lower: Bound, upper: Bound, subtype: Type) -> Result<Datum> 
     Ok(pack(if lower > upper {
         None
     } else {
-        Some([lower.canonical(0, subtype)?, upper.canonical(-1, subtype)?])
+        Some([lower.canonical(0, range)?, upper.canonical(-1, range)?])
     }))
 }
 
-pub(crate) fn parse(text: &str, subtype: Type, env: &dyn Env) -> Result<Datum> {
+pub(crate) fn parse(text: &str, range: Type, env: &dyn Env) -> Result<Datum> {
     let trimmed = text.trim_ascii();
     if trimmed.eq_ignore_ascii_case("empty") {
         return Ok(pack(None));
@@ -118,13 +122,13 @@ pub(crate) fn parse(text: &str, subtype: Type, env: &dyn Env) -> Result<Datum> {
     })?;
     let value = |text: Option<String>| {
         text.map_or(Ok(Datum::Null), |text| {
-            Datum::from_text(&text, subtype, env)
+            Datum::from_text(&text, subtype_of(range), env)
         })
     };
     build(
         Bound::new(value(lower)?, trimmed.starts_with('['), -1),
         Bound::new(value(upper)?, trimmed.ends_with(']'), 1),
-        subtype,
+        range,
     )
 }
 

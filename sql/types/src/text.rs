@@ -105,7 +105,7 @@ impl Datum {
                     .map(|item| parse_integer(item, Type::Oid)),
             )?,
             Type::Array(element) => array::parse(text, *element, env)?,
-            _ if let Some(subtype) = ty.subtype() => range::parse(text, subtype, env)?,
+            _ if ty.subtype().is_some() => range::parse(text, ty, env)?,
             _ if let Some(range) = ty.member_range() => multirange::parse(text, range, env)?,
             _ if let Some(format) = Format::of(ty) => (format.parse)(text, env)?,
             Type::User(_) if ty.is_row() => parse_composite(text, ty, env)?,

@@ -81,7 +81,7 @@ macro_rules! types {
             $(#[doc = concat!("`", $display, "`")] $variant,)*
             /// An array of any other type.
             Array(&'static Type),
-            /// An enum, composite type or domain.
+            /// An enum, composite type, domain or range type.
             #[doc(hidden)]
             User(UserType),
             /// The OID of a user-defined type or of an array of one, as a catalog record has it.
@@ -133,6 +133,7 @@ macro_rules! types {
                     $(Type::$variant => Category::$category,)*
                     Type::Array(_) => Category::Array,
                     ty if ty.is_enum() => Category::Enum,
+                    ty if ty.subtype().is_some() => Category::Range,
                     Type::User(_) | Type::Unresolved(_) => Category::Composite,
                 }
             }
@@ -229,6 +230,7 @@ types! {
     Lquery: "lquery", "lquery", 13_506, 13_507, -1, Other;
     LtxtQuery: "ltxtquery", "ltxtquery", 13_508, 13_509, -1, Other;
     Vector: "vector", "vector", 13_510, 13_511, -1, Other;
+    HalfVector: "halfvec", "halfvec", 13_515, 13_516, -1, Other;
 }
 
 /// The name of an array type, within the 63 bytes of an identifier.
@@ -300,6 +302,7 @@ impl Type {
             .iter()
             .find(|(range, ..)| *range == self)
             .map(|(_, subtype, _)| *subtype)
+            .or_else(|| self.user_subtype())
     }
 
     pub(crate) fn range(self) -> Option<Type> {
@@ -350,7 +353,7 @@ impl Type {
             Type::Citext => Some("citext"),
             Type::Hstore => Some("hstore"),
             Type::Ltree | Type::Lquery | Type::LtxtQuery => Some("ltree"),
-            Type::Vector => Some("vector"),
+            Type::Vector | Type::HalfVector => Some("vector"),
             _ => None,
         }
     }
@@ -397,6 +400,10 @@ impl Type {
 
     pub(crate) fn is_geometric(self) -> bool {
         self.category() == Category::Geometric
+    }
+
+    pub(crate) fn is_vector(self) -> bool {
+        matches!(self, Type::Vector | Type::HalfVector)
     }
 
     pub(crate) fn is_bits(self) -> bool {
@@ -453,7 +460,9 @@ impl Type {
             Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => {
                 Some((typmod - TYPMOD_OFFSET, 0))
             }
-            Type::Bit | Type::VarBit | Type::Vector if typmod > 0 => Some((typmod, 0)),
+            Type::Bit | Type::VarBit | Type::Vector | Type::HalfVector if typmod > 0 => {
+                Some((typmod, 0))
+            }
             // The scale is a signed 11-bit number.
             Type::Numeric if typmod >= TYPMOD_OFFSET => Some((
                 (typmod - TYPMOD_OFFSET) >> 16,
@@ -610,7 +619,7 @@ impl Type {
                 INVALID_PARAMETER_VALUE,
                 "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"
             )),
-            (Type::Vector, _) => crate::vector::encode_typmod(modifiers),
+            (Type::Vector | Type::HalfVector, _) => crate::vector::encode_typmod(modifiers),
             (Type::Numeric, &[precision]) => self.encode_typmod(&[precision, 0]),
             (Type::Numeric, [precision @ 1..=1000, scale @ -1000..=1000]) => {
                 Ok(((precision << 16) | (scale & 0x7ff)) + TYPMOD_OFFSET)

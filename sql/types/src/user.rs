@@ -1,4 +1,4 @@
-//! Enums, composite types and domains.
+//! Enums, composite types, domains and range types.
 //!
 //! A [`Type`] names its definition by a handle into the table in [`slots`], and a [`TypeArena`]
 //! decides how long the definition stays there. Altering a type makes a new one that compares equal
@@ -33,6 +33,8 @@ pub enum UserKind {
     /// The underlying type and its modifier. Only declarations have a domain type; expressions have
     /// its [base](Type::base).
     Domain(Type, i32),
+    /// A continuous range of a built-in type.
+    Range(Type),
 }
 
 /// A field of a composite type.
@@ -52,7 +54,7 @@ impl UserKind {
         match self {
             Self::Enum(_) => Vec::new(),
             Self::Composite(attributes) => attributes.iter().flatten().map(|own| own.ty).collect(),
-            Self::Domain(inner, _) => vec![*inner],
+            Self::Domain(inner, _) | Self::Range(inner) => vec![*inner],
         }
     }
 }
@@ -179,6 +181,17 @@ impl Type {
         }
     }
 
+    pub(crate) fn user_subtype(self) -> Option<Type> {
+        if let Type::User(user) = self
+            && user.is_range()
+            && let UserKind::Range(subtype) = user.kind()
+        {
+            Some(subtype)
+        } else {
+            None
+        }
+    }
+
     /// The fields of a composite type.
     pub fn attributes(self) -> Option<impl Iterator<Item = Attribute> + Clone> {
         let all = self.all_attributes()?;
@@ -210,7 +223,7 @@ impl Type {
 
     /// Whether it has [labels](Self::labels).
     pub fn is_enum(self) -> bool {
-        matches!(self, Type::User(user) if !user.is_domain() && !user.is_composite())
+        matches!(self, Type::User(user) if user.is_enum())
     }
 
     /// Whether it has [attributes](Self::attributes).

@@ -1,6 +1,9 @@
-//! The `vector` type of the pgvector extension. Each element is stored as four bytes that sort as
-//! it does.
+//! The types `vector` and `halfvec` of the pgvector extension. Each element is stored as four bytes
+//! that sort as it does, so the two differ only in precision and in their binary formats.
 
+use half::f16;
+
+use crate::binary::Reader;
 use crate::error::{ensure, error};
 use crate::format::Format;
 use crate::internal::{Datum, Env, Result, Type, cast};
@@ -10,29 +13,69 @@ const DIMENSIONS_MAX: usize = 16_000;
 const SIGN_BIT: u32 = 1 << 31;
 
 pub(crate) const FORMAT: Format = Format {
-    parse: |text, _| parse(text),
-    print: |value, _| {
-        let texts = elements(value).map(|element| format_float(element.into(), Type::Float4));
-        Ok(format!("[{}]", Vec::from_iter(texts).join(",")))
-    },
-    receive: |reader| {
-        let dimensions = reader.word()?;
-        let unused = reader.word()?;
-        ensure!(
-            unused == 0,
-            DATA_EXCEPTION,
-            "expected unused to be 0, not {unused}"
-        );
-        let elements = (0..dimensions).map(|_| reader.take().map(f32::from_be_bytes));
-        build(elements.collect::<Result<Vec<_>>>()?)
-    },
+    parse: |text, _| parse(text, Type::Vector),
+    print: |value, _| Ok(print(value)),
+    receive: |reader| receive(reader, |reader| reader.take().map(f32::from_be_bytes)),
     send: |value, out| {
-        out.extend((elements(value).len() as u16).to_be_bytes());
-        out.extend([0, 0]);
+        send_header(value, out);
         out.extend(elements(value).flat_map(f32::to_be_bytes));
         Ok(())
     },
 };
+
+pub(crate) const HALF_FORMAT: Format = Format {
+    parse: |text, _| round_to(Type::HalfVector, parse(text, Type::HalfVector)?),
+    print: |value, _| Ok(print(value)),
+    receive: |reader| {
+        receive(reader, |reader| {
+            Ok(f16::from_be_bytes(reader.take()?).to_f32())
+        })
+    },
+    send: |value, out| {
+        send_header(value, out);
+        out.extend(elements(value).flat_map(|element| f16::from_f32(element).to_be_bytes()));
+        Ok(())
+    },
+};
+
+fn print(value: &Datum) -> String {
+    let texts = elements(value).map(|element| format_float(element.into(), Type::Float4));
+    format!("[{}]", Vec::from_iter(texts).join(","))
+}
+
+fn receive(reader: &mut Reader, element: fn(&mut Reader) -> Result<f32>) -> Result<Datum> {
+    let dimensions = reader.word()?;
+    let unused = reader.word()?;
+    ensure!(
+        unused == 0,
+        DATA_EXCEPTION,
+        "expected unused to be 0, not {unused}"
+    );
+    let elements = (0..dimensions).map(|_| element(reader));
+    build(elements.collect::<Result<Vec<_>>>()?)
+}
+
+fn send_header(value: &Datum, out: &mut Vec<u8>) {
+    out.extend((elements(value).len() as u16).to_be_bytes());
+    out.extend([0, 0]);
+}
+
+/// Gives a vector the precision of `ty`.
+pub(crate) fn round_to(ty: Type, value: Datum) -> Result<Datum> {
+    if ty != Type::HalfVector {
+        return Ok(value);
+    }
+    let rounded = elements(&value).map(|element| {
+        let half = f16::from_f32(element);
+        ensure!(
+            half.is_finite(),
+            NUMERIC_VALUE_OUT_OF_RANGE,
+            "\"{element}\" is out of range for type halfvec"
+        );
+        Ok(half.to_f32())
+    });
+    build(rounded.collect::<Result<Vec<_>>>()?)
+}
 
 /// The components of a vector.
 pub fn elements(value: &Datum) -> impl ExactSizeIterator<Item = f32> {
@@ -83,8 +126,8 @@ pub(crate) fn build(elements: impl IntoIterator<Item = f32>) -> Result<Datum> {
     Ok(Datum::Bytea(bytes.into()))
 }
 
-fn parse(text: &str) -> Result<Datum> {
-    let invalid = || invalid_input(Type::Vector, text);
+fn parse(text: &str, ty: Type) -> Result<Datum> {
+    let invalid = || invalid_input(ty, text);
     let inner = text
         .trim_ascii()
         .strip_prefix('[')
@@ -99,7 +142,7 @@ fn parse(text: &str) -> Result<Datum> {
         ensure!(
             element.is_finite() || !item.contains(|next: char| next.is_ascii_digit()),
             NUMERIC_VALUE_OUT_OF_RANGE,
-            "\"{item}\" is out of range for type vector"
+            "\"{item}\" is out of range for type {ty}"
         );
         Ok(element)
     });
@@ -111,7 +154,7 @@ pub(crate) fn encode_typmod(modifiers: &[i32]) -> Result<i32> {
         [dimensions] if (1..=DIMENSIONS_MAX as i32).contains(&dimensions) => Ok(dimensions),
         _ => Err(error!(
             INVALID_PARAMETER_VALUE,
-            "dimensions for type vector must be between 1 and {DIMENSIONS_MAX}"
+            "dimensions of a vector must be between 1 and {DIMENSIONS_MAX}"
         )),
     }
 }

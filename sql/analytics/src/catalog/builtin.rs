@@ -125,7 +125,7 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_range",
         columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid=0, rngsubopc \
                   oid, rngcanonical regproc=0, rngsubdiff regproc=0",
-        source: Source::Builtin(types::ranges, None),
+        source: Source::Builtin(types::ranges, Some(super::types::ranges)),
     },
 ];
 

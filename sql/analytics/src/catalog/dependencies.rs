@@ -93,7 +93,10 @@ type Address = (Oid, Oid, i64);
 
 pub(super) fn address(object: &Object) -> Option<Address> {
     let class = match object.definition {
-        Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => PG_TYPE,
+        Definition::Enum(_)
+        | Definition::Composite(_)
+        | Definition::Domain(..)
+        | Definition::Range(_) => PG_TYPE,
         Definition::Routine(_) => PG_PROC,
         Definition::Operator(_) => PG_OPERATOR,
         Definition::Cast(_) => PG_CAST,

@@ -1,9 +1,9 @@
-//! Catalogs of enums, composite types, domains, row types and the types of extensions.
+//! Catalogs of user-defined types, row types and the types of extensions.
 
 use sql_executor::internal::{Context, Row};
 use sql_planner::binder::type_by_oid;
 use sql_planner::metadata::{Oid, Table};
-use sql_planner::objects::{Definition, row_type};
+use sql_planner::objects::{Definition, Object, row_type};
 use sql_types::internal::{Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
@@ -64,6 +64,7 @@ fn template(ty: Type) -> Type {
         }
         ty if ty.is_extension() => Type::Jsonb,
         ty if ty.is_enum() => Type::Int4,
+        ty if ty.is_user_defined() && ty.subtype().is_some() => Type::NumRange,
         ty if ty.is_row() => Type::Record,
         ty => ty,
     }
@@ -128,6 +129,7 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
             fields![typtype: "e", typinput: function("enum_in"), typreceive: function("enum_recv")]
                 .into()
         }
+        (UserKind::Range(_), _) => Vec::new(),
         _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid()].into(),
     };
     if ty.base().is_enum() {
@@ -138,6 +140,16 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
         ]);
     }
     own
+}
+
+/// The users' rows of `pg_range`. Their types have no multirange, collation or support function.
+pub(super) fn ranges(selection: &Selection) -> Vec<Row> {
+    let describe = |range: &Object| {
+        let subtype = *range.subtype()?;
+        let class = builtin::operator_class(builtin::BTREE, None, subtype);
+        Some(row![range.oid, subtype.oid(), Datum::Null, 0, class, 0, 0])
+    };
+    selection.objects().filter_map(describe).collect()
 }
 
 /// The catalogs list a composite type as a relation too.

@@ -13,6 +13,8 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
     let ast::AlterTableCmd {
         subtype,
         name,
+        // Only `SET STATISTICS` names a column by its number.
+        num: _,
         newowner,
         def,
         behavior,

@@ -65,7 +65,9 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
         Node::CreateCastStmt(_) => "CREATE CAST",
         Node::AlterTsConfigurationStmt(_) => "ALTER TEXT SEARCH CONFIGURATION",
         Node::AlterTsDictionaryStmt(_) => "ALTER TEXT SEARCH DICTIONARY",
-        Node::CreateEnumStmt(_) | Node::CompositeTypeStmt(_) => "CREATE TYPE",
+        Node::CreateEnumStmt(_) | Node::CompositeTypeStmt(_) | Node::CreateRangeStmt(_) => {
+            "CREATE TYPE"
+        }
         Node::CreateDomainStmt(_) => "CREATE DOMAIN",
         Node::CreateTrigStmt(_) => "CREATE TRIGGER",
         Node::CreatePolicyStmt(_) => "CREATE POLICY",

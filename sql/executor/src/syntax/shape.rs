@@ -61,6 +61,8 @@ impl Shape {
                         continue;
                     }
                 }
+                // `SELECT INTO` defines a table, which cannot have parameters.
+                _ if is_any(token, &["into"]) && !is_any(previous, &["insert"]) => return None,
                 byte if byte.is_ascii_alphabetic() && depth == 0 => {
                     in_values = is_any(token, &["values"]);
                     // From here on, constants name output columns or must match other expressions.
@@ -147,6 +149,7 @@ mod tests {
             ),
             ("select -2147483648", Some("select -2147483648")),
             ("set a=1", Some("set a=1")),
+            ("select 1 + 2 into t", None),
             ("select 1e-5", None),
             ("select 1; select 2", None),
             ("select e'\\' = 1 '", None),

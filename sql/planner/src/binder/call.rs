@@ -84,6 +84,9 @@ impl Binder<'_> {
                 format!("function {name} {problem}"),
             ))
         };
+        if !modified && let Some(range) = self.range_constructor(function)? {
+            return Ok(range);
+        }
         let objects = self.catalog.objects();
         let by_oid = name.parse().ok().and_then(|oid| objects.get(oid));
         let is_aggregate = objects

@@ -18,6 +18,7 @@ mod operator;
 mod ordered_set;
 mod policies;
 mod query;
+mod ranges;
 mod routines;
 mod sample;
 mod scalar;

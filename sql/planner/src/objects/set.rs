@@ -224,6 +224,7 @@ impl Objects {
             Definition::Domain(table, _) => {
                 UserKind::Domain(current(table.columns[0].ty), table.columns[0].typmod)
             }
+            Definition::Range(subtype) => UserKind::Range(*subtype),
             _ => return None,
         };
         Some(types.define(oid, &object.name, kind))

@@ -33,6 +33,7 @@ mod math;
 mod money;
 mod multirange;
 mod network;
+mod operator_names;
 mod pattern;
 mod posix_syntax;
 mod range;

@@ -15,26 +15,12 @@ const CONSTRUCTORS: &str =
      text?) tstzrange nullable";
 
 pub(super) fn register(r: &mut Registry) {
-    r.scalar(CONSTRUCTORS, |c| {
-        let brackets = c
-            .args
-            .get(2)
-            .map_or(Some("[)"), Datum::as_str)
-            .ok_or_else(|| {
-                error!(
-                    DATA_EXCEPTION,
-                    "range constructor flags argument must not be null"
-                )
-            })?;
-        ensure!(
-            matches!(brackets, "[]" | "[)" | "(]" | "()"),
-            SYNTAX_ERROR,
-            "invalid range bound flags"
-        );
-        build(
-            Bound::new(c.args[0].clone(), brackets.starts_with('['), -1),
-            Bound::new(c.args[1].clone(), brackets.ends_with(']'), 1),
-            c.ty(0),
+    r.scalar(CONSTRUCTORS, construct);
+    // That of a user-defined type. The binder supplies the result type.
+    r.level_6(|r| {
+        r.scalar(
+            "range_construct(any, any, text?) unknown nullable",
+            construct,
         )
     });
     r.scalar(
@@ -73,6 +59,29 @@ pub(super) fn register(r: &mut Registry) {
         ])))
     });
     r.scalar("-(anyrange, anyrange) anyrange", difference);
+}
+
+fn construct(c: &Call) -> Result<Datum> {
+    let brackets = c
+        .args
+        .get(2)
+        .map_or(Some("[)"), Datum::as_str)
+        .ok_or_else(|| {
+            error!(
+                DATA_EXCEPTION,
+                "range constructor flags argument must not be null"
+            )
+        })?;
+    ensure!(
+        matches!(brackets, "[]" | "[)" | "(]" | "()"),
+        SYNTAX_ERROR,
+        "invalid range bound flags"
+    );
+    build(
+        Bound::new(c.args[0].clone(), brackets.starts_with('['), -1),
+        Bound::new(c.args[1].clone(), brackets.ends_with(']'), 1),
+        c.ret(),
+    )
 }
 
 /// The result of `lower`, `upper_inc`, `isempty` or a function like them.

@@ -20,6 +20,9 @@ use super::aggregate::Aggregate;
 use super::{Call, FunctionKind, Rows, Volatility};
 use crate::internal::{Datum, Result, Type};
 
+/// The name of every overload that stands for a user-defined function.
+pub(super) const ROUTINE: &str = "routine";
+
 pub(super) type Scalar = fn(&Call) -> Result<Datum>;
 
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +93,7 @@ impl Overload {
         Self {
             parameters: types.iter().copied().map(Parameter::from).collect(),
             required: types.len(),
-            ..parse("routine", "() void", "", Body::Unsupported)
+            ..parse(ROUTINE, "() void", "", Body::Unsupported)
         }
     }
 
@@ -149,7 +152,7 @@ pub(super) static ROUTINES: LazyLock<[Overload; 3]> = LazyLock::new(|| {
         Body::Set(|c| call(c).map(super::array::unnest)),
         Body::Aggregate(aggregate),
     ]
-    .map(|body| parse("routine", "() void", "", body))
+    .map(|body| parse(ROUTINE, "() void", "", body))
 });
 
 #[derive(Default)]
@@ -194,6 +197,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
         super::mac::register(r);
         super::money::register(r);
         super::multirange::register(r);
+        super::operator_names::register(r);
         super::resolve::register(r);
         super::unicode::register(r);
         super::vector::register(r);

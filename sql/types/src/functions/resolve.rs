@@ -1,6 +1,6 @@
 //! Overload resolution, by PostgreSQL's type conversion rules.
 
-use super::registry::{Body, Overload, Parameter, REGISTRY, Registry};
+use super::registry::{Body, Overload, Parameter, REGISTRY, ROUTINE, Registry};
 use super::{Function, FunctionKind, system};
 use crate::error::{ensure, error};
 use crate::internal::Datum;
@@ -331,6 +331,10 @@ fn accepts(overload: &Overload, args: &[Type]) -> bool {
     let fits = |parameter, ty: Type| match parameter {
         Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
         Parameter::Enum => ty == Type::Unknown || ty.is_enum(),
+        // A routine's polymorphic types follow from the subtype, which gives a built-in range.
+        Parameter::Range if ty.is_user_defined() => {
+            overload.name != ROUTINE && ty.subtype().is_some()
+        }
         Parameter::Range => ty == Type::Unknown || ty.subtype().is_some(),
         Parameter::Multirange => ty == Type::Unknown || ty.member_range().is_some(),
         Parameter::Array | Parameter::CompatibleArray => {
@@ -349,6 +353,7 @@ fn accepts(overload: &Overload, args: &[Type]) -> bool {
 fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
     let mut identical = Vec::new();
     let mut compatible = Vec::new();
+    range_type(overload, args)?;
     for (index, &ty) in args.iter().enumerate() {
         match overload.parameter(index) {
             Parameter::Element | Parameter::NonArray | Parameter::Enum if ty != Type::Unknown => {
@@ -378,8 +383,28 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
     }
 }
 
+/// The type that `anyrange` stands for, if an argument has it. Several can have one subtype.
+fn range_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
+    let mut ranges =
+        args.iter()
+            .enumerate()
+            .filter_map(|(index, &ty)| match overload.parameter(index) {
+                Parameter::Range => ty.subtype().map(|_| ty),
+                Parameter::Multirange => ty.member_range(),
+                _ => None,
+            });
+    let first = ranges.next();
+    ensure!(
+        ranges.all(|other| Some(other) == first),
+        DATATYPE_MISMATCH,
+        "range arguments are not all alike"
+    );
+    Ok(first)
+}
+
 fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
     let element = element_type(overload, args)?;
+    let user_range = range_type(overload, args)?.filter(|ty| ty.is_user_defined());
     if let Some(ty) = element {
         ensure!(
             !overload.ordered || ty.is_ordered(),
@@ -389,6 +414,10 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
     }
     let concrete = |parameter, actual| match parameter {
         Parameter::Exact(ty) => Ok(ty),
+        Parameter::Range if let Some(range) = user_range => Ok(range),
+        Parameter::Multirange if user_range.is_some() => Err(Error::unsupported(
+            "a multirange of a user-defined range type",
+        )),
         Parameter::Any | Parameter::Array if actual != Type::Unknown => Ok(actual),
         Parameter::Any => Ok(if overload.name == "pg_typeof" {
             actual

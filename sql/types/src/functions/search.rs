@@ -87,7 +87,10 @@ fn register_dictionaries(r: &mut Registry) {
         |c| {
             let exists = match &c.args[0] {
                 Datum::Int(oid) => *oid == i64::from(TokenType::PARSER_OID),
-                _ => matches!(c.text(0)?, "default" | "pg_catalog.default"),
+                _ => {
+                    let name = crate::parse_qualified_name(c.text(0)?)?.join(".");
+                    matches!(&*name, "default" | "pg_catalog.default")
+                }
             };
             ensure!(
                 exists,

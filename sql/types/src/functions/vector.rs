@@ -1,57 +1,71 @@
-//! The functions, operators and aggregates of `vector`. As in pgvector, distances are summed in
-//! single precision.
+//! The functions, operators and aggregates of `vector` and `halfvec`. As in pgvector, distances are
+//! summed in single precision.
 
 use super::Call;
 use super::aggregate::Aggregate;
 use super::registry::{Body, Registry};
 use crate::error::ensure;
 use crate::internal::{Datum, Result};
-use crate::vector::{build, elements, to_array};
+use crate::vector::{build, elements, round_to, to_array};
 
 pub(super) fn register(r: &mut Registry) {
-    r.scalar("<-> l2_distance(vector, vector) float8 in:vector", |c| {
-        Ok(sum(c, |a, b| (a - b) * (a - b))?.sqrt().into())
-    });
-    r.scalar("<+> l1_distance(vector, vector) float8 in:vector", |c| {
-        Ok(sum(c, |a, b| (a - b).abs())?.into())
-    });
-    r.scalar("inner_product(vector, vector) float8 in:vector", |c| {
-        Ok(sum(c, |a, b| a * b)?.into())
-    });
-    r.scalar("<#>(vector, vector) float8 in:vector", |c| {
+    r.scalar(
+        "<-> l2_distance(T, T) float8 in:vector for vector halfvec",
+        |c| Ok(sum(c, |a, b| (a - b) * (a - b))?.sqrt().into()),
+    );
+    r.scalar(
+        "<+> l1_distance(T, T) float8 in:vector for vector halfvec",
+        |c| Ok(sum(c, |a, b| (a - b).abs())?.into()),
+    );
+    r.scalar(
+        "inner_product(T, T) float8 in:vector for vector halfvec",
+        |c| Ok(sum(c, |a, b| a * b)?.into()),
+    );
+    r.scalar("<#>(T, T) float8 in:vector for vector halfvec", |c| {
         Ok((-sum(c, |a, b| a * b)?).into())
     });
     r.scalar(
-        "<=> cosine_distance(vector, vector) float8 in:vector",
+        "<=> cosine_distance(T, T) float8 in:vector for vector halfvec",
         |c| {
             let lengths = (sum(c, |a, _| a * a)? * sum(c, |_, b| b * b)?).sqrt();
             let similarity = sum(c, |a, b| a * b)? / lengths;
             Ok((1.0 - similarity.clamp(-1.0, 1.0)).into())
         },
     );
-    r.scalar("+ - *(vector, vector) vector in:vector", arithmetic);
-    r.scalar("||(vector, vector) vector in:vector", |c| {
+    r.scalar("+ - *(T, T) T in:vector for vector halfvec", arithmetic);
+    r.scalar("||(T, T) T in:vector for vector halfvec", |c| {
         build(c.args.iter().flat_map(elements))
     });
-    r.scalar("vector_dims(vector) int4 in:vector", |c| {
+    r.scalar("vector_dims(T) int4 in:vector for vector halfvec", |c| {
         Ok((elements(&c.args[0]).len() as i64).into())
     });
-    r.scalar("vector_norm(vector) float8 in:vector", |c| {
-        Ok(norm(c).into())
-    });
-    r.scalar("l2_normalize(vector) vector in:vector", |c| match norm(c) {
-        0.0 => Ok(c.args[0].clone()),
-        norm => build(elements(&c.args[0]).map(|element| (f64::from(element) / norm) as f32)),
-    });
-    r.scalar("subvector(vector, int4, int4) vector in:vector", |c| {
-        let positions = c.int(1)?..c.int(1)? + c.int(2)?;
-        let numbered = (1..).zip(elements(&c.args[0]));
-        build(
-            numbered
-                .filter_map(|(position, element)| positions.contains(&position).then_some(element)),
-        )
-    });
-    r.scalar("binary_quantize(vector) bit in:vector", |c| {
+    r.scalar(
+        "vector_norm(vector) float8 in:vector; l2_norm(halfvec) float8 in:vector",
+        |c| Ok(norm(c).into()),
+    );
+    r.scalar(
+        "l2_normalize(T) T in:vector for vector halfvec",
+        |c| match norm(c) {
+            0.0 => Ok(c.args[0].clone()),
+            norm => result(
+                c,
+                elements(&c.args[0]).map(|element| (f64::from(element) / norm) as f32),
+            ),
+        },
+    );
+    r.scalar(
+        "subvector(T, int4, int4) T in:vector for vector halfvec",
+        |c| {
+            let positions = c.int(1)?..c.int(1)? + c.int(2)?;
+            let numbered = (1..).zip(elements(&c.args[0]));
+            build(
+                numbered.filter_map(|(position, element)| {
+                    positions.contains(&position).then_some(element)
+                }),
+            )
+        },
+    );
+    r.scalar("binary_quantize(T) bit in:vector for vector halfvec", |c| {
         let digits = elements(&c.args[0]).map(|element| if element > 0.0 { '1' } else { '0' });
         Ok(String::from_iter(digits).into())
     });
@@ -60,7 +74,7 @@ pub(super) fn register(r: &mut Registry) {
         bit_distance,
     );
     r.add(
-        "sum avg(vector) vector in:vector",
+        "sum avg(T) T in:vector for vector halfvec",
         Body::Aggregate(Aggregate::Reduce {
             map: |c| Ok(to_array(&c.args[0])),
             combine: |c| {
@@ -76,10 +90,14 @@ pub(super) fn register(r: &mut Registry) {
                 } else {
                     1
                 };
-                build(floats(c, 0)?.map(|total| (total / count as f64) as f32))
+                result(c, floats(c, 0)?.map(|total| (total / count as f64) as f32))
             },
         }),
     );
+}
+
+fn result(c: &Call, elements: impl IntoIterator<Item = f32>) -> Result<Datum> {
+    round_to(c.ret(), build(elements)?)
 }
 
 fn check_dimensions(left: usize, right: usize) -> Result<()> {
@@ -124,7 +142,7 @@ fn arithmetic(c: &Call) -> Result<Datum> {
         crate::cast::fit_float(result.into(), crate::Type::Float4, false, may_be_zero)
             .map(|_| result)
     });
-    build(results.collect::<Result<Vec<_>>>()?)
+    result(c, results.collect::<Result<Vec<_>>>()?)
 }
 
 fn bit_distance(c: &Call) -> Result<Datum> {

@@ -46,16 +46,19 @@ fn term(level: u32, position: u128, width: u32) -> Term {
     .concat()
 }
 
-/// Keeps the order of values. Only numerics can share a position.
+/// Keeps the order of values. Only numerics and the bounds of user-defined ranges can share a
+/// position.
 fn position(value: &Datum) -> u128 {
+    let of_float = |number: f64| {
+        let magnitude = number.abs().to_bits() as i64;
+        if number < 0.0 { -magnitude } else { magnitude }
+    };
     let signed = match value {
-        Datum::Int(number) | Datum::Timestamp(number) => *number,
+        Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number) => *number,
         Datum::Date(days) => (*days).into(),
-        Datum::Numeric(number) => {
-            let number = number.to_string().parse().unwrap_or(f64::NAN);
-            let magnitude = number.abs().to_bits() as i64;
-            if number < 0.0 { -magnitude } else { magnitude }
-        }
+        Datum::Numeric(number) => of_float(number.to_string().parse().unwrap_or(f64::NAN)),
+        Datum::Float(number) => of_float(*number),
+        Datum::Uuid(bytes) => return u128::from_be_bytes(*bytes) >> 64,
         _ => 0,
     };
     signed.abs_diff(i64::MIN).into()
@@ -72,12 +75,11 @@ fn interval(value: &Datum, ty: Type) -> Result<Option<Interval>> {
     } else if ty.subtype().is_none() {
         return Ok(Some([position(value); 2]));
     }
+    let is_discrete = ty != Type::NumRange && !ty.is_user_defined();
     let end = |bound: Bound| match bound.infinity {
         -1 => 0,
         1 => u64::MAX.into(),
-        _ => {
-            position(&bound.value).saturating_sub((bound.offset < 0 && ty != Type::NumRange).into())
-        }
+        _ => position(&bound.value).saturating_sub((bound.offset < 0 && is_discrete).into()),
     };
     Ok(bounds(value).map(|bounds| bounds.map(end)))
 }

@@ -170,18 +170,18 @@ impl OperatorClass {
                 ty.is_string() || ty == Type::Citext,
             ),
             ("gin", "jsonb_path_ops") => (Some((Self::JsonPath, None)), ty == Type::Jsonb),
-            ("hnsw" | "ivfflat", "vector_l2_ops" | "vector_ip_ops" | "vector_cosine_ops")
-            | ("hnsw", "vector_l1_ops") => {
-                let distance = match name {
-                    "vector_l1_ops" => Distance::Taxicab,
-                    "vector_ip_ops" => Distance::InnerProduct,
-                    "vector_cosine_ops" => Distance::Cosine,
-                    _ => Distance::Euclidean,
+            ("hnsw" | "ivfflat", _)
+                if let Some((family @ ("vector" | "halfvec"), suffix)) = name.split_once('_') =>
+            {
+                let distance = match suffix {
+                    "l1_ops" if method == "hnsw" => Some(Distance::Taxicab),
+                    "l2_ops" => Some(Distance::Euclidean),
+                    "ip_ops" => Some(Distance::InnerProduct),
+                    "cosine_ops" => Some(Distance::Cosine),
+                    _ => None,
                 };
-                (
-                    Some((Self::Vector(distance), Some("vector"))),
-                    ty == Type::Vector,
-                )
+                let class = distance.map(|distance| (Self::Vector(distance), Some("vector")));
+                (class, ty.is_vector() && family == ty.catalog_name())
             }
             _ => (default.filter(|_| names_default_class(name, ty)), true),
         };

@@ -34,12 +34,13 @@ pub struct UserType(usize);
 struct Slot {
     /// What [`Type::Array`] points to for an array of this type.
     ty: Type,
-    // These four are read for each value, so they are outside the lock. They change only while
+    // These five are read for each value, so they are outside the lock. They change only while
     // no valid handle exists.
     is_defined: AtomicBool,
     oid: AtomicU32,
     is_domain: AtomicBool,
     is_composite: AtomicBool,
+    is_range: AtomicBool,
     definition: RwLock<Definition>,
 }
 
@@ -138,6 +139,7 @@ impl Slot {
             oid: AtomicU32::new(0),
             is_domain: AtomicBool::new(false),
             is_composite: AtomicBool::new(false),
+            is_range: AtomicBool::new(false),
             definition: RwLock::new(Definition::vacant()),
         }
     }
@@ -146,11 +148,13 @@ impl Slot {
         let is_defined = definition.owner.strong_count() > 0;
         let is_domain = matches!(definition.kind, UserKind::Domain(..));
         let is_composite = matches!(definition.kind, UserKind::Composite(_));
+        let is_range = matches!(definition.kind, UserKind::Range(_));
         // A handle reaches another thread only through a lock or a channel, which orders these.
         self.is_defined.store(is_defined, Ordering::Relaxed);
         self.oid.store(oid, Ordering::Relaxed);
         self.is_domain.store(is_domain, Ordering::Relaxed);
         self.is_composite.store(is_composite, Ordering::Relaxed);
+        self.is_range.store(is_range, Ordering::Relaxed);
         let lock = self.definition.write();
         *lock.unwrap_or_else(PoisonError::into_inner) = definition;
     }
@@ -233,6 +237,14 @@ impl UserType {
 
     pub(super) fn is_composite(self) -> bool {
         self.occupied_slot().is_composite.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_range(self) -> bool {
+        self.occupied_slot().is_range.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_enum(self) -> bool {
+        !self.is_domain() && !self.is_composite() && !self.is_range()
     }
 
     pub(super) fn definition(self) -> RwLockReadGuard<'static, Definition> {

@@ -2,13 +2,14 @@
 
 use sql_planner::internal::ExprKind;
 use sql_planner::metadata::Table;
-use sql_types::Result;
 use sql_types::index::{Distance, OperatorClass};
+use sql_types::{Result, Type};
 
 use super::BoundIndex;
 
 /// As in pgvector, so that a dump restores there.
 const DIMENSIONS_MAX: usize = 2000;
+const HALF_DIMENSIONS_MAX: usize = 4000;
 
 impl BoundIndex {
     /// `None` unless it is a vector index.
@@ -51,10 +52,14 @@ impl BoundIndex {
         let Some(dimensions) = self.dimensions(table) else {
             bail!(INVALID_PARAMETER_VALUE, "column does not have dimensions");
         };
+        let limit = match self.keys[0].ty {
+            Type::HalfVector => HALF_DIMENSIONS_MAX,
+            _ => DIMENSIONS_MAX,
+        };
         ensure!(
-            dimensions <= DIMENSIONS_MAX,
+            dimensions <= limit,
             PROGRAM_LIMIT_EXCEEDED,
-            "column cannot have more than {DIMENSIONS_MAX} dimensions for a vector index"
+            "column cannot have more than {limit} dimensions for a vector index"
         );
         ensure!(
             self.construction_breadth() >= 2 * self.links(),

@@ -173,22 +173,20 @@ impl Editor {
     /// What is dropped with an object even without `CASCADE`.
     fn parts_of(&self, oid: Oid) -> Vec<Oid> {
         let objects = self.context.catalog().objects();
-        let member = objects
+        let extension = objects
             .get(oid)
-            .filter(|object| {
-                matches!(
-                    object.definition,
-                    sql_planner::objects::Definition::Extension
-                )
-            })
-            .and_then(|object| Type::from_name(&object.name));
+            .filter(|object| matches!(object.definition, Definition::Extension));
+        let members = extension.into_iter().flat_map(|extension| {
+            Type::all()
+                .filter(|ty| ty.element().is_none() && ty.extension() == Some(&extension.name))
+        });
         let parts = objects
             .of_relation(oid)
             .map(|object| object.oid)
             .chain(objects.partitions(oid));
         parts
             .chain(self.owned_sequences(oid, None))
-            .chain(member.map(Type::oid))
+            .chain(members.map(Type::oid))
             .collect()
     }
 

@@ -5,7 +5,7 @@ use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::metadata::{Column, Table};
 use sql_planner::objects::{Language, Routine};
 use sql_syntax::ast::{self, Node, Walk};
-use sql_types::internal::{Datum, Result, Type, Volatility};
+use sql_types::internal::{Datum, Result, Type, Volatility, cast_volatility};
 
 use crate::evaluation::Context;
 
@@ -35,6 +35,16 @@ fn erase_harmless(context: &Context, expr: &mut Expr, depth: usize) {
         // The stored text has fixed values for these.
         ExprKind::Cast { .. } if is_time && expr.args[0].ty == Type::Unknown => {
             *expr = Expr::literal(Datum::Null, expr.ty);
+        }
+        // PostgreSQL inlines this into a cast to text, so the operand's type decides.
+        ExprKind::Call(function) if function.name == "||" && expr.ty == Type::Text => {
+            let is_fixed = |arg: &Expr| {
+                arg.ty != Type::Interval
+                    && cast_volatility(arg.ty, Type::Text) == Volatility::Immutable
+            };
+            if expr.args.iter().all(is_fixed) {
+                expr.kind = ExprKind::Row(Vec::new());
+            }
         }
         // PostgreSQL inlines a simple SQL function first, so its body counts and not its label.
         ExprKind::Call(function) if function.volatility != Volatility::Immutable => {

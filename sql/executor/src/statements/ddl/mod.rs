@@ -31,6 +31,7 @@ mod placement;
 mod policies;
 mod predecessors;
 mod proofs;
+mod ranges;
 mod roles;
 mod routines;
 mod sequences;

@@ -30,7 +30,10 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Database => "database",
         Definition::Options(_) => "options",
         Definition::DefaultGrants(..) => "default privileges",
-        Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => "type",
+        Definition::Enum(_)
+        | Definition::Composite(_)
+        | Definition::Domain(..)
+        | Definition::Range(_) => "type",
     }
 }
 
@@ -71,6 +74,7 @@ impl Editor {
             Node::AlterTsDictionaryStmt(change) => self.alter_dictionary(change).await,
             Node::AlterFunctionStmt(change) => self.alter_routine(change).await,
             Node::CreateEnumStmt(create) => self.create_enum(create).await,
+            Node::CreateRangeStmt(create) => self.create_range(create).await,
             Node::AlterEnumStmt(change) => self.alter_enum(change).await,
             Node::CompositeTypeStmt(create) => self.create_composite(create).await,
             Node::AlterTableStmt(change) => self.alter_composite(change).await,
