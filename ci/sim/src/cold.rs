@@ -7,7 +7,8 @@ use std::cell::Cell;
 
 thread_local! {
     static IS_ALL_COLD: Cell<bool> = Cell::new(std::env::var_os("COREWHEEL_SIM_COLD").is_some());
-    static IS_ALL_COMPRESSED: Cell<bool> = Cell::new(std::env::var_os("COREWHEEL_SIM_COMPRESSED").is_some());
+    static IS_ALL_COMPRESSED: Cell<bool> =
+        Cell::new(std::env::var_os("COREWHEEL_SIM_COMPRESSED").is_some());
 }
 
 /// Calls `simulate`, whose servers compress every value.

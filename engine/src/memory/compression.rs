@@ -62,7 +62,7 @@ pub(crate) struct Pressure {
 /// One core's part.
 #[derive(Debug, Default)]
 pub(crate) struct CompressionDriver {
-    /// Whether the shard has a compressor. The event loop tests it while the shard is elsewhere too.
+    /// Whether the shard has a compressor. The event loop reads this without the shard.
     is_on: bool,
     is_configured: bool,
     /// Loading has turned compression on, because it was not configured.

@@ -21,7 +21,7 @@ const SAMPLE: usize = 16;
 const SAMPLE_LRU: usize = 5;
 /// The same while hardly any key is read. A better choice of victims then gains no hits.
 const SAMPLE_FLOOD: usize = 4;
-/// Writes flood the cache if a period of this many evictions has fewer than [`FLOOD_HITS_MAX`] hits.
+/// Writes flood the cache if this many evictions pass with fewer than [`FLOOD_HITS_MAX`] hits.
 const FLOOD_PERIOD: u64 = 1024;
 const FLOOD_HITS_MAX: u64 = FLOOD_PERIOD / 64;
 /// Positions sampled at once, so that their cache misses overlap. Fewer if the pool could not hold

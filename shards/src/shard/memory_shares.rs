@@ -73,7 +73,7 @@ impl Shard {
         (0..count).map(Db).filter(has_data)
     }
 
-    /// The memory of a database's keys and indexes, without what is on disk or saved by compression.
+    /// The memory of a database's keys and indexes, less what is on disk or saved by compression.
     fn resident_bytes_of(&self, db: Db) -> usize {
         self.dbs[usize::from(db.0)].resident_bytes()
             + self.quotas.large_bytes(db)

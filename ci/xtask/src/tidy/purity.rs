@@ -95,6 +95,8 @@ const PURE: &[Pure] = &[
             "engine/src/psync/replica/",
             "engine/upstream/",
             "engine/src/memory/capacity_forecast.rs",
+            // Durations that are only reported.
+            "engine/base/src/clock/stopwatch.rs",
             // Types only.
             "engine/auth/src/lockout.rs",
             "engine/src/compat.rs",

@@ -60,7 +60,7 @@ impl<K: Kernel> Core<K> {
         !self.shared.groups.is_sharded() || self.moves.serves_partition(partition)
     }
 
-    /// Handles the cursor's arrival, and advances it. `None` if the item is moving to another group.
+    /// Handles the cursor's arrival, and advances it. `None` if the item is moving between groups.
     fn revisit_arrival(
         &mut self,
         invalidation: &Invalidation,

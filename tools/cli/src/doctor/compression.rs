@@ -20,8 +20,8 @@ pub(super) struct Estimate {
     gain: f64,
 }
 
-/// Samples the database with the most keys, and leaves it selected. `None` if compression is in use,
-/// or the server cannot estimate.
+/// Samples the database with the most keys, and leaves it selected. `None` if compression is in
+/// use, or the server cannot estimate.
 pub(super) fn estimate(link: &mut Link, info: &Info) -> Option<Estimate> {
     info.get("corewheel_version")?;
     if info
