@@ -25,6 +25,8 @@ LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMA
     CREATE CAST (late.mood AS int) WITH FUNCTION late.rank(late.mood);
     CREATE TYPE late.span AS RANGE (subtype = int); CREATE TABLE late.slot (s late.span DEFAULT late.span(1, 2));
     INSERT INTO late.slot VALUES ('(1,2]');
+    CREATE COLLATION late.numbers (provider = icu, locale = 'en-u-kn-true'); CREATE DOMAIN late.version AS text COLLATE late.numbers;
+    CREATE TABLE late.release (a text COLLATE late.numbers, b late.version); CREATE INDEX ON late.release (a COLLATE "C");
     CREATE VIEW late.ranks AS SELECT name::late.mood::int FROM late.author;
     CREATE EXTENSION unaccent SCHEMA late; CREATE TEXT SEARCH DICTIONARY late.stems (template = snowball, language = french);
     CREATE TEXT SEARCH CONFIGURATION late.plain (copy = german); CREATE INDEX ON late.author USING gin (to_tsvector('late.plain', name));

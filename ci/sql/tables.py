@@ -50,6 +50,8 @@ UNSUPPORTED = {
     "CREATE CAST (varchar AS json) WITHOUT FUNCTION": "WITHOUT FUNCTION",
     "CREATE TYPE r AS RANGE (subtype = int, canonical = f)": "range type with canonical",
     "CREATE TYPE r AS RANGE (subtype = int); SELECT range_agg(r(1, 2))": "multirange",
+    "CREATE COLLATION c (provider = icu, locale = 'und', deterministic = false)": "nondeterministic",
+    "CREATE COLLATION c (provider = icu, locale = 'de-u-co-phonebk')": "ICU option co-phonebk",
     "CREATE TEXT SEARCH DICTIONARY d (template = ispell)": "template ispell",
     "SET logical_decoding_work_mem = 1000": "work_mem",
     "COPY x FROM 'rows.csv'": "server file",

@@ -18,3 +18,8 @@ create table pairs (p pair); insert into pairs values ((3, 4)); create view tota
 drop function total; drop function total cascade; table totals; drop cast (pair as int); drop cast if exists (pair as int);
 ann: create cast (text as uuid) with inout as implicit; drop cast (varchar as mood); select 'sad'::varchar::mood;
 drop cast (varchar as jsonb); insert into t (j) values ('1'::varchar); drop type mood cascade; select count(*) from pg_cast where oid > 16383;
+
+-- An index prints a cast in parentheses, even if a function implements it.
+create function first(pair) returns int language sql immutable as 'select $1.a';
+create cast (pair as int) with function first(pair); create table keyed (p pair, n int); create index on keyed ((p::int), (n::bit(4)));
+select regexp_replace(indexdef, '.*btree', '') from pg_indexes where tablename = 'keyed';

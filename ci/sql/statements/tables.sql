@@ -74,3 +74,7 @@ insert into z values ('2019-12-31 20:00'), ('2019-12-31 20:00'); create table ba
 -- Widening a type rebuilds expression indexes
 create table w (f real); create index on w ((f::text)); insert into w values (0.1); alter table w alter f type float8;
 select * from w where f::text = '0.1'; select * from w where f::text > '0.1';
+
+-- A generated name avoids the constraints of every table in the schema.
+create table target (id int primary key); create table reused (id int references target check (id > 0)); alter table reused rename to retired;
+create table reused (id int references target check (id > 0)); select conname from pg_constraint where conrelid = 'reused'::regclass;

@@ -23,7 +23,7 @@ use crate::metadata::{Grants, IndexKey, Oid, Privilege, Table};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
     pub oid: Oid,
-    /// Empty unless it is a type, routine, operator, extension or text search object.
+    /// Empty unless it is a type, routine, operator, collation, extension or text search object.
     pub schema: String,
     pub name: String,
     pub owner: String,
@@ -64,6 +64,7 @@ pub enum Definition {
     /// It calls this routine, whose parameters are its operands.
     Operator(Oid),
     Cast(Cast),
+    Collation(Collation),
     SearchConfiguration(Mapping),
     Dictionary(Dictionary),
     /// Holds the comment of the database and its privileges.
@@ -413,6 +414,7 @@ impl Object {
         role: Role -> Role,
         operator: Operator -> Oid,
         cast: Cast -> Cast,
+        collation: Collation -> Collation,
         subtype: Range -> Type,
         search_mapping: SearchConfiguration -> Mapping,
         dictionary: Dictionary -> Dictionary
@@ -467,6 +469,7 @@ impl Object {
         match &self.definition {
             Definition::Operator(_) => Some("an operator"),
             Definition::Range(_) => Some("a range type"),
+            Definition::Collation(_) => Some("a collation"),
             Definition::Cast(_) => Some("a cast"),
             Definition::SearchConfiguration(_) => Some("a text search configuration"),
             Definition::Dictionary(_) => Some("a text search dictionary"),

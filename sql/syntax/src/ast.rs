@@ -656,6 +656,7 @@ nodes! {
         defnames: Names,
         args: Vec<Node>,
         definition: Vec<DefElem>,
+        if_not_exists: bool,
         replace: bool
     }
     DropRoleStmt { roles: Vec<RoleSpec>, missing_ok: bool }

@@ -12,11 +12,12 @@ use std::sync::LazyLock;
 
 use sql_executor::internal::Row;
 use sql_planner::metadata::Oid;
+use sql_planner::objects::Object;
 use sql_syntax::KeywordKind;
 use sql_types::index::hash_term;
 use sql_types::internal::{Collation, Datum, Type};
 
-use super::{Declaration, Source, SystemTable, array, routines};
+use super::{Declaration, Selection, Source, SystemTable, array, names, routines};
 
 pub(super) const PG_TYPE: Oid = 1247;
 pub(super) const PG_PROC: Oid = 1255;
@@ -92,7 +93,7 @@ pub(super) const TABLES: &[Declaration] = &[
             char, collisdeterministic bool=t,
             collencoding int4=-1, collcollate text, collctype text, colliculocale text,
             collversion text",
-        source: Source::Builtin(collations, None),
+        source: Source::Builtin(collations, Some(declared_collations)),
     },
     Declaration {
         oid: PG_OPCLASS,
@@ -131,20 +132,9 @@ pub(super) const TABLES: &[Declaration] = &[
 
 fn collations() -> Vec<Row> {
     let named = Collation::all().map(|collation| {
-        let icu = collation.icu_locale();
-        let provider = if icu.is_some() { "i" } else { "c" };
-        let locale = icu
-            .is_none()
-            .then(|| collation.name().replace("ucs_basic", "C"));
-        row![
-            collation.oid(),
-            collation.name(),
-            provider,
-            locale.clone(),
-            locale,
-            icu,
-            collation.version()
-        ]
+        let mut row = row![collation.oid(), collation.name()];
+        row.extend(collation_rules(collation).map(|(_, value)| value));
+        row
     });
     let default = row![
         DEFAULT_COLLATION,
@@ -156,6 +146,39 @@ fn collations() -> Vec<Row> {
         Datum::Null
     ];
     named.chain([default]).collect()
+}
+
+/// The columns of `pg_collation` that depend on the rules, in their order.
+fn collation_rules(collation: Collation) -> [(&'static str, Datum); 5] {
+    let icu = collation.icu_locale();
+    let locale = icu
+        .is_none()
+        .then(|| collation.name().replace("ucs_basic", "C"));
+    fields![
+        collprovider: if icu.is_some() { "i" } else { "c" },
+        collcollate: locale.clone(),
+        collctype: locale,
+        colliculocale: icu,
+        collversion: collation.version(),
+    ]
+}
+
+fn declared_collations(selection: &Selection) -> Vec<Row> {
+    let describe = |object: &Object| {
+        let rules = collation_rules(*object.collation()?);
+        let identity = fields![
+            oid: object.oid,
+            collname: object.name.as_str(),
+            collnamespace: names::schema_oid(selection.context, &object.schema),
+            collowner: names::user_oid(&object.owner),
+        ];
+        Some(derive(
+            PG_COLLATION,
+            C_COLLATION,
+            identity.into_iter().chain(rules),
+        ))
+    };
+    selection.objects().filter_map(describe).collect()
 }
 
 /// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc`

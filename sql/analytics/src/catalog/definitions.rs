@@ -68,7 +68,15 @@ pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: boo
         .enumerate()
         .map(|(part, key)| {
             let declared = options.declared_collations.get(&part);
-            let collate = declared.map(|own| format!(" COLLATE {}", quote_ident(own.name())));
+            let collate = declared.map(|own| {
+                let name = own
+                    .declared_oid()
+                    .and_then(|oid| names::format_object(context, oid));
+                format!(
+                    " COLLATE {}",
+                    name.unwrap_or_else(|| quote_ident(own.name()))
+                )
+            });
             key_value(context, table, key, pretty)
                 + &collate.unwrap_or_default()
                 + &key_options(context, key)
@@ -174,8 +182,14 @@ pub(super) fn key_value(context: &Context, table: &Table, key: &IndexKey, pretty
         return column_list(table, key.column().as_slice());
     };
     let text = sql(context, table, stored, pretty);
-    if bind_stored(stored, table, None, context)
-        .is_ok_and(|expr| called_function(context, &expr).is_some())
+    // A cast can be bound as a call too.
+    let is_cast = matches!(
+        sql_syntax::parse_expr(&text),
+        Ok(sql_syntax::ast::Node::TypeCast(_))
+    );
+    if !is_cast
+        && bind_stored(stored, table, None, context)
+            .is_ok_and(|expr| called_function(context, &expr).is_some())
     {
         text
     } else {

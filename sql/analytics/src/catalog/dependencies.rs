@@ -8,7 +8,7 @@ use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_types::Type;
 
-use super::builtin::{PG_CAST, PG_OPERATOR, PG_PROC, PG_TYPE};
+use super::builtin::{PG_CAST, PG_COLLATION, PG_OPERATOR, PG_PROC, PG_TYPE};
 use super::constraints::{self, PG_CONSTRAINT};
 use super::names::{schema_oid, user_oid};
 use super::relations::{self, PG_ATTRDEF, PG_CLASS};
@@ -100,6 +100,7 @@ pub(super) fn address(object: &Object) -> Option<Address> {
         Definition::Routine(_) => PG_PROC,
         Definition::Operator(_) => PG_OPERATOR,
         Definition::Cast(_) => PG_CAST,
+        Definition::Collation(_) => PG_COLLATION,
         Definition::SearchConfiguration(_) => PG_TS_CONFIG,
         Definition::Dictionary(_) => PG_TS_DICT,
         Definition::Trigger(_) => PG_TRIGGER,

@@ -175,7 +175,11 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_table_is_visible" => names::is_visible(context, oid).into(),
         "pg_type_is_visible" => is_visible(PG_TYPE),
         "pg_function_is_visible" => is_visible(PG_PROC),
-        "pg_collation_is_visible" => builtin::is_visible(PG_COLLATION, oid).into(),
+        "pg_collation_is_visible" => is_visible(PG_COLLATION),
+        "pg_collation_actual_version" => match object.and_then(Object::collation) {
+            Some(declared) => declared.version().into(),
+            None => builtin::field(PG_COLLATION, oid, "collversion"),
+        },
         "pg_ts_config_is_visible" => text_search::is_visible(context, oid, Type::RegConfig).into(),
         "pg_ts_dict_is_visible" => {
             text_search::is_visible(context, oid, Type::RegDictionary).into()

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Mutex, PoisonError};
 
 use sql_executor::internal::Context;
-use sql_planner::binder::bind_type;
+use sql_planner::binder::{bind_type, find_collation};
 use sql_planner::internal::Catalog as _;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object, Routine};
@@ -179,6 +179,10 @@ pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
         }
         Some(Definition::SearchConfiguration(_)) => {
             return text_search::is_visible(context, oid, Type::RegConfig);
+        }
+        Some(Definition::Collation(_)) => {
+            let found = find_collation(&Names(vec![name.to_owned()]), context);
+            found.ok().flatten().map(|collation| collation.oid())
         }
         Some(Definition::Dictionary(_)) => {
             return text_search::is_visible(context, oid, Type::RegDictionary);

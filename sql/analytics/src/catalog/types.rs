@@ -114,8 +114,10 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
     ) {
         (UserKind::Domain(inner, typmod), Some(table)) => {
             let column = &table.columns[0];
+            let collation = column.collation.map(|own| own.oid());
             Vec::from(fields![
                 typtype: "d", typinput: function("domain_in"), typreceive: function("domain_recv"),
+                typcollation: collation.map_or(property(ty, "typcollation"), Datum::from),
                 typbasetype: inner.oid(), typtypmod: typmod, typnotnull: column.not_null,
                 typndims: i64::from(matches!(inner, Type::Array(_))),
                 typdefaultbin: column.default.as_deref(),

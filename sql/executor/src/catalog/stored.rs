@@ -94,6 +94,11 @@ pub fn references(table: &Table) -> BTreeSet<Oid> {
         .into_iter()
         .flat_map(|(text, _)| definition::references(text).into_keys())
         .chain(types)
+        .chain(
+            table
+                .visible_columns()
+                .filter_map(|(_, column)| column.collation?.declared_oid()),
+        )
         .collect()
 }
 

@@ -128,7 +128,7 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
         ("SetNotNull" | "DropNotNull", _) => ColumnChange::NotNull(subtype == "SetNotNull"),
         ("AlterColumnType", Node::ColumnDef(column)) => ColumnChange::Type(
             Box::new(column.type_name.clone()),
-            create::column_collation(&column)?,
+            create::column_collation(&column),
             given(column.raw_default),
         ),
         ("AddIdentity", Node::Constraint(identity)) => ColumnChange::AddIdentity(

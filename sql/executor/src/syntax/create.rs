@@ -1,10 +1,8 @@
 //! The definitions of tables, views and indexes.
 
-use sql_planner::binder::find_collation;
 use sql_planner::metadata::{Identity, ReferentialAction};
 use sql_planner::objects::{Deferral, OnCommit};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::Collation;
 use sql_types::{Error, Result, Type};
 
 use super::options::{check_storage, is_enabled, sequence_options, view_options};
@@ -175,9 +173,11 @@ pub(crate) fn column_reference(name: &str) -> Node {
     }))
 }
 
-pub(super) fn column_collation(definition: &ast::ColumnDef) -> Result<Option<Collation>> {
+pub(super) fn column_collation(definition: &ast::ColumnDef) -> ast::Names {
     let clause = definition.coll_clause.as_ref();
-    clause.map_or(Ok(None), |clause| find_collation(&clause.collname))
+    clause
+        .map(|clause| clause.collname.clone())
+        .unwrap_or_default()
 }
 
 fn serial_type(name: &ast::TypeName) -> Option<Type> {
@@ -212,7 +212,7 @@ pub(crate) fn column(
         ),
         None => (definition.type_name.clone(), Vec::new()),
     };
-    let collation = column_collation(&definition)?;
+    let collation = column_collation(&definition);
     let name = definition.colname;
     let mut nullable = false;
     let mut not_null = false;

@@ -28,6 +28,7 @@ const OTHER_OBJECTS: &[(&str, &str, &str)] = tags!(
     "AGGREGATE" "AGGREGATE",
     "ATTRIBUTE" "TYPE",
     "CAST" "CAST",
+    "COLLATION" "COLLATION",
     "DATABASE" "DATABASE",
     "DOMAIN" "DOMAIN",
     "DOMCONSTRAINT" "DOMAIN",
@@ -57,6 +58,7 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
         }
         Node::DefineStmt(definition) => match definition.kind.as_str() {
             "OBJECT_AGGREGATE" => "CREATE AGGREGATE",
+            "OBJECT_COLLATION" => "CREATE COLLATION",
             "OBJECT_OPERATOR" => "CREATE OPERATOR",
             "OBJECT_TSCONFIGURATION" => "CREATE TEXT SEARCH CONFIGURATION",
             "OBJECT_TSDICTIONARY" => "CREATE TEXT SEARCH DICTIONARY",

@@ -1,6 +1,5 @@
 //! Indexes, exclusion constraints and `REINDEX`.
 
-use sql_planner::binder::find_collation;
 use sql_syntax::ast::{self, DefElem, DropBehavior, Node, SortByDir, SortByNulls};
 use sql_types::{Error, Result};
 
@@ -130,7 +129,7 @@ fn shape(
             } else {
                 column_reference(&key.name)
             },
-            collation: find_collation(&key.collation)?,
+            collation: key.collation,
             operator_class: key.opclass.last().cloned(),
             descending,
             nulls_first: key.nulls_ordering == SortByNulls::First

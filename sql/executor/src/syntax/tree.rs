@@ -7,7 +7,6 @@ use sql_planner::objects::{Deferral, OnCommit};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
 use sql_types::Type;
-use sql_types::internal::Collation;
 
 use super::{CopyOptions, ExplainOptions};
 
@@ -303,7 +302,8 @@ pub(crate) struct ColumnDefinition {
     pub(crate) name: String,
     /// It has no name in the definition of a partition.
     pub(crate) ty: ast::TypeName,
-    pub(crate) collation: Option<Collation>,
+    /// Empty without a `COLLATE` clause.
+    pub(crate) collation: ast::Names,
     pub(crate) not_null: bool,
     pub(crate) source: Option<ValueSource>,
 }
@@ -404,7 +404,8 @@ pub(crate) struct IndexShape {
 
 pub(crate) struct KeyDefinition {
     pub(crate) expr: ast::Node,
-    pub(crate) collation: Option<Collation>,
+    /// Empty without a `COLLATE` clause.
+    pub(crate) collation: ast::Names,
     pub(crate) operator_class: Option<String>,
     pub(crate) descending: bool,
     pub(crate) nulls_first: bool,
@@ -472,7 +473,7 @@ pub(crate) enum ColumnChange {
     Rename(String),
     NotNull(bool),
     Default(Option<ast::Node>),
-    Type(Box<ast::TypeName>, Option<Collation>, Option<ast::Node>),
+    Type(Box<ast::TypeName>, ast::Names, Option<ast::Node>),
     DropExpression,
     AddIdentity(Identity, Vec<SequenceOption>),
     SetIdentity(Option<Identity>, Vec<SequenceOption>),

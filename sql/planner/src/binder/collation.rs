@@ -6,8 +6,9 @@
 use sql_syntax::ast;
 use sql_types::internal::{Collation, Error, Result, Type, resolve_function, sqlstate};
 
-use super::Binder;
 use super::coerce::types_of;
+use super::{Binder, Catalog};
+use crate::definition::OID_SCHEMA;
 use crate::internal::{Expr, ExprKind};
 use crate::metadata::{Column, Table};
 
@@ -30,11 +31,37 @@ pub(super) enum Derived {
 }
 
 /// The collation that a `COLLATE` clause names. `None` is that of the database.
-pub fn find_collation(name: &ast::Names) -> Result<Option<Collation>> {
-    match name.name() {
-        "" | "default" => Ok(None),
-        name => Collation::named(name).map(Some),
+pub fn find_collation(name: &ast::Names, catalog: &dyn Catalog) -> Result<Option<Collation>> {
+    if name.is_empty() {
+        return Ok(None);
     }
+    let (qualifier, bare) = name.split()?;
+    if matches!(qualifier, None | Some("pg_catalog")) {
+        if bare == "default" {
+            return Ok(None);
+        } else if let Ok(builtin) = Collation::named(bare) {
+            return Ok(Some(builtin));
+        }
+    }
+    let objects = catalog.objects();
+    let found = if qualifier == Some(OID_SCHEMA) {
+        bare.parse()
+            .ok()
+            .and_then(|oid| objects.get(oid)?.collation())
+    } else {
+        catalog.schemas(qualifier)?.iter().find_map(|schema| {
+            let mut in_schema = objects.named(bare).filter(|own| own.schema == *schema);
+            in_schema.find_map(|own| own.collation())
+        })
+    };
+    let missing = || {
+        let message = format!(
+            "collation \"{}\" for encoding \"UTF8\" does not exist",
+            name.join(".")
+        );
+        Error::new(sqlstate::UNDEFINED_OBJECT, message)
+    };
+    found.map(|collation| Some(*collation)).ok_or_else(missing)
 }
 
 /// Fails unless a type can have a `COLLATE` clause.
@@ -122,7 +149,10 @@ fn call(name: &str, args: Vec<Expr>) -> Result<Expr> {
 }
 
 fn call_with(name: &str, value: Expr, collation: Collation) -> Result<Expr> {
-    call(name, vec![value, Expr::literal(collation.oid(), Type::Oid)])
+    call(
+        name,
+        vec![value, Expr::literal(collation.code(), Type::Oid)],
+    )
 }
 
 /// `columns` gives what is known of a column.
@@ -146,8 +176,8 @@ fn derive<'e>(
                 .first()
                 .map_or(Derived::Default, |column| of_column(column.id)),
             ExprKind::Call(function) if function.name == MARKER => {
-                let oid = value.args[1].as_literal().and_then(|oid| oid.as_int());
-                oid.and_then(Collation::from_oid)
+                let code = value.args[1].as_literal().and_then(|code| code.as_int());
+                code.and_then(Collation::from_code)
                     .map_or(Derived::Default, Derived::Clause)
             }
             ExprKind::Call(function) if function.name == CHOSEN => {
@@ -182,7 +212,7 @@ pub fn depends_on_collation(expr: &Expr) -> bool {
 /// If the expression sorts as a value does under a language's collation, those two.
 pub fn split_sort_key(expr: &Expr) -> Option<(&Expr, Collation)> {
     let value = operand_of(expr, KEY).or_else(|| operand_of(expr, PAIR))?;
-    let collation = Collation::from_oid(expr.args[1].as_literal()?.as_int()?)?;
+    let collation = Collation::from_code(expr.args[1].as_literal()?.as_int()?)?;
     Some((unmarked(value), collation))
 }
 
@@ -195,7 +225,10 @@ impl Binder<'_> {
     pub(super) fn collate(&mut self, clause: &ast::CollateClause) -> Result<Expr> {
         let value = self.expr(&clause.arg)?;
         let default = self.catalog.collation();
-        let collation = find_collation(&clause.collname)?.unwrap_or(default);
+        let collation = find_collation(&clause.collname, self.catalog)?.unwrap_or(default);
+        if let Some(oid) = collation.declared_oid() {
+            self.note(|notes| _ = notes.collations.insert(clause.location.0, oid));
+        }
         if value.ty != Type::Unknown {
             require_collatable(value.ty)?;
         }

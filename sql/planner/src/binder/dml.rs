@@ -431,7 +431,7 @@ impl Binder<'_> {
     }
 
     fn conflict_key(&mut self, key: &ast::IndexElem) -> Result<Expr> {
-        find_collation(&key.collation)?;
+        find_collation(&key.collation, self.catalog)?;
         if key.ordering != ast::SortByDir::Default
             || key.nulls_ordering != ast::SortByNulls::Default
         {

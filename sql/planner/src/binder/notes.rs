@@ -48,6 +48,8 @@ pub(crate) struct Notes {
     pub(crate) operators: HashMap<i32, Oid>,
     /// The function of a user-defined operator.
     pub(crate) user_operators: HashMap<i32, Oid>,
+    /// The user-defined collation that a `COLLATE` clause names.
+    pub(crate) collations: HashMap<i32, Oid>,
     /// The user-defined casts that are applied.
     pub(crate) user_casts: BTreeSet<Oid>,
     /// That of the operator that was bound last.

@@ -202,11 +202,17 @@ impl Printer<'_> {
                 },
             ),
             Ast::BooleanTest(test) => postfix(self, &test.arg, truth_words(test.booltesttype)),
-            Ast::CollateClause(collate) => postfix(
-                self,
-                &collate.arg,
-                &format!("COLLATE {}", quote_ident(collate.collname.name())),
-            ),
+            Ast::CollateClause(collate) => self.enclosed(Shape::Operator, place, |printer| {
+                printer.operand(&collate.arg, TIGHT)?;
+                printer.text(" COLLATE ");
+                printer
+                    .pieces
+                    .push(match printer.notes.collations.get(&collate.location.0) {
+                        Some(oid) => Piece::Object(*oid),
+                        None => Piece::Text(quote_ident(collate.collname.name())),
+                    });
+                Ok(())
+            }),
             Ast::FuncCall(call) => self.call(call),
             Ast::NamedArgExpr(named) => {
                 self.text(format!("{} => ", quote_ident(&named.name)));

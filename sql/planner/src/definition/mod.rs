@@ -59,7 +59,7 @@ enum Piece {
     Class(Oid),
     /// The name of a user-defined text search configuration or dictionary, as a string.
     SearchObject(Oid),
-    /// The name of a type or routine.
+    /// The name of a type, routine or collation.
     Object(Oid),
     /// The name of a function of an extension.
     Member(Oid, String),

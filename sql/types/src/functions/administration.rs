@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::registry::{Body, Registry};
 use super::{Call, Rows};
 use crate::error::error;
-use crate::internal::{Charset, Collation, Datum, Error, Result, Type};
+use crate::internal::{Charset, Datum, Error, Result, Type};
 
 /// Evaluated by [`Env::call`](crate::internal::Env::call).
 const OF_SERVER: &str = "
@@ -14,7 +14,7 @@ const OF_SERVER: &str = "
     txid_current_if_assigned() int8 stable; pg_sequence_last_value(regclass) int8 volatile;
     pg_tablespace_size(T) int8 volatile for oid name;
     pg_get_viewdef(oid, int4) text stable; setseed(float8) void volatile;
-    pg_database_collation_actual_version(oid) text volatile;
+    pg_collation_actual_version pg_database_collation_actual_version(oid) text volatile;
     has_parameter_privilege(text, text) bool stable;
     has_parameter_privilege(T, text, text) bool stable for name oid;
     inet_server_addr() inet stable; inet_server_port() int4 stable;
@@ -61,10 +61,6 @@ pub(super) fn register(r: &mut Registry) {
             );
         }
     }
-    r.scalar("pg_collation_actual_version(oid) text volatile", |c| {
-        let collation = Collation::from_oid(c.int(0)?);
-        Ok(collation.and_then(Collation::version).into())
-    });
     r.scalar(SENDERS, |c| {
         let mut bytes = Vec::new();
         c.args[0].write_binary(c.ty(0), &mut bytes);

@@ -29,7 +29,7 @@ pub(super) fn register(r: &mut Registry) {
     register_collations(r);
 }
 
-/// Each takes the OID of a collation.
+/// Each takes the code of a collation.
 fn register_collations(r: &mut Registry) {
     r.scalar("collate(anyelement, oid) anyelement", |c| {
         Ok(c.args[0].clone())
@@ -55,7 +55,7 @@ fn register_collations(r: &mut Registry) {
 }
 
 fn sort_key(c: &Call, value: &Datum) -> Result<Vec<u8>> {
-    let collation = Collation::from_oid(c.int(1)?).ok_or_else(|| c.function.misused())?;
+    let collation = Collation::from_code(c.int(1)?).ok_or_else(|| c.function.misused())?;
     collation.key_of(value).ok_or_else(|| c.function.misused())
 }
 

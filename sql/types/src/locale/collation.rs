@@ -7,6 +7,7 @@ use icu_collator::CollatorBorrowed;
 use icu_collator::options::{AlternateHandling, CollatorOptions, MaxVariable};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::tailoring::Tailoring;
 use super::{Letters, is_c_locale};
 use crate::Result;
 use crate::error::error;
@@ -18,19 +19,39 @@ const REGIONS: &str = "ar_EG ar_SA bg_BG bn_BD ca_ES cs_CZ da_DK de_AT de_CH de_
     fi_FI fr_BE fr_CA fr_CH fr_FR he_IL hi_IN hr_HR hu_HU id_ID is_IS it_IT ja_JP ko_KR lt_LT \
     lv_LV ms_MY nb_NO nl_BE nl_NL nn_NO pl_PL pt_BR pt_PT ro_RO ru_RU sk_SK sl_SI sr_RS sv_SE \
     th_TH tr_TR uk_UA vi_VN zh_CN zh_HK zh_TW";
+const ICU_SUFFIX: &str = "-x-icu";
 const C_OID: u32 = 950;
 const POSIX_OID: u32 = 951;
 const FIRST_LISTED_OID: u32 = 14_000;
 
-/// An order of text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Collation(usize);
+/// An order of text. A user-defined one equals any other with the same rules.
+#[derive(Clone, Copy, Debug)]
+pub struct Collation {
+    /// The position of a built-in one in [`DEFINITIONS`].
+    base: usize,
+    tailoring: Tailoring,
+    /// Set if it is user-defined.
+    declared_oid: Option<u32>,
+}
+
+/// The form in catalog records.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Stored {
+    Builtin(String),
+    Declared {
+        oid: u32,
+        base: String,
+        tailoring: Tailoring,
+    },
+}
 
 struct Definition {
     name: String,
     /// Its language tag. Without one, text sorts by bytes.
     tag: Option<String>,
-    collator: OnceLock<CollatorBorrowed<'static>>,
+    /// By the number of the tailoring.
+    collators: [OnceLock<Box<CollatorBorrowed<'static>>>; Tailoring::COUNT],
 }
 
 static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
@@ -40,7 +61,7 @@ static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
             all.push(Definition {
                 name,
                 tag: tag.map(str::to_owned),
-                collator: OnceLock::new(),
+                collators: Default::default(),
             });
         }
     };
@@ -60,18 +81,53 @@ static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
 
 impl Collation {
     /// `C`
-    pub const BYTES: Self = Self(0);
+    pub const BYTES: Self = Self::builtin(0);
 
     /// Indexes store sort keys, and this with them. It is the version of ICU4X's collator, followed
     /// by a number that must rise whenever anything else changes a key.
     pub const VERSION: &str = "2.4.1.1";
 
-    /// Every collation except `default`, which stands for one of them.
+    /// Every built-in collation except `default`, which stands for one of them.
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..DEFINITIONS.len()).map(Self)
+        (0..DEFINITIONS.len()).map(Self::builtin)
     }
 
-    /// Finds one by its name in `pg_collation`.
+    const fn builtin(base: usize) -> Self {
+        Self {
+            base,
+            tailoring: Tailoring::NONE,
+            declared_oid: None,
+        }
+    }
+
+    /// The same rules, as those of the user-defined collation with this OID.
+    pub fn declared_as(self, oid: u32) -> Self {
+        Self {
+            declared_oid: Some(oid),
+            ..self
+        }
+    }
+
+    /// The rules of a language tag with options, such as `de-u-kn`.
+    pub fn of_icu_locale(locale: &str) -> Result<Self> {
+        let lower = locale.to_ascii_lowercase().replace('_', "-");
+        let (tag, keywords) = lower.split_once("-u-").unwrap_or((&lower, ""));
+        let tag = if tag.is_empty() { "und" } else { tag };
+        let has_tag = |own: &Self| {
+            own.icu_locale()
+                .is_some_and(|own| own.eq_ignore_ascii_case(tag))
+        };
+        let base = Self::all().find(has_tag).ok_or_else(|| {
+            crate::Error::unsupported(format_args!("the ICU locale \"{locale}\""))
+                .with_hint("pg_collation lists the locales.")
+        })?;
+        Ok(Self {
+            tailoring: Tailoring::parse(keywords)?,
+            ..base
+        })
+    }
+
+    /// Finds a built-in one by its name in `pg_collation`.
     pub fn named(name: &str) -> Result<Self> {
         Self::all().find(|own| own.name() == name).ok_or_else(|| {
             error!(
@@ -82,7 +138,7 @@ impl Collation {
     }
 
     /// That of a locale of the C library.
-    pub(super) fn of_locale(name: &str) -> Option<Self> {
+    pub fn of_locale(name: &str) -> Option<Self> {
         if is_c_locale(name) {
             return Some(Self::BYTES);
         }
@@ -91,37 +147,49 @@ impl Collation {
         Self::named(&format!("{region}.{encoding}")).ok()
     }
 
-    /// Its name in `pg_collation`.
+    /// The name in `pg_collation` of the built-in one that it is, or is made from.
     pub fn name(self) -> &'static str {
-        &DEFINITIONS[self.0].name
+        &DEFINITIONS[self.base].name
     }
 
     /// Its OID in `pg_collation`.
     pub fn oid(self) -> u32 {
-        match self.name() {
+        self.declared_oid.unwrap_or(match self.name() {
             "C" => C_OID,
             "POSIX" => POSIX_OID,
-            _ => FIRST_LISTED_OID + self.0 as u32,
-        }
+            _ => FIRST_LISTED_OID + self.base as u32,
+        })
     }
 
-    /// The inverse of [`Self::oid`].
-    pub fn from_oid(oid: i64) -> Option<Self> {
-        let listed = usize::try_from(oid - i64::from(FIRST_LISTED_OID)).ok();
-        let found = listed
-            .filter(|position| *position < DEFINITIONS.len())
-            .map(Self);
-        found.or_else(|| Self::all().find(|own| i64::from(own.oid()) == oid))
+    /// The same, if it is user-defined.
+    pub fn declared_oid(self) -> Option<u32> {
+        self.declared_oid
     }
 
-    /// The language tag of a collation that PostgreSQL takes from ICU.
-    pub fn icu_locale(self) -> Option<&'static str> {
-        self.name().strip_suffix("-x-icu")
+    /// A number for its rules, by which expressions pass it without a catalog.
+    pub fn code(self) -> u32 {
+        (self.base * Tailoring::COUNT + self.tailoring.number()) as u32
+    }
+
+    /// The inverse of [`Self::code`].
+    pub fn from_code(code: i64) -> Option<Self> {
+        let code = usize::try_from(code).ok()?;
+        let base = code / Tailoring::COUNT;
+        let tailoring = Tailoring::from_number(code % Tailoring::COUNT);
+        (base < DEFINITIONS.len()).then_some(Self {
+            tailoring,
+            ..Self::builtin(base)
+        })
+    }
+
+    /// The language tag and options of a collation that PostgreSQL takes from ICU.
+    pub fn icu_locale(self) -> Option<String> {
+        Some(self.name().strip_suffix(ICU_SUFFIX)?.to_owned() + &self.tailoring.suffix())
     }
 
     /// Whether it sorts as [`Datum`] does.
     pub fn is_bytewise(self) -> bool {
-        DEFINITIONS[self.0].tag.is_none()
+        DEFINITIONS[self.base].tag.is_none()
     }
 
     /// The version in `pg_collation`. Byte order has none.
@@ -163,33 +231,65 @@ impl Collation {
 
     /// The C library compares letters and digits first. ICU does not.
     fn ignores_punctuation(self) -> bool {
-        !self.is_bytewise() && self.icu_locale().is_none()
+        !self.is_bytewise() && !self.name().ends_with(ICU_SUFFIX)
     }
 
     fn collator(self) -> Option<&'static CollatorBorrowed<'static>> {
-        let definition = &DEFINITIONS[self.0];
+        let definition = &DEFINITIONS[self.base];
         let tag = definition.tag.as_ref()?;
-        Some(definition.collator.get_or_init(|| {
-            let locale = icu_locale_core::Locale::try_from_str(tag).expect("the tags are valid");
-            let mut options = CollatorOptions::default();
-            if self.ignores_punctuation() {
-                options.alternate_handling = Some(AlternateHandling::Shifted);
-                options.max_variable = Some(MaxVariable::Symbol);
-            }
-            CollatorBorrowed::try_new(locale.into(), options).expect("the rules are compiled in")
-        }))
+        Some(
+            definition.collators[self.tailoring.number()].get_or_init(|| {
+                let locale =
+                    icu_locale_core::Locale::try_from_str(tag).expect("the tags are valid");
+                let mut options = CollatorOptions::default();
+                if self.ignores_punctuation() {
+                    options.alternate_handling = Some(AlternateHandling::Shifted);
+                    options.max_variable = Some(MaxVariable::Symbol);
+                }
+                let mut preferences = locale.into();
+                self.tailoring.apply(&mut preferences, &mut options);
+                let collator = CollatorBorrowed::try_new(preferences, options);
+                Box::new(collator.expect("the rules are compiled in"))
+            }),
+        )
     }
 }
 
+impl PartialEq for Collation {
+    fn eq(&self, other: &Self) -> bool {
+        self.code() == other.code()
+    }
+}
+
+impl Eq for Collation {}
+
 impl Serialize for Collation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
+        let base = self.name().to_owned();
+        let tailoring = self.tailoring;
+        let stored = match self.declared_oid {
+            Some(oid) => Stored::Declared {
+                oid,
+                base,
+                tailoring,
+            },
+            None => Stored::Builtin(base),
+        };
+        stored.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Collation {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::named(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+        let found = match Stored::deserialize(deserializer)? {
+            Stored::Builtin(name) => Self::named(&name),
+            Stored::Declared {
+                oid,
+                base,
+                tailoring,
+            } => Self::named(&base).map(|base| Self { tailoring, ..base }.declared_as(oid)),
+        };
+        found.map_err(serde::de::Error::custom)
     }
 }
 

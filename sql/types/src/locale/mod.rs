@@ -3,6 +3,7 @@
 
 mod collation;
 mod letters;
+mod tailoring;
 
 use serde::{Deserialize, Serialize};
 

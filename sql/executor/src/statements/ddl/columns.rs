@@ -79,7 +79,7 @@ impl Editor {
         Ok(Column {
             typmod,
             not_null: definition.not_null,
-            collation: self.column_collation(ty, definition.collation)?,
+            collation: self.column_collation(ty, &definition.collation)?,
             ..Column::new(&definition.name, ty)
         })
     }
@@ -89,8 +89,9 @@ impl Editor {
     pub(super) fn column_collation(
         &self,
         ty: Type,
-        declared: Option<Collation>,
+        declared: &sql_syntax::ast::Names,
     ) -> Result<Option<Collation>> {
+        let declared = self.declared_collation(declared)?;
         if declared.is_some() {
             require_collatable(ty)?;
         }
@@ -237,7 +238,7 @@ impl Editor {
             }
             ColumnChange::Type(ty, collation, using) => {
                 let ty = bind_type(ty, &*self.context)?;
-                table.columns[position].collation = self.column_collation(ty.0, *collation)?;
+                table.columns[position].collation = self.column_collation(ty.0, collation)?;
                 return self.change_type(table, position, ty, using.as_ref()).await;
             }
             ColumnChange::DropExpression => {

@@ -26,7 +26,11 @@ enum Use {
 fn uses(table: &Table, oid: Oid) -> Vec<Use> {
     let named = |text: &String| mentions(text, oid);
     let columns = table.visible_columns().filter_map(|(position, column)| {
-        if type_reference(column.ty) == Some(oid) || column.generated.iter().any(named) {
+        let has_collation = column.collation.is_some_and(|own| own.oid() == oid);
+        if type_reference(column.ty) == Some(oid)
+            || has_collation
+            || column.generated.iter().any(named)
+        {
             Some(Use::Column(position))
         } else {
             column
@@ -72,6 +76,7 @@ impl Editor {
         for (table, index) in self
             .indexes_of_extension(oid)?
             .into_iter()
+            .chain(self.indexes_of_collation(oid))
             .filter(|(table, _)| !to_drop.contains(&table.oid))
         {
             self.remove_use(&table, Use::Index(index), &described, cascade)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sql_planner::binder::{bind_type, find_collation};
+use sql_planner::binder::bind_type;
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Node};
@@ -39,7 +39,9 @@ impl Editor {
         let name = Name::from_parts(&create.domainname)?;
         let (ty, typmod) = bind_type(&create.type_name, &*self.context)?;
         let clause = create.coll_clause.as_ref();
-        let declared = clause.map_or(Ok(None), |clause| find_collation(&clause.collname))?;
+        let declared = clause
+            .map(|clause| clause.collname.clone())
+            .unwrap_or_default();
         ensure!(
             !ty.is_pseudo(),
             DATATYPE_MISMATCH,
@@ -54,7 +56,7 @@ impl Editor {
             columns: vec![Column {
                 typmod,
                 default,
-                collation: self.column_collation(ty, declared)?,
+                collation: self.column_collation(ty, &declared)?,
                 ..Column::new("value", ty)
             }],
             ..Table::default()

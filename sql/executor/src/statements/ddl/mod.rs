@@ -8,6 +8,7 @@ mod analyze;
 mod attachments;
 mod builtin_grants;
 mod casts;
+mod collations;
 mod columns;
 mod constraints;
 mod create;
@@ -51,7 +52,7 @@ use sql_types::{Error, Result, sqlstate};
 
 pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
-use crate::catalog::{Catalog, stored};
+use crate::catalog::{Catalog, Property, stored};
 use crate::evaluation::databases::next_oid;
 use crate::evaluation::restart::may_depend_on_catalog;
 use crate::evaluation::{Context, Scope};
@@ -560,7 +561,8 @@ impl Editor {
         );
     }
 
-    /// Generates `table_columns_label`, shortened and numbered as PostgreSQL does.
+    /// Generates `table_columns_label`, shortened and numbered as PostgreSQL does. It avoids the
+    /// constraints of the whole schema, because later migrations rely on the number.
     fn generate_name(&self, table: &Table, columns: &[String], label: &str) -> String {
         let catalog = self.context.catalog();
         let mut suffix = label.to_owned();
@@ -579,6 +581,9 @@ impl Editor {
             let name = format!("{first}{separator}{second}_{suffix}");
             if catalog.name_owner(&table.schema, &name).is_none()
                 && find_constraint(table, &name).is_err()
+                && !catalog
+                    .tables_with(&Property::Name(name.clone()))
+                    .any(|other| other.schema == table.schema)
             {
                 return name;
             }

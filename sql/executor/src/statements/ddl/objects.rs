@@ -25,6 +25,7 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Extension => "extension",
         Definition::Operator(_) => "operator",
         Definition::Cast(_) => "cast",
+        Definition::Collation(_) => "collation",
         Definition::SearchConfiguration(_) => "text search configuration",
         Definition::Dictionary(_) => "text search dictionary",
         Definition::Database => "database",
@@ -64,6 +65,7 @@ impl Editor {
         match tree {
             Node::CreateFunctionStmt(create) => self.create_routine(create).await,
             Node::DefineStmt(create) => match create.kind.as_str() {
+                "OBJECT_COLLATION" => self.create_collation(create).await,
                 "OBJECT_OPERATOR" => self.create_operator(create).await,
                 "OBJECT_TSCONFIGURATION" => self.create_search_configuration(create).await,
                 "OBJECT_TSDICTIONARY" => self.create_dictionary(create).await,
@@ -141,6 +143,7 @@ impl Editor {
             }
             (kind @ ("TRIGGER" | "POLICY"), _) => Name::with_member(object)
                 .and_then(|(table, name)| self.owned_member(&kind.to_lowercase(), &table, &name)),
+            ("COLLATION", _) => self.owned_collation(&names(object)?),
             ("CAST", _) => self.owned_cast(object),
             ("TSCONFIGURATION", _) => self.owned_search_object(&names(object)?, Type::RegConfig),
             ("TSDICTIONARY", _) => self.owned_search_object(&names(object)?, Type::RegDictionary),

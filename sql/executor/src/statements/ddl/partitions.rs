@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_planner::binder::{bind_scalar, bind_stored, find_collation};
+use sql_planner::binder::{bind_scalar, bind_stored};
 use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_columns};
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
@@ -67,7 +67,7 @@ impl Editor {
         let mut keys = Vec::new();
         let mut has_postgres_hash = false;
         for part in &spec.part_params {
-            find_collation(&part.collation)?;
+            self.declared_collation(&part.collation)?;
             let expr = if part.name.is_empty() {
                 part.expr.clone()
             } else {
@@ -77,7 +77,7 @@ impl Editor {
                 &table,
                 &KeyDefinition {
                     expr,
-                    collation: None,
+                    collation: ast::Names::default(),
                     operator_class: part.opclass.last().cloned(),
                     descending: false,
                     nulls_first: false,

@@ -1,6 +1,6 @@
 //! User-defined range types. All are continuous, and order their bounds as the subtype does.
 
-use sql_planner::binder::{bind_type, find_collation};
+use sql_planner::binder::bind_type;
 use sql_planner::objects::Definition;
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
@@ -17,7 +17,9 @@ impl Editor {
             match option.defname.as_str() {
                 "subtype" => subtype = Some(self.subtype(&option.arg)?),
                 "collation" => {
-                    collation = find_collation(&names(&option.arg)?)?.unwrap_or(collation);
+                    collation = self
+                        .declared_collation(&names(&option.arg)?)?
+                        .unwrap_or(collation);
                 }
                 // The first only guides PostgreSQL's planner. Every dump has the second.
                 "subtype_diff" | "multirange_type_name" => {}

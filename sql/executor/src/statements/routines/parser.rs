@@ -222,7 +222,8 @@ impl Parser<'_> {
         let is_constant = self.input.eat("constant");
         let ty = self.declared_type(&["collate", "not", "default", ":", "=", ";"])?;
         if self.input.eat("collate") {
-            sql_planner::binder::find_collation(&sql_syntax::ast::Names(self.input.path()?))?;
+            // A variable has no collation of its own.
+            self.input.path()?;
         }
         let not_null = self.input.eat("not null");
         let initial = ["default", ": =", "="]

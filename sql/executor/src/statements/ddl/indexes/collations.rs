@@ -1,6 +1,7 @@
 //! Decides the collations by which an index orders its text, and records their version.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use sql_planner::binder::{collation_over, depends_on_collation, require_collatable};
 use sql_planner::metadata::{Index, IndexKey, Oid, Table};
@@ -13,7 +14,8 @@ use crate::statements::ddl::Editor;
 use crate::syntax::IndexShape;
 
 impl Editor {
-    /// The `COLLATE` clauses that change the order of their key parts.
+    /// The `COLLATE` clauses that differ from their columns'. Until every node can store them, only
+    /// those that change the order count.
     pub(super) fn declared_collations(
         &self,
         table: &Table,
@@ -23,15 +25,20 @@ impl Editor {
         let catalog = self.catalog();
         let mut declared = BTreeMap::new();
         for (part, (definition, key)) in shape.keys.iter().zip(keys).enumerate() {
-            let Some(collation) = definition.collation else {
+            let Some(collation) = self.declared_collation(&definition.collation)? else {
                 continue;
             };
             let value = bind_key(&catalog, table, key)?;
             require_collatable(value.ty)?;
-            let is_redundant =
-                collation_over(&value, table, catalog.locale().collation).is_ok_and(|own| {
-                    own == collation || (own.is_bytewise() && collation.is_bytewise())
-                });
+            let of_column = key
+                .column()
+                .and_then(|position| table.columns[position].collation);
+            let is_redundant = if self.context.session().database.store.is_level_6() {
+                of_column.map(Collation::oid) == Some(collation.oid())
+            } else {
+                let own = collation_over(&value, table, catalog.locale().collation);
+                collation.is_bytewise() && own.is_ok_and(Collation::is_bytewise)
+            };
             if !is_redundant {
                 declared.insert(part, collation);
             }
@@ -78,6 +85,34 @@ impl Editor {
             options.collation_version = Some(version.to_owned());
         }
         Ok(options)
+    }
+
+    /// The indexes with a `COLLATE` clause that names an object.
+    pub(in crate::statements::ddl) fn indexes_of_collation(
+        &self,
+        oid: Oid,
+    ) -> Vec<(Arc<Table>, Oid)> {
+        let catalog = self.catalog();
+        let mut found = Vec::new();
+        if catalog
+            .objects()
+            .get(oid)
+            .is_none_or(|object| object.collation().is_none())
+        {
+            return found;
+        }
+        for table in catalog.tables() {
+            for (index, options) in &self.options(table.oid).indexes {
+                if options
+                    .declared_collations
+                    .values()
+                    .any(|own| own.oid() == oid)
+                {
+                    found.push((table.clone(), *index));
+                }
+            }
+        }
+        found
     }
 
     /// Rebuilds the indexes whose order a new type or collation of a column has changed.

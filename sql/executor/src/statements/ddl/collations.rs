@@ -1,0 +1,99 @@
+//! User-defined collations. Each is a built-in one, with some of ICU's options.
+
+use sql_planner::binder::find_collation;
+use sql_planner::objects::{Definition, Object};
+use sql_syntax::ast::{self, Names};
+use sql_types::internal::{Collation, Error, Result};
+
+use super::Editor;
+use super::text_search::names;
+use crate::foundation::settings::parse_bool;
+use crate::syntax::{Name, text};
+
+impl Editor {
+    pub(super) async fn create_collation(&mut self, create: &ast::DefineStmt) -> Result<()> {
+        let rules = match &create.definition[..] {
+            [from] if from.defname == "from" => {
+                let copied = find_collation(&names(&from.arg)?, &*self.context)?;
+                copied.ok_or_else(|| {
+                    error!(
+                        INVALID_OBJECT_DEFINITION,
+                        "collation \"default\" cannot be copied"
+                    )
+                })?
+            }
+            options => rules_of(options)?,
+        };
+        let name = Name::from_parts(&create.defnames)?;
+        let schema = self.creation_schema(&name).await?;
+        let mut object = self
+            .new_object(&schema, &name.name, None, Definition::Collation(rules))
+            .await?;
+        object.definition = Definition::Collation(rules.declared_as(object.oid));
+        let catalog = self.catalog();
+        let mut namesakes = catalog.objects().named(&name.name);
+        if create.if_not_exists
+            && namesakes.any(|own| own.schema == schema && own.collation().is_some())
+        {
+            self.notice(format!("collation \"{name}\" already exists, skipping"));
+            return Ok(());
+        }
+        self.save_under_new_name(object).await
+    }
+
+    /// The collation of a `COLLATE` clause. `None` is that of the database.
+    pub(super) fn declared_collation(&self, name: &Names) -> Result<Option<Collation>> {
+        find_collation(name, &*self.context)
+    }
+
+    pub(super) fn owned_collation(&self, name: &Names) -> Result<Object> {
+        let oid = self.declared_collation(name)?.map(Collation::oid);
+        match oid.and_then(|oid| self.context.catalog().objects().get(oid)) {
+            Some(object) => self.require_owner(object),
+            None => Err(Error::unsupported("changing a built-in collation")),
+        }
+    }
+}
+
+fn rules_of(options: &[ast::DefElem]) -> Result<Collation> {
+    let mut locale = None;
+    let mut is_icu = false;
+    for option in options {
+        let value = text(&option.arg)?;
+        match (option.defname.as_str(), value.to_lowercase().as_str()) {
+            ("locale" | "lc_collate", _) => locale = Some(value),
+            ("provider", "icu") => is_icu = true,
+            // The letters are always the database's, and the version is that of this program.
+            ("provider", "libc") | ("lc_ctype" | "version", _) => {}
+            ("provider", other) => bail!(
+                INVALID_OBJECT_DEFINITION,
+                "unrecognized collation provider: {other}"
+            ),
+            ("deterministic", flag) => match parse_bool(flag) {
+                Some(true) => {}
+                Some(false) => {
+                    return Err(Error::unsupported("a nondeterministic collation")
+                        .with_hint("The type citext ignores case."));
+                }
+                None => bail!(SYNTAX_ERROR, "deterministic requires a Boolean value"),
+            },
+            (name, _) => bail!(
+                SYNTAX_ERROR,
+                "collation attribute \"{name}\" not recognized"
+            ),
+        }
+    }
+    let Some(locale) = locale else {
+        bail!(
+            INVALID_OBJECT_DEFINITION,
+            "parameter \"locale\" must be specified"
+        );
+    };
+    if is_icu {
+        return Collation::of_icu_locale(&locale);
+    }
+    Collation::of_locale(&locale).ok_or_else(|| {
+        error!(INVALID_PARAMETER_VALUE, "invalid locale name: \"{locale}\"")
+            .with_hint("pg_collation lists the locales.")
+    })
+}
