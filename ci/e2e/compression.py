@@ -1,6 +1,7 @@
 """With value compression, a server holds several times `maxmemory`, and keeps that through restarts and failovers."""
 
 import json
+import urllib.request
 from pathlib import Path
 
 from e2e.migration import run, settle
@@ -9,7 +10,8 @@ from e2e.warm_copies import restarted, run_all
 from judge import resp
 from judge.async_group import async_group, data_followers, wait_copied
 from judge.commands import call, connect, pairs, refused
-from judge.polling import wait_strictly
+from judge.polling import wait_for, wait_strictly
+from judge.ports import reserve_ports
 from judge.program import COREWHEEL, resp_server, run_tool
 from judge.server import Server
 from judge.suite import run_functions, temporary_directory, with_fixture
@@ -46,13 +48,16 @@ def check_loaded(server: Server) -> None:
 
 
 def a_cache_holds_more_than_its_limit(_root: Path) -> None:
-    with resp_server("--cache", *LIMIT, cores=2) as server, connect(server) as client:
+    http_port = reserve_ports()
+    flags = ["--cache", *LIMIT, "--threads", "2", "--http-port", str(http_port)]
+    with Server([COREWHEEL, "server"], extra=flags) as server, connect(server) as client:
         fill(client)
         check(client)
         wait_strictly("the dictionaries", lambda: float(resp.info(client)["compression_ratio"]) > 3)
         for name in ("compression_dictionaries", "compressions_usec", "decompressions_usec", "dictionary_trainings_usec"):
             assert count(client, name) > 0, name
-        assert b'corewheel_data_bytes{residency="compressed"}' in call(client, "GATEWAY METRICS")
+        metrics = wait_for("the gateway", lambda: urllib.request.urlopen(f"http://127.0.0.1:{http_port}/metrics").read())
+        assert b'corewheel_data_bytes{residency="compressed"}' in metrics
         assert "of CPU so far" in doctor(server)["measured"]
 
 
@@ -88,8 +93,8 @@ def a_hot_restart_and_a_replica_keep_it(_root: Path) -> None:
     with resp_server("--cache", *LIMIT, cores=2) as server, resp_server("--cache", *LIMIT) as replica:
         with connect(server) as client:
             fill(client)
-        with restarted(server):
-            check_loaded(server)
+        with restarted(server), server.client() as client:
+            check(client)
             follow(replica, server)
             settle(server, replica)
         run(replica, "REPLICAOF NO ONE")
