@@ -13,18 +13,22 @@ from judge.sql import Endpoint, Postgres, SqlServer
 
 HERE = Path(__file__).resolve().parent
 INTERPRETERS = {".cjs": ["node"], ".java": ["java", "-cp", "/usr/share/java/postgresql.jar"], ".py": [sys.executable], ".rb": ["ruby"]}
+# Synapse refuses to start in any other locale.
+DATABASE_OPTIONS = {"synapse_server": "LOCALE 'C' TEMPLATE template0"}
 
 
 def output(program: Path, endpoint: Endpoint) -> list[str]:
     database = program.stem.lower()
     with endpoint.connect() as connection:
-        connection.execute(f"CREATE DATABASE {database}")
+        connection.execute(f"CREATE DATABASE {database} {DATABASE_OPTIONS.get(database, '')}")
     env = endpoint.env() | {"PGDATABASE": database, "DATABASE_URL": endpoint.dsn(database)}
     with tempfile.TemporaryDirectory() as folder:
         command = [*INTERPRETERS[program.suffix], str(program)]
         result = subprocess.run(command, env=env, cwd=folder, capture_output=True, text=True, timeout=900, check=False)
     if result.returncode != 0 or not result.stdout:
-        return [f"failed on port {endpoint.port}:", *(result.stdout[-1500:] + result.stderr[-3500:]).splitlines()]
+        # With the port in each line, a failure that both servers share still shows in the difference.
+        lines = ["failed", *(result.stdout[-1500:] + result.stderr[-3500:]).splitlines()]
+        return [f"port {endpoint.port}: {line}" for line in lines]
     return result.stdout.splitlines()
 
 
