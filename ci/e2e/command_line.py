@@ -106,7 +106,7 @@ class FirstStart(unittest.TestCase):
         server = self.enterContext(Server([COREWHEEL, "server"], extra=flags, env={"COREWHEEL_VERSION": "1"}))
         with server.client() as client:
             for number in range(200):
-                client.call("SET", f"page:{number}", "x" * 100_000)
+                client.call("SET", f"page:{number}", os.urandom(100_000))
             info = resp.info(client)
         self.assertEqual(int(info["maxmemory"]), 15 << 19)
         self.assertGreater(int(info["evicted_keys"]), 0)

@@ -97,7 +97,7 @@ def a_hot_restart_and_a_replica_keep_it(_root: Path) -> None:
             check(client)
             follow(replica, server)
             settle(server, replica)
-        run(replica, "REPLICAOF NO ONE")
+        run(replica, "REPLICAOF NO ONE; DEL {a}marker {b}marker")
         check_loaded(replica)
 
 

@@ -42,7 +42,7 @@ def add_streams(client: resp.Client) -> list[bytes]:
 def every_type_moves_to_the_disk_and_survives_a_restart(root: Path) -> None:
     keys = 1200
     megabyte = [f"member:{number:09}" for number in range(65_536)]
-    writes = [["HSET", "data", TEXT], ["SADD", TEXT], ["ZADD", 1, TEXT], ["RPUSH", TEXT, TEXT, TEXT], ["JSON.SET", "$", json.dumps([TEXT])]]
+    writes = [["HSET", "data", TEXT], ["SADD", TEXT], ["ZADD", "1", TEXT], ["RPUSH", *[TEXT] * 3], ["JSON.SET", "$", json.dumps([TEXT])]]
     with tiered(root) as server, connect(server) as client:
         assert client.call("SADD", "large", *megabyte) == len(megabyte)
         for name, *arguments in writes:

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// What the setting accepts.
-pub(crate) const FORM: &str = "off or auto, and NAMESPACE=off or NAMESPACE=auto";
+pub(crate) const FORM: &str = "off or auto, and after it any NAMESPACE=off or NAMESPACE=auto";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
@@ -49,14 +49,12 @@ impl FromStr for ValueCompression {
 
     fn from_str(text: &str) -> Result<ValueCompression, String> {
         let invalid = |word: &str| format!("expected {FORM}, not {word:?}");
-        let mut parsed = ValueCompression::default();
-        let mut words = text.split_ascii_whitespace().peekable();
-        if words.peek().is_none() {
-            return Err(invalid(text));
-        }
-        if let Some(word) = words.next_if(|word| !word.contains('=')) {
-            parsed.mode = mode_named(word).ok_or_else(|| invalid(word))?;
-        }
+        let mut words = text.split_ascii_whitespace();
+        let first = words.next().unwrap_or_default();
+        let mut parsed = ValueCompression {
+            mode: mode_named(first).ok_or_else(|| invalid(first))?,
+            exceptions: Vec::new(),
+        };
         for word in words {
             let (name, mode) = word.rsplit_once('=').ok_or_else(|| invalid(word))?;
             let mode = mode_named(mode).filter(|mode| *mode != Mode::All && !name.is_empty());
@@ -101,7 +99,7 @@ mod tests {
             ("AUTO", "auto", [true; 3]),
             ("auto 1=off", "auto 1=off", [true, false, true]),
             (
-                "2=yes  later=auto",
+                "no 2=yes  later=auto",
                 "off 2=auto later=auto",
                 [false, false, true],
             ),
@@ -111,14 +109,7 @@ mod tests {
             assert_eq!(parsed.by_database(&settings)[..3], first_three);
             assert!(parsed.unknown_names(&settings).all(|name| name == "later"));
         }
-        for text in [
-            "",
-            "zstd",
-            "auto off",
-            "auto =off",
-            "auto a=all",
-            "1=off auto",
-        ] {
+        for text in ["", "zstd", "auto off", "auto =off", "auto a=all", "1=off"] {
             assert!(text.parse::<ValueCompression>().is_err(), "{text}");
         }
     }

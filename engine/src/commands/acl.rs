@@ -376,6 +376,7 @@ fn is_level_6(name: &str) -> bool {
             "client|capa"
                 | "client|restore-expiry"
                 | "cluster|slot-stats"
+                | "memory|compressibility"
                 | "region|resume"
                 | "script|show"
         )

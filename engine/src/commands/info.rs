@@ -1044,7 +1044,7 @@ mod tests {
     #[test]
     fn sections_are_chosen_as_in_redis() {
         let default = "server clients memory persistence stats replication cpu modules errorstats \
-            cluster engine cores spill keyspace";
+            cluster engine cores spill compression keyspace";
         let all = SECTIONS.join(" ");
         check("", default);
         check("default", default);

@@ -153,7 +153,8 @@ impl CompressionDriver {
         if pressure.is_loading {
             compress_above_bytes = compress_above_bytes.min(share_bytes);
         }
-        self.is_urgent = !pressure.enforces_limit && pressure.total_bytes > limit_bytes;
+        let has_other_relief = pressure.enforces_limit || shard.spills();
+        self.is_urgent = !has_other_relief && pressure.total_bytes > limit_bytes;
         shard.set_compression_plan(CompressionPlan {
             promote_below_bytes: match self.compresses_all {
                 true => 0,

@@ -198,10 +198,19 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
             config::settings::extended::policy_name(settings)
         ),
     );
-    line(
-        "durability",
-        durability(&machine.shared.settings.get(settings)),
-    );
+    let current = machine.shared.settings.get(settings);
+    if let Some(setting) = &current.extended().value_compression {
+        line("compression", setting.to_string());
+        // Until then, the stored namespaces are unknown.
+        let is_restored = protection.is_some();
+        for name in setting.unknown_names(&current).filter(|_| is_restored) {
+            line(
+                "WARNING",
+                format!("value-compression names {name}, which is no namespace"),
+            );
+        }
+    }
+    line("durability", durability(&current));
     line(
         "password",
         protection.as_ref().map_or_else(

@@ -30,6 +30,7 @@ pub(crate) use linked::Placeholder;
 pub(crate) use lost::LostKeys;
 pub(crate) use stubs::{Context, Selection};
 
+use crate::key::Db;
 use crate::storage::heap::Handle;
 use crate::storage::record::{self, Record, Shape, Tag};
 use crate::storage::retained::Retained;
@@ -281,11 +282,12 @@ impl Residency {
     /// Counts a client's read of a cold value, and returns whether to [promote](Self::promote) it.
     pub(crate) fn count_read(
         &mut self,
+        db: Db,
         (handle, stub): (Handle, Record<'_>),
         used_bytes: usize,
     ) -> bool {
         let Some(id) = Stub::spill_id(stub) else {
-            return self.compressor_mut().count_read(handle, used_bytes);
+            return self.compressor_mut().count_read(db, handle, used_bytes);
         };
         let tier = self.tier_mut();
         let is_wanted = tier.recent_reads.count(id.0);

@@ -67,6 +67,11 @@ impl Shard {
         })
     }
 
+    /// Takes a step if one is due, and returns whether it found plenty. Spilling can then wait.
+    pub fn compress_before_spilling(&mut self, now: u64) -> bool {
+        self.compresses() && self.has_compression_work() && self.compress_step(now)
+    }
+
     /// Has every value considered again, once memory is short.
     pub fn hurry_compression(&mut self) {
         self.residency.compressor_mut().hurry();

@@ -85,7 +85,7 @@ impl Shard {
         }
         let used_bytes = self.used_bytes();
         let record = self.heap.record(stub);
-        let handle = if self.residency.count_read((stub, record), used_bytes) {
+        let handle = if self.residency.count_read(db, (stub, record), used_bytes) {
             let is_large = self.is_large_when_resident(stub);
             self.promote(db, key.partition(), found, is_large)
         } else {

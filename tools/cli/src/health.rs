@@ -172,8 +172,13 @@ fn memory(info: &Info) -> Option<Problem> {
         };
         return Some(Problem { what, fix });
     }
+    // Compression holds memory at 15/16 of the limit for as long as it finds values.
+    let is_compressing = info
+        .count("compressed_values")
+        .is_some_and(|count| count > 0);
+    let share_max = if is_compressing { 0.96 } else { FULL };
     if max == 0
-        || share < FULL
+        || share < share_max
         || !info.is("maxmemory_policy", "noeviction")
         || info.is("spill_status", "ok")
     {
@@ -551,6 +556,10 @@ mod tests {
         );
         check(
             "used_memory:99 maxmemory:100 maxmemory_policy:noeviction spill_status:ok",
+            &[],
+        );
+        check(
+            "used_memory:94 maxmemory:100 maxmemory_policy:noeviction compressed_values:1",
             &[],
         );
         check("", &[]);

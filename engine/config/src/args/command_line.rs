@@ -38,6 +38,11 @@ pub struct ServerArgs {
     #[arg(long, value_name = "BYTES")]
     disk_limit: Option<String>,
 
+    /// Compress the least used values when memory is short: auto or off, and after it exceptions
+    /// such as images=off. Default: auto with --cache, and otherwise off.
+    #[arg(long, value_name = "MODE")]
+    value_compression: Option<String>,
+
     /// Port of the memcached protocols, usually 11211. It makes allkeys-adaptive the default of
     /// maxmemory-policy. Default: off.
     #[arg(long, value_name = "PORT")]
@@ -189,12 +194,17 @@ impl ServerArgs {
             .memcached_port
             .as_ref()
             .map(|port| format!("memcached-port {}", quote(port)));
+        let value_compression = self
+            .value_compression
+            .as_ref()
+            .map(|mode| format!("value-compression {}", quote(mode)));
         let cache = self.cache.then(|| "cache yes".to_owned());
         sources.add_flags(
             &[
                 cache.as_slice(),
                 &self.directives[..],
                 disk_limit.as_slice(),
+                value_compression.as_slice(),
                 threads.as_slice(),
                 memcached_port.as_slice(),
                 &self.replica_set.0,

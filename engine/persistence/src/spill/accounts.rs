@@ -111,6 +111,11 @@ impl SharedSpill {
         self.0.get().is_some()
     }
 
+    /// The memory that spilling keeps below the limit. It includes the buffers of the logs.
+    pub fn memory_bytes(&self) -> usize {
+        self.0.get().map_or(0, |accounts| accounts.used_bytes())
+    }
+
     /// Whether any core can spill.
     pub fn can_spill(&self) -> bool {
         self.0.get().is_some_and(|accounts| accounts.can_spill())

@@ -281,6 +281,10 @@ impl Spiller {
             shard.residency_mut().interrupt_laps();
             return false;
         }
+        if shard.compress_before_spilling(cx.now.wall.0) {
+            self.poll_by(now_ns);
+            return total_bytes > cx.limit_bytes;
+        }
         // The largest shards spill first, so that one busy core does not lose its hot values to an
         // idle one.
         let largest_bytes = self.accounts.largest_spiller_bytes();

@@ -82,9 +82,11 @@ impl<K: Kernel> Core<K> {
             && self.member.is_member()
             && self.executor.shard.feature_level() < FeatureLevel::V6;
         let limit_bytes = settings.memory_bytes_max as usize;
+        let charged_bytes = self.publish_charged_memory() as usize;
         Pressure {
             limit_bytes: (limit_bytes > 0 && !leads_older_members).then_some(limit_bytes),
-            total_bytes: self.publish_charged_memory() as usize,
+            // Spilling counts more, and would otherwise keep memory below the threshold.
+            total_bytes: charged_bytes.max(self.shared.spill.memory_bytes()),
             core_count: self.placement.core_count().into(),
             enforces_limit,
             is_loading,

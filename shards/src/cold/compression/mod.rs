@@ -123,6 +123,8 @@ pub(crate) struct Compressor {
     pace: Pace,
     /// What the last windows have not used of their share of plain values.
     allowance_bytes: usize,
+    /// The large collections that this lap, and the one before, have left because they were busy.
+    busy_bytes: [usize; 2],
     /// The values without a dictionary.
     bare_values: u64,
     /// The sum of the shard's changes and of the promotions, when that was last compared.
@@ -195,6 +197,7 @@ impl Compressor {
             position: ScanPosition::default(),
             pace,
             allowance_bytes: 0,
+            busy_bytes: [0; 2],
             bare_values: 0,
             activity: 0,
             stats: CompressionStats::default(),
@@ -275,7 +278,9 @@ impl Compressor {
     /// Call about ten times per second.
     pub(crate) fn tick(&mut self, heap: &mut Heap, used_bytes: usize, changes: u64) {
         let is_active = !self.options.compresses_all && self.take_activity(changes);
-        if is_active || self.stats.retired_dictionaries > 0 {
+        // A busy collection becomes a candidate by being left alone.
+        let has_busy = self.busy_bytes != [0; 2];
+        if is_active || has_busy || self.stats.retired_dictionaries > 0 {
             self.pace.tick();
         }
         self.observe(used_bytes);
@@ -392,9 +397,11 @@ impl Compressor {
     }
 
     /// Counts a client's read, and returns whether to promote the value.
-    pub(super) fn count_read(&mut self, stub: Handle, used_bytes: usize) -> bool {
+    pub(super) fn count_read(&mut self, db: Db, stub: Handle, used_bytes: usize) -> bool {
         let is_wanted = self.recent_reads.count(stub.bits());
-        let may_displace = used_bytes <= self.plan.over_limit_bytes && !self.plan.is_urgent;
+        // Where compression is off, only an eviction could make room.
+        let may_displace =
+            self.is_on_in(db) && used_bytes <= self.plan.over_limit_bytes && !self.plan.is_urgent;
         used_bytes < self.plan.promote_below_bytes || (is_wanted && may_displace)
     }
 

@@ -34,6 +34,8 @@ const PREFETCHED_ENTRIES: usize = 32;
 /// Rebuilding a large collection is slow, so it must have been idle for a millisecond per this many
 /// bytes.
 const LARGE_BYTES_PER_IDLE_MS: usize = 4096;
+/// That no longer applies once a lap has left this fraction of the shard plain for it.
+const BUSY_DIVISOR: usize = 8;
 
 #[derive(Default)]
 struct Window {
@@ -45,6 +47,9 @@ struct Window {
     outdated: Vec<Candidate>,
     /// The length of the values in both.
     value_bytes: usize,
+    /// Whether busy collections stay plain, and the memory of those that did.
+    spares_busy: bool,
+    busy_bytes: usize,
 }
 
 impl Window {
@@ -81,7 +86,9 @@ impl Residency {
         if is_rich {
             compressor.pace.hurry();
         }
+        compressor.busy_bytes[0] += window.busy_bytes;
         if compressor.position.db(cx.dbs).is_none() {
+            compressor.busy_bytes = [0, compressor.busy_bytes[0]];
             compressor.position = ScanPosition::default();
             compressor.pace.end_lap();
         }
@@ -105,6 +112,8 @@ impl Residency {
     ) -> Window {
         let mut window = Window::default();
         let compressor = self.compressor_mut();
+        window.spares_busy =
+            !compressor.plan.is_urgent && compressor.busy_bytes[0] < used_bytes / BUSY_DIVISOR;
         let needs_memory = compressor.needs_memory(used_bytes);
         let mut position = compressor.position;
         while let Some(db) = position.db(cx.dbs)
@@ -183,10 +192,16 @@ impl Residency {
         candidate.memory_bytes = memory_bytes;
         let is_worthwhile = if record.tag().is_large() {
             let idle_ms_min = (memory_bytes / LARGE_BYTES_PER_IDLE_MS) as u64;
-            match selection.access.usage(record.access(), selection.now) {
-                Usage::IdleMs(idle_ms) => idle_ms >= idle_ms_min || compressor.plan.is_urgent,
-                Usage::Frequency(_) => true,
+            let is_busy = match selection.access.usage(record.access(), selection.now) {
+                Usage::IdleMs(idle_ms) => window.spares_busy && idle_ms < idle_ms_min,
+                Usage::Frequency(_) => false,
+            };
+            if is_busy {
+                window.busy_bytes += memory_bytes;
+                // It ends the window, so that the next one decides anew.
+                window.value_bytes += memory_bytes;
             }
+            !is_busy
         } else {
             record.value().len() >= VALUE_BYTES_MIN && !looks_random(record.value())
         };

@@ -121,6 +121,42 @@ fn a_scan_promotes_little_and_a_second_read_promotes() {
 }
 
 #[test]
+fn once_it_is_off_reads_promote_only_into_free_memory() {
+    let mut shard = shard();
+    fill(&mut shard, 0, 1);
+    compress_all(&mut shard);
+    shard.set_compression(CompressionOptions {
+        databases: vec![false; 3],
+        compresses_all: false,
+        stopwatch_ns: || 0,
+    });
+    (0..3).for_each(|_| assert_values(&mut shard, 0, 1));
+    assert_eq!(shard.compression_stats().promotions, 0);
+}
+
+#[test]
+fn busy_collections_keep_only_a_part_of_the_memory_and_only_while_they_are_busy() {
+    const LISTS: u64 = 20;
+    let mut shard = shard();
+    let push = format!(" {}", "v".repeat(100)).repeat(3000);
+    for number in 0..LISTS {
+        // `compress_all` runs at this time.
+        run(&mut shard, &format!("RPUSH {number}{push}"), NOW + 10_000);
+    }
+    compress_all(&mut shard);
+    let compressed = shard.compression_stats().values;
+    assert!((LISTS * 3 / 4..LISTS).contains(&compressed), "{compressed}");
+
+    for _ in 0..100 {
+        shard.tick_compression();
+        while shard.has_compression_work() {
+            shard.compress_step(NOW + 20_000);
+        }
+    }
+    assert!(shard.compression_stats().values > compressed);
+}
+
+#[test]
 fn random_values_are_not_even_tried() {
     let mut shard = shard();
     let mut rng = Rng::new(1);

@@ -8,6 +8,7 @@ use crate::link::Link;
 use crate::reply::{field, number};
 
 const CHECK: &str = "compression";
+const TURN_ON: &str = "CONFIG SET value-compression auto, and update the configuration file";
 /// A smaller gain is not worth the CPU time.
 const GAIN_MIN: f64 = 1.3;
 /// A smaller sample is not representative.
@@ -47,6 +48,10 @@ pub(super) fn estimate(link: &mut Link, info: &Info) -> Option<Estimate> {
 
 pub(super) fn examine(facts: &Facts) -> Option<Finding> {
     let info = &facts.info;
+    let is_off = facts
+        .config
+        .get("value-compression")
+        .is_some_and(|mode| mode == "off");
     if let Some(names) = info
         .get("compression_unknown_namespaces")
         .filter(|it| !it.is_empty())
@@ -73,6 +78,11 @@ pub(super) fn examine(facts: &Facts) -> Option<Finding> {
             info.get("compression_ratio")?,
             cpu_us as f64 / 1e6
         );
+        if is_off {
+            let reason = "Compression is off, so these values take their whole size once they \
+                          change, and may no longer fit.";
+            return finding(CHECK, Verdict::Advice, measured, reason, TURN_ON);
+        }
         return good(CHECK, measured);
     }
     let Estimate { db, keys, gain } = facts.compression.as_ref()?;
@@ -80,17 +90,12 @@ pub(super) fn examine(facts: &Facts) -> Option<Finding> {
         "compressed, database {db} would hold about {gain:.1} times as many keys in the same \
          memory ({keys} keys sampled)"
     );
-    let is_off = facts
-        .config
-        .get("value-compression")
-        .is_some_and(|mode| mode == "off");
     let limit_bytes = info.count("maxmemory").unwrap_or(0);
     let is_half_full = limit_bytes > 0 && info.counted_memory_bytes()? > limit_bytes / 2;
     if is_off && is_half_full && *gain >= GAIN_MIN {
         let reason =
             "Compression is off. It applies only to the least used values, when memory is short.";
-        let fix = "CONFIG SET value-compression auto, and update the configuration file";
-        return finding(CHECK, Verdict::Advice, measured, reason, fix);
+        return finding(CHECK, Verdict::Advice, measured, reason, TURN_ON);
     }
     good(CHECK, measured)
 }
