@@ -23,3 +23,8 @@ drop cast (varchar as jsonb); insert into t (j) values ('1'::varchar); drop type
 create function first(pair) returns int language sql immutable as 'select $1.a';
 create cast (pair as int) with function first(pair); create table keyed (p pair, n int); create index on keyed ((p::int), (n::bit(4)));
 select regexp_replace(indexdef, '.*btree', '') from pg_indexes where tablename = 'keyed';
+
+-- A new cast does not change the definitions that were made without it.
+create view before as select p::text as shown from pairs; alter table pairs add constraint plain check (p::text <> 'pair');
+create function shown(pair) returns text language sql as $$select 'pair'$$; create cast (pair as text) with function shown(pair);
+create view after as select p::text as shown from pairs; select * from before, after; insert into pairs values ((5, 6)) returning p::text;

@@ -1,6 +1,6 @@
 -- The built-in languages.
 select to_tsvector('french', 'Les chevaux et ils mangeaient des pommes'), to_tsvector('german', 'Dass unsere Häuser an den Straßen stehen');
-select to_tsvector('spanish', 'Vosotros cantabais las canciones'), to_tsvector('russian', 'Кошки и running dogs'), to_tsvector('hungarian', 'az első házak');
+select to_tsvector('spanish', 'Vosotros cantabais las canciones'), to_tsvector('russian', 'Кошки и учётные running dogs'), to_tsvector('hungarian', 'az első házak');
 select cfgname, to_tsvector(oid::regconfig, 'de internationales non-stops 12-ab v1.2') from pg_ts_config
   where cfgname in ('simple', 'danish', 'dutch', 'finnish', 'italian', 'norwegian', 'portuguese', 'romanian', 'swedish', 'turkish', 'tamil', 'arabic');
 select websearch_to_tsquery('pg_catalog.french', '"chevaux de course" -mangé'), ts_headline('german', 'Die Häuser', to_tsquery('german', 'Haus'));

@@ -297,7 +297,9 @@ impl Binder<'_> {
             .ok_or_else(|| Error::internal("the relation has no query"))?;
         let text = definition::to_bind(&view.query, table, self.catalog);
         let outer = self.view.replace(table.clone());
-        let query = self.isolated(|binder| binder.query(&*sql_syntax::parse_query(&text)?));
+        let query = self.isolated(&view.query, |binder| {
+            binder.query(&*sql_syntax::parse_query(&text)?)
+        });
         self.view = outer;
         query
     }

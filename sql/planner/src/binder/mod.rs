@@ -365,6 +365,7 @@ pub fn bind_stored_in(
     expr.and_then(|expr| {
         Binder {
             is_stored: true,
+            stored_casts: definition::casts(stored),
             ..Binder::new(catalog)
         }
         .scalar(&expr, Some(table), target, place)
@@ -401,6 +402,8 @@ struct Binder<'a> {
     is_scalar_only: bool,
     /// A stored definition is being bound, which sees neither the search path nor variables.
     is_stored: bool,
+    /// The user-defined casts that it was defined with.
+    stored_casts: BTreeSet<Oid>,
     /// The next relation in `FROM` is what a view writes to, so it is neither expanded nor
     /// restricted by policies.
     keeps_relation: bool,
@@ -460,15 +463,21 @@ impl<'a> Binder<'a> {
     }
 
     /// Runs `bind` on stored text, in which no name of the statement is visible.
-    fn isolated<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    fn isolated<T>(
+        &mut self,
+        stored: &str,
+        bind: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         use std::mem::{replace, take};
         let is_stored = replace(&mut self.is_stored, true);
+        let stored_casts = replace(&mut self.stored_casts, definition::casts(stored));
         let level = take(&mut self.level);
         let outer_levels = take(&mut self.outer_levels);
         let ctes = take(&mut self.ctes);
         let at_top_level = take(&mut self.at_top_level);
         let result = self.nested(bind).map_err(without_position);
         self.is_stored = is_stored;
+        self.stored_casts = stored_casts;
         self.level = level;
         self.outer_levels = outer_levels;
         self.ctes = ctes;

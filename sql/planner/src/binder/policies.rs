@@ -69,7 +69,7 @@ impl Binder<'_> {
             ));
         }
         self.secured.push(table.oid);
-        let condition = self.isolated(|binder| {
+        let condition = self.isolated(stored, |binder| {
             let (first, mut scope) = binder.table_scope(table, table.name.clone());
             // A policy needs no privilege on its own table.
             binder.accesses.pop();

@@ -1,6 +1,6 @@
 //! Applies the casts that users have defined.
 
-use sql_types::internal::{CastContext, NO_TYPMOD, Result, Type};
+use sql_types::internal::{CastContext, NO_TYPMOD, Result, Type, can_cast};
 
 use super::Binder;
 use crate::internal::Expr;
@@ -20,6 +20,11 @@ impl Binder<'_> {
         let Some((oid, cast)) = found.filter(|(_, cast)| cast.context() <= context) else {
             return Ok(value);
         };
+        // A cast that replaces a built-in one must not change the definitions from before it.
+        let is_later = self.is_stored && !self.stored_casts.contains(&oid);
+        if is_later && can_cast(value.ty, target, context) {
+            return Ok(value);
+        }
         let location = value.location;
         if context != CastContext::Explicit {
             self.note_cast(location, value.ty, target);

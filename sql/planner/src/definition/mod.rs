@@ -38,7 +38,7 @@ enum Piece {
     Column(Oid, usize),
     /// Prints nothing, but depends on a column.
     Uses(Oid, usize),
-    /// Prints nothing, but depends on an object.
+    /// Prints nothing, but applies a user-defined cast.
     Needs(Oid),
     /// A table or view in `FROM`. Its column names are listed if any of them differs from the
     /// present one.
@@ -242,6 +242,19 @@ pub fn references(stored: &str) -> BTreeMap<Oid, BTreeSet<usize>> {
         }
     }
     found
+}
+
+/// The user-defined casts that a definition applies.
+pub(crate) fn casts(stored: &str) -> BTreeSet<Oid> {
+    // Few have any, and this search is quicker than parsing.
+    if !stored.contains("Needs") {
+        return BTreeSet::new();
+    }
+    let needed = pieces(stored).into_iter().filter_map(|piece| match piece {
+        Piece::Needs(oid) => Some(oid),
+        _ => None,
+    });
+    needed.collect()
 }
 
 /// The columns of its own table that a definition reads.

@@ -93,7 +93,12 @@ impl Language {
     }
 
     pub(super) fn stem(self, word: &str) -> Cow<'_, str> {
-        Stemmer::create(LANGUAGES[self.0].1).stem(word)
+        let stemmer = Stemmer::create(LANGUAGES[self.0].1);
+        // PostgreSQL has a later version of this stemmer, which adds this step.
+        if self.name() == "russian" && word.contains('ё') {
+            return stemmer.stem(&word.replace('ё', "е")).into_owned().into();
+        }
+        stemmer.stem(word)
     }
 
     pub(super) fn is_stop_word(self, word: &str) -> bool {
