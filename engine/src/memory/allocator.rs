@@ -84,6 +84,7 @@ impl Allocator {
 
 /// Starts the thread. It ends when the server's state is dropped.
 pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
+    limit_free_c_memory();
     let shared = Arc::downgrade(shared);
     let run = move || {
         let mut samples = [0; SAMPLE_COUNT];
@@ -123,6 +124,24 @@ pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
         .spawn(run)
         .map(drop)
 }
+
+/// zstd uses the C library's allocator. Left to itself, glibc would keep as much free memory as a
+/// dictionary training has needed.
+#[cfg(target_env = "gnu")]
+fn limit_free_c_memory() {
+    const M_TRIM_THRESHOLD: c_int = -1;
+    const M_MMAP_THRESHOLD: c_int = -3;
+    const FREE_BYTES_MAX: c_int = 1 << 20;
+    // SAFETY: this matches the declaration in `malloc.h`, and the function takes a lock.
+    unsafe extern "C" {
+        safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+    }
+    mallopt(M_TRIM_THRESHOLD, FREE_BYTES_MAX);
+    mallopt(M_MMAP_THRESHOLD, FREE_BYTES_MAX);
+}
+
+#[cfg(not(target_env = "gnu"))]
+fn limit_free_c_memory() {}
 
 /// Sets the purge delay that suits the resident size, and returns whether memory is scarce.
 fn set_purge_delay(resident: u64, available: u64) -> bool {

@@ -33,9 +33,9 @@ impl<K: Ord + Copy> Retained<K> {
             let value = make();
             let mut state = self.lock();
             state.bytes += value.len();
-            state.values.entry(key).or_insert(value);
-            drop(state);
-            self.get(key).expect("it was just inserted")
+            let value = state.values.entry(key).or_insert(value);
+            // SAFETY: as in `get`.
+            unsafe { std::slice::from_raw_parts(value.as_ptr(), value.len()) }
         })
     }
 

@@ -424,6 +424,8 @@ pub(crate) fn serve() -> ExitCode {
         }
     };
     let notify = |listening: &Bound| {
+        // An idle gateway would keep what its startup has freed.
+        engine::memory::Allocator::purge();
         println!(
             "{}",
             serde_json::to_string(listening).expect("addresses are serializable")

@@ -7,6 +7,7 @@ mod codec;
 mod dictionaries;
 mod estimate;
 mod pace;
+mod sizes;
 mod step;
 #[cfg(test)]
 pub(super) mod tests;
@@ -27,6 +28,7 @@ use crate::storage::stub::{ColdValue, DictionaryId, Stub};
 use codec::{Decoder, Encoder};
 use dictionaries::Dictionaries;
 use pace::Pace;
+use sizes::Sizes;
 use std::borrow::Cow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -34,6 +36,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const PROMOTE_ONE_IN: u64 = 64;
 /// The expanded values that stay in memory between two reads of one event-loop iteration.
 const COPIES_BYTES_MAX: usize = 256 << 10;
+/// The expansion of a shorter value is timed only once in so many.
+const TIMED_BYTES_MIN: usize = 4096;
+const TIMED_ONE_IN: u64 = 17;
 /// A sample for a training has this fraction of the shard's limit, within these bounds.
 const SAMPLE_DIVISOR: usize = 64;
 const SAMPLE_BYTES_MIN: usize = 128 << 10;
@@ -121,6 +126,7 @@ pub(crate) struct Compressor {
     recent_reads: RecentReads,
     position: ScanPosition,
     pace: Pace,
+    sizes: Sizes,
     /// What the last windows have not used of their share of plain values.
     allowance_bytes: usize,
     /// The large collections that this lap, and the one before, have left because they were busy.
@@ -196,6 +202,7 @@ impl Compressor {
             recent_reads: RecentReads::new(PROMOTE_ONE_IN),
             position: ScanPosition::default(),
             pace,
+            sizes: Sizes::default(),
             allowance_bytes: 0,
             busy_bytes: [0; 2],
             bare_values: 0,
@@ -447,13 +454,21 @@ impl Compressor {
     }
 
     fn expand(&self, dictionary: DictionaryId, frame: &[u8], value: &mut [u8]) {
-        let started_ns = (self.options.stopwatch_ns)();
         let mut expander = self.expander();
+        let stands_for = match value.len() < TIMED_BYTES_MIN {
+            true => TIMED_ONE_IN,
+            false => 1,
+        };
+        let is_timed = expander.count.is_multiple_of(stands_for);
+        let started_ns = is_timed.then(self.options.stopwatch_ns);
         expander
             .decoder
             .expand(frame, self.dictionaries.get(dictionary), value);
         expander.count += 1;
-        expander.spent_ns += (self.options.stopwatch_ns)().saturating_sub(started_ns);
+        if let Some(started_ns) = started_ns {
+            let spent_ns = (self.options.stopwatch_ns)().saturating_sub(started_ns);
+            expander.spent_ns += spent_ns * stands_for;
+        }
     }
 
     fn expander(&self) -> MutexGuard<'_, Expander> {

@@ -131,15 +131,21 @@ impl Residency {
             true => 0,
             false => compressor.value_bytes_min(),
         };
+        // A lap that must find everything reads every record.
+        let may_skip = !compressor.pace.is_eager() && !compressor.may_have_outdated();
         let mut entries = Vec::with_capacity(2 * PREFETCHED_ENTRIES);
         while !window.is_full() && position.db(cx.dbs) == Some(db) {
             // Few values fill a window if they are large.
             let wanted = PREFETCHED_ENTRIES.min(window.entries + 1);
+            let sizes = &mut self.compressor_mut().sizes;
             while entries.len() < wanted && !window.is_full() && position.db(cx.dbs) == Some(db) {
                 position.visit_bucket(cx.dbs, |partition, entry| {
                     window.entries += 1;
                     window.visited_bytes += cx.heap.bytes_of(entry.handle) + ENTRY_BYTES;
-                    if cx.may_have(entry, bytes_min) {
+                    let capacity = cx.heap.capacity(entry.handle);
+                    // A shorter record may be that of a large collection, which is rare.
+                    let is_skipped = may_skip && capacity >= bytes_min && sizes.skips(capacity);
+                    if !is_skipped && cx.may_have(entry, bytes_min) {
                         cx.heap.prefetch_head(entry.handle);
                         entries.push(Candidate {
                             db,
@@ -152,11 +158,15 @@ impl Residency {
             }
             for candidate in entries.drain(..) {
                 let record = cx.heap.record(candidate.entry.handle);
+                let candidates_before = window.plain.len();
                 if record.is_stub() {
                     self.offer_stub(record, candidate, &mut window);
                 } else if takes_plain && !(selection.must_stay)(db, record) {
                     self.offer_plain(cx, selection, candidate, &mut window);
                 }
+                let capacity = cx.heap.capacity(candidate.entry.handle);
+                let is_candidate = window.plain.len() > candidates_before;
+                self.compressor_mut().sizes.count(capacity, is_candidate);
             }
         }
         self.compressor_mut().position = position;
