@@ -107,6 +107,13 @@ def capacity(options: argparse.Namespace) -> None:
         print(f"| {title} ({mean_bytes:,.0f}) | {keys:,} | {peer_keys:,} | {ratio} | {memory} | {gain:.2f} |", flush=True)
 
 
+def wait_until_compressed(client: resp.Client) -> None:
+    previous_us = None
+    while (spent_us := resp.info(client)["compressions_usec"]) != previous_us:
+        previous_us = spent_us
+        time.sleep(2)
+
+
 def hot_get(_options: argparse.Namespace) -> None:
     """Both servers are equally full of keys, so that their tables are alike."""
     values = sessions()
@@ -120,7 +127,11 @@ def hot_get(_options: argparse.Namespace) -> None:
             reads = ((array(b"GET", key), bulk(values[0])) for key in itertools.cycle(hot))
             server.exchange(((array(b"SET", key, values[0]), OK) for key in hot), 100, len(hot) // 100)
             server.exchange(reads, 100, 400)
-            assert mode == "off" or server.info("compressed_values") > 10_000
+            if mode == "auto":
+                wait_until_compressed(server.client)
+                server.exchange(reads, 100, 40)
+                wait_until_compressed(server.client)
+                assert server.info("compressed_values") > 10_000
             counts.append([min(server.count(reads, depth, 100) for _ in range(3)) for depth in (1, 16)])
     for depth, plain, compressed in zip((1, 16), *counts, strict=True):
         print(f"instructions per hot GET, pipeline {depth}: {plain:,} off, {compressed:,} auto ({compressed / plain - 1:+.1%})")

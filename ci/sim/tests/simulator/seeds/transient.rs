@@ -338,16 +338,11 @@ fn the_replies_of_active_clients_stay_within_the_bound() {
 fn the_replies_to_deferred_reads_stay_within_the_bound() {
     let mut run = Run::new(1, 1, true);
     let large_keys = (2..run.keys).step_by(VALUE_BYTES.len());
-    // Some of these are cold, so the first request is deferred.
-    let oldest: String = large_keys
-        .clone()
-        .take(30)
-        .map(|key| format!(" {key}"))
+    // The replies are large enough to pass the ceiling in whichever order the reads complete.
+    let pipeline: String = large_keys
+        .take(20)
+        .map(|key| format!("MGET{}\r\n", format!(" {key}").repeat(100)))
         .collect();
-    let repeats = large_keys
-        .take(30)
-        .map(|key| format!("MGET{}\r\n", format!(" {key}").repeat(50)));
-    let pipeline = format!("MGET{oldest}\r\n{}", String::from_iter(repeats));
     run.abandon(run.world.client(), pipeline.as_bytes());
     run.world.pass(Duration::from_millis(500));
     run.assert_memory_is_bounded(ALLOWANCE_BYTES);
