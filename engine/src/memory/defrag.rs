@@ -244,7 +244,6 @@ impl Defragmenter {
             );
         } else if is_drain {
             self.finish(now);
-            allocator::release_thread_cache();
             // If it has moved little, the gaps that are left cannot be closed.
             let moves = shard.defrag_counts().hits.saturating_sub(self.moves_before);
             if moves < DRAIN_MOVES_MIN {
