@@ -5,7 +5,7 @@
 
 use crate::storage::heap::RECORD_BYTES_MAX;
 
-/// Sizes are told apart in steps of this many bytes.
+/// Sizes are grouped in steps of this many bytes.
 const STEP_BYTES: usize = 8;
 /// One in this many records of a barren size is still read, in case the data has changed.
 const READ_ONE_IN: u8 = 16;
