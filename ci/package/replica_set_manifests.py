@@ -62,6 +62,8 @@ if __name__ == "__main__":
     chart.provide()
     check_chart(sys.argv[1], {"replicaSet": {"enabled": True}})
     check_chart(sys.argv[1], chart.ALL | {"replicaSet": {"enabled": True, "nodes": 5, "existingSecret": "peers"}})
-    check_chart(sys.argv[1], chart_features.VALUES | {"replicaSet": {"enabled": True, "groups": 2}})
+    # A sharded cluster has no memcached port.
+    sharded_settings = {name: value for name, value in chart_features.VALUES["settings"].items() if name != "memcached-port"}
+    check_chart(sys.argv[1], chart_features.VALUES | {"settings": sharded_settings, "replicaSet": {"enabled": True, "groups": 2}})
     check_compose(sys.argv[1])
     print("replica set: the Helm chart and the Compose file are valid")
