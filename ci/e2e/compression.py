@@ -74,6 +74,13 @@ def no_write_is_refused_while_values_can_be_compressed(_root: Path) -> None:
             assert call(client, f"OBJECT ENCODING {number + 3}") == b"hashtable"
 
 
+def a_bulk_load_is_compressed_before_it_moves_to_the_disk(root: Path) -> None:
+    with resp_server("--cache", "--dir", root, "--disk-limit", "256mb", *LIMIT, cores=2) as server, connect(server) as client:
+        fill(client)
+        assert count(client, "compressed_values") > max(KEYS // 4, count(client, "spill_entries"))
+        check(client)
+
+
 def a_restart_keeps_what_fitted(root: Path) -> None:
     common = ("--dir", root, "--durability", "periodic:10", "--maxmemory-policy", "allkeys-lru", *LIMIT)
     with resp_server(*common, cores=2) as server, connect(server) as client:
@@ -154,6 +161,7 @@ if __name__ == "__main__":
     cases = [
         a_cache_holds_more_than_its_limit,
         no_write_is_refused_while_values_can_be_compressed,
+        a_bulk_load_is_compressed_before_it_moves_to_the_disk,
         a_restart_keeps_what_fitted,
         a_hot_restart_and_a_replica_keep_it,
         a_failover_keeps_it,
