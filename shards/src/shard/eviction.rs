@@ -232,10 +232,6 @@ impl evict::Host for Shard {
             access: &self.access,
             rng: &mut self.rng,
             spares_keys_on_disk: false,
-            counts: evict::Counts {
-                hits: self.counts.hits,
-                evictions: self.counts.evicted,
-            },
         };
         (&mut self.evictor, context)
     }
