@@ -33,9 +33,9 @@ def store_strings(client: resp.Client) -> None:
     run_all(client, [["SET", f"cold:{number}", TEXT * 2] for number in range(COLD_KEYS)])
 
 
-def add_streams(client: resp.Client) -> list[bytes]:
+def add_streams(client: resp.Client, entry_bytes: int = 8000) -> list[bytes]:
     """Writes twice the memory limit of data that cannot be spilled, and returns the replies."""
-    commands = [["XADD", f"stream:{number}", "*", "data", TEXT * 2] for number in range(3500)]
+    commands = [["XADD", f"stream:{number}", "*", "data", "x" * entry_bytes] for number in range(28_000_000 // entry_bytes)]
     return [reply for start in range(0, len(commands), 50) for reply in client.pipeline_raw(commands[start : start + 50])]
 
 
@@ -69,14 +69,15 @@ def resident_data_evicts_itself_rather_than_cold_data(root: Path) -> None:
 
 
 def a_tenant_keeps_its_share(root: Path) -> None:
-    for policy in ("allkeys-lru", "noeviction"):
-        with tiered(root / policy) as server, connect(server) as pages, connect(server) as events:
+    # The last large entry that is accepted takes the server beyond its limit.
+    for policy, entry_bytes in [("allkeys-lru", 8000), ("noeviction", 8000), ("noeviction", 100_000)]:
+        with tiered(root / f"{policy}-{entry_bytes}") as server, connect(server) as pages, connect(server) as events:
             call(pages, "NAMESPACE CREATE pages max-memory 100mb")
             call(pages, f"NAMESPACE CREATE events max-memory 100mb eviction {policy}")
             call(pages, "SELECT pages")
             call(events, "SELECT events")
             store_strings(pages)
-            errors = {reply for reply in add_streams(events) if reply.startswith(b"-")}
+            errors = {reply for reply in add_streams(events, entry_bytes) if reply.startswith(b"-")}
             assert any(b"its share" in error for error in errors) == (policy == "noeviction"), errors
             assert call(pages, "DBSIZE") > COLD_KEYS * 0.99, (policy, call(pages, "DBSIZE"))
             assert call(pages, "SET more data") == b"OK"

@@ -25,7 +25,7 @@ pub use ledger::MemoryLedger;
 pub(crate) use policy::Policies;
 pub use policy::{Eviction, Lfu};
 pub(crate) use reclaim::{evict_one, reclaim};
-pub(crate) use sample::{Context, Victim};
+pub(crate) use sample::{Context, Counts, Victim};
 
 use crate::key::Db;
 use crate::key_queue::KeyQueue;

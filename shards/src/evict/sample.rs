@@ -19,6 +19,11 @@ use crate::wheel::Wheel;
 const SAMPLE: usize = 16;
 /// The same under plain LRU, whose hit ratio gains little from more.
 const SAMPLE_LRU: usize = 5;
+/// The same while hardly any key is read. A better choice of victims then gains no hits.
+const SAMPLE_FLOOD: usize = 4;
+/// Writes flood the cache if this many evictions pass with fewer than [`FLOOD_HITS_MAX`] hits.
+const FLOOD_PERIOD: u64 = 1024;
+const FLOOD_HITS_MAX: u64 = FLOOD_PERIOD / 64;
 /// Positions sampled at once, so that their cache misses overlap. Fewer if the pool could not hold
 /// the victims that they pay for.
 const POSITIONS_AT_ONCE: usize = 4;
@@ -47,6 +52,16 @@ pub(super) struct Pool {
     candidates: Vec<Candidate>,
     /// Evictions that the samples so far have paid for.
     credit: usize,
+    /// The shard's counts at the start of the current [`FLOOD_PERIOD`].
+    period_start: Counts,
+    is_flooded: bool,
+}
+
+/// A shard's counters, which `CONFIG RESETSTAT` may lower.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) hits: u64,
+    pub(crate) evictions: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,11 +99,34 @@ pub(crate) struct Context<'a> {
     pub(crate) key_seed: &'a KeySeed,
     pub(crate) access: &'a AccessTracker,
     pub(crate) rng: &'a mut Rng,
+    pub(crate) counts: Counts,
     /// Such keys are sampled only after several samples have found no other.
     pub(crate) spares_keys_on_disk: bool,
 }
 
 impl Pool {
+    /// How many sampled keys pay for one eviction.
+    #[inline(never)]
+    fn keys_per_eviction(
+        &mut self,
+        eviction: Eviction,
+        tracking: Tracking,
+        counts: Counts,
+    ) -> usize {
+        if counts.hits.abs_diff(self.period_start.hits) >= FLOOD_HITS_MAX {
+            self.is_flooded = false;
+            self.period_start = counts;
+        } else if counts.evictions.abs_diff(self.period_start.evictions) >= FLOOD_PERIOD {
+            self.is_flooded = true;
+            self.period_start = counts;
+        }
+        match (eviction, tracking) {
+            (Eviction::AllKeysLru, Tracking::Recency) => SAMPLE_LRU,
+            (Eviction::AllKeysLru, _) if self.is_flooded => SAMPLE_FLOOD,
+            _ => SAMPLE,
+        }
+    }
+
     /// Makes the next eviction take a new sample.
     pub(super) fn expire_credit(&mut self) {
         self.credit = 0;
@@ -202,6 +240,8 @@ impl Evictor {
                     });
                 }
             } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {
+                let tracking = cx.access.tracking();
+                let keys_per_eviction = self.pool.keys_per_eviction(eviction, tracking, cx.counts);
                 let mut sampler = Sampler {
                     heap: cx.heap,
                     dbs: cx.dbs,
@@ -212,7 +252,7 @@ impl Evictor {
                     rng: cx.rng,
                     only_db,
                     eviction,
-                    keys_per_eviction: keys_per_eviction(eviction, cx.access.tracking()),
+                    keys_per_eviction,
                     spares_keys_on_disk: cx.spares_keys_on_disk && attempt < SAMPLE_ATTEMPTS,
                 };
                 sampler.refill_pool(cx.access, attempt, now);
@@ -280,16 +320,6 @@ impl Sampled {
         let table = dbs[usize::from(db.0)].table(self.partition)?;
         let (place, _) = table.find(self.entry.hash, |other| other == self.entry.handle)?;
         Some((db, place))
-    }
-}
-
-/// How many sampled keys pay for one eviction.
-#[inline]
-fn keys_per_eviction(eviction: Eviction, tracking: Tracking) -> usize {
-    if eviction == Eviction::AllKeysLru && tracking == Tracking::Recency {
-        SAMPLE_LRU
-    } else {
-        SAMPLE
     }
 }
 

@@ -91,8 +91,9 @@ impl Shard {
     fn reclaim(&mut self, now: u64) -> bool {
         let has_relief =
             (self.compresses() && self.compress_for_write(now)) || self.residency.has_relief();
+        let may_stay = has_relief || (self.spills() && self.tolerates_excess());
         // Neither that nor another database's evictions are sure to free addresses in time.
-        if has_relief && !self.heap.is_almost_full() {
+        if may_stay && !self.heap.is_almost_full() {
             evict::defer_to_spilling(self);
             return true;
         }
@@ -232,6 +233,10 @@ impl evict::Host for Shard {
             access: &self.access,
             rng: &mut self.rng,
             spares_keys_on_disk: false,
+            counts: evict::Counts {
+                hits: self.counts.hits,
+                evictions: self.counts.evicted,
+            },
         };
         (&mut self.evictor, context)
     }

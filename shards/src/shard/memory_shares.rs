@@ -9,6 +9,8 @@ use crate::key::Db;
 
 /// A tenant that cannot evict is refused once less than this fraction of the shard is free.
 const RESERVE_DIVISOR: usize = 256;
+/// Its last accepted writes may take the server beyond its limit by this fraction of the shard.
+const OVERSHOOT_DIVISOR: usize = 16;
 
 impl Shard {
     /// Where eviction looks first. `None` without a disk tier, or if its limit is what was reached:
@@ -49,16 +51,32 @@ impl Shard {
     /// an equal share of memory and another tenant's keys would make room.
     #[doc(hidden)]
     pub fn exceeds_memory_share(&self, db: Db) -> bool {
-        if !self.spills() || self.residency.has_relief() || self.can_evict(Some(db)) {
+        if !self.spills() || self.residency.has_relief() {
             return false;
         }
         let reserve_bytes = (self.used_bytes() / RESERVE_DIVISOR) as isize;
         let is_full = self
             .free_bytes_under_limit()
             .is_some_and(|free| free < reserve_bytes);
-        let others_evict = || self.tenants().any(|other| self.can_evict(Some(other)));
-        is_full
-            && others_evict()
+        is_full && self.crowds_out_others(db)
+    }
+
+    /// Whether the excess over the limit is that of a tenant whose writes are now refused. Another
+    /// tenant would lose a hundred keys on disk for each 8 KB of it, so a small excess stays.
+    #[cold]
+    pub(super) fn tolerates_excess(&self) -> bool {
+        let overshoot_bytes = (self.used_bytes() / OVERSHOOT_DIVISOR) as isize;
+        let is_small = self
+            .free_bytes_under_limit()
+            .is_some_and(|free| -free <= overshoot_bytes);
+        let is_refused = |db| self.crowds_out_others(db);
+        is_small && !self.residency.is_disk_full() && self.tenants().any(is_refused)
+    }
+
+    /// Whether a database that cannot evict has more than an equal share, beside one that can.
+    fn crowds_out_others(&self, db: Db) -> bool {
+        !self.can_evict(Some(db))
+            && self.tenants().any(|other| self.can_evict(Some(other)))
             && self.resident_bytes_of(db) > self.used_bytes() / self.tenants().count()
     }
 
