@@ -36,7 +36,11 @@ pub(super) fn replconf<K: Kernel>(
         .connection()
         .is_some_and(|conn| conn.modes.has(Modes::SOURCE));
     match option.as_slice() {
-        // Only the link thread sends this.
+        // Only the link thread sends these two.
+        b"erasure" if is_from_primary && args.len() == 2 => {
+            let query = CoreQuery::FollowErasure(request.db);
+            ctx.scatter(query, Box::new(|_, _, reply| reply.ok()));
+        }
         b"note" if is_from_primary && args.len() == 3 => {
             if let Err(why) = replicated_definitions::apply(ctx, args.get(2)) {
                 reply.error(&format!("ERR {why}"));

@@ -450,6 +450,8 @@ conversions! {
         | CoreQuery::CountSlotsOf(_)
         | CoreQuery::KeyCosts(_)
         | CoreQuery::LargeCommands(_) => ShardQuery::Ping,
+        // No release has a message for it, and it changes no key.
+        CoreQuery::FollowErasure(_) => ShardQuery::Ping,
         // Its response then makes the command fail.
         CoreQuery::Invalidate(_) => ShardQuery::Ping,
         CoreQuery::ReadSink { db, cursor } => run(Action::ReadSink, db, &[&cursor]),

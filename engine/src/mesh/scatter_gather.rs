@@ -40,6 +40,8 @@ pub enum CoreQuery {
     Stats,
     /// Resets the statistics.
     ResetStats,
+    /// Removes what remains of the keys that the primary has erased in this database.
+    FollowErasure(shards::Db),
     /// Watches the local keys among these.
     Watch(Vec<DbKey>),
     /// Serializes and watches the local keys among these, for `MIGRATE`.

@@ -3,7 +3,7 @@
 //! All replicas get the same bytes, or their offsets would differ. A note is therefore the argument
 //! of a `PING`, which other servers ignore. The argument is itself a RESP array: [`CAPABILITY`],
 //! the kind of note, and its fields: the name and value of each definition, or an item's key and
-//! prefix.
+//! prefix. An erasure has none, and concerns the selected database.
 
 use config::namespaces::Namespaces;
 use persistence::records::catalog::Catalog;
@@ -30,6 +30,8 @@ pub(crate) enum Note {
         key: Vec<u8>,
         prefix: Vec<u8>,
     },
+    /// Follows the deletions of an erasure. Their values must leave dictionaries and the spill log.
+    Erasure,
 }
 
 /// Changes to the [`shared_definitions`].
@@ -81,6 +83,7 @@ impl Note {
         match self {
             Note::ScanBegins => words.push(b"scan-begins"),
             Note::ScanEnds => words.push(b"scan-ends"),
+            Note::Erasure => words.push(b"erasure"),
             Note::Item { key, prefix } => words.extend([b"item", key.as_slice(), prefix]),
             Note::Definitions(changes) => {
                 let kind: &[u8] = match changes.is_complete {
@@ -116,6 +119,7 @@ impl Note {
         let (is_complete, pairs) = match words[..] {
             [CAPABILITY, b"scan-begins"] => return Some(Note::ScanBegins),
             [CAPABILITY, b"scan-ends"] => return Some(Note::ScanEnds),
+            [CAPABILITY, b"erasure"] => return Some(Note::Erasure),
             [CAPABILITY, b"item", key, prefix] => {
                 return Some(Note::Item {
                     key: key.to_vec(),
@@ -160,6 +164,7 @@ mod tests {
         for note in [
             Note::ScanBegins,
             Note::ScanEnds,
+            Note::Erasure,
             Note::Definitions(changes),
             Note::Item {
                 key: b"k".to_vec(),

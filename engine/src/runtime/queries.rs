@@ -38,6 +38,7 @@ impl<K: Kernel> Core<K> {
                 self.publish_compression_stats();
                 return CoreResponse::Stats(Box::new(self.stats()));
             }
+            CoreQuery::FollowErasure(db) => self.erase_remains(*db),
             CoreQuery::ResetStats => {
                 self.executor.metrics.reset();
                 self.executor.quotas.reset_counts();

@@ -277,6 +277,14 @@ impl Effects {
         }
     }
 
+    /// Records that the deletions in `db` so far were an erasure.
+    pub(crate) fn record_erasure(&mut self, db: Db) {
+        if self.may_emit() {
+            self.select(db);
+            Note::Erasure.put(&mut self.chunk.bytes);
+        }
+    }
+
     /// Records a command in the form that its table row gives, or as its keys' current values if
     /// the replica may lack their previous ones.
     fn record_in_form(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {

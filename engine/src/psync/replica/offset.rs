@@ -138,6 +138,7 @@ impl OffsetTracker {
                 Some(Note::Item { key, prefix }) => {
                     rewritten(vec![b"CACHE.ANNOTATE", &key, &prefix])
                 }
+                Some(Note::Erasure) => rewritten(vec![b"REPLCONF", b"erasure"]),
                 Some(note) => {
                     self.position.is_mid_scan = note == Note::ScanBegins;
                     Action::Nothing

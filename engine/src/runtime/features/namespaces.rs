@@ -1,6 +1,5 @@
 //! Connects quotas and retention to the event loop.
 
-use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::CoreResponse;
 use crate::namespaces::sweep::{KeysErased, StoreErasure, StoresErased};
 use crate::net::connection::Stalls;
@@ -10,32 +9,6 @@ use shards::Db;
 use shards::shard::Cursor;
 use shards::stores::{Erasure, Tally};
 use shards::wal::{FeatureLevel, Lsn};
-
-/// Has deleted data removed from the spill log, and logs that for followers and recovery. The
-/// response waits for the commit.
-fn erase_cold_data(
-    Executor {
-        shard,
-        journal,
-        depends,
-        ..
-    }: &mut Executor,
-    db: Db,
-    is_member: bool,
-    now: u64,
-) {
-    shard.residency().log().inspect(|log| log.request_erasure());
-    shard.retire_dictionaries(Some(db));
-    if (is_member || shard.spills())
-        && shard.feature_level() >= FeatureLevel::V5
-        && !journal.refuses_all()
-    {
-        journal.record_erasure(db, now);
-        *depends = journal
-            .lsn_to_await(journal.durability_policy().level(db), journal.last())
-            .max(*depends);
-    }
-}
 
 impl<K: Kernel> Core<K> {
     /// Applies the current namespace limits, links and sinks.
@@ -104,9 +77,29 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.depends = until;
         if erased.next == Cursor::default() {
-            erase_cold_data(&mut self.executor, db, self.member.is_member(), now);
+            self.erase_remains(db);
+            self.executor.effects.record_erasure(db);
         }
         CoreResponse::KeysErased(Box::new(erased))
+    }
+
+    /// Has deleted data removed from the spill log and from dictionaries, and logs that for
+    /// followers and recovery. The response waits for the commit.
+    pub(crate) fn erase_remains(&mut self, db: Db) {
+        let now = self.now_ms();
+        let executor = &mut self.executor;
+        let (shard, journal) = (&mut executor.shard, &mut executor.journal);
+        shard.residency().log().inspect(|log| log.request_erasure());
+        shard.retire_dictionaries(Some(db));
+        if (self.member.is_member() || shard.spills())
+            && shard.feature_level() >= FeatureLevel::V5
+            && !journal.refuses_all()
+        {
+            journal.record_erasure(db, now);
+            let level = journal.durability_policy().level(db);
+            let logged = journal.lsn_to_await(level, journal.last());
+            executor.depends = executor.depends.max(logged);
+        }
     }
 
     /// Erases a slice of a namespace's versioned stores. The response waits for the commit.
@@ -133,9 +126,7 @@ impl<K: Kernel> Core<K> {
             erasure.count(Tally::Left, 1);
         }
         if has_stores && next.is_empty() {
-            let is_member = self.member.is_member();
-            let now = self.now_ms();
-            erase_cold_data(&mut self.executor, step.db, is_member, now);
+            self.erase_remains(step.db);
         }
         let counts = erasure.counts().to_vec();
         CoreResponse::StoresErased(StoresErased { next, counts })
