@@ -5,7 +5,8 @@
 
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
-const LEVEL: i32 = 1;
+/// zstd's level without a dictionary, and with one for short values.
+pub(super) const LEVEL: i32 = 1;
 const MAGIC: [u8; 4] = zstd_safe::MAGICNUMBER.to_le_bytes();
 /// The longest header of a frame, with the magic number.
 const HEADER_BYTES_MAX: usize = 18;
@@ -23,13 +24,18 @@ pub(super) struct Dictionary {
 
 impl Dictionary {
     /// `None` if the samples are too few or too alike.
-    pub(super) fn train(samples: &[u8], lengths: &[usize], bytes_max: usize) -> Option<Dictionary> {
+    pub(super) fn train(
+        samples: &[u8],
+        lengths: &[usize],
+        bytes_max: usize,
+        level: i32,
+    ) -> Option<Dictionary> {
         const ID: std::ops::Range<usize> = 4..8;
         let mut content = zstd::dict::from_continuous(samples, lengths, bytes_max).ok()?;
         // Frames leave out an ID of zero.
         content[ID].fill(0);
         Some(Dictionary {
-            encoder: CDict::create(&content, LEVEL),
+            encoder: CDict::create(&content, level),
             decoder: DDict::create(&content),
         })
     }

@@ -1,7 +1,7 @@
 //! Trains a dictionary on a sample of one database's values. That takes a fraction of a second, so
 //! the caller does it on another thread.
 
-use super::codec::{Dictionary, Encoder};
+use super::codec::{Dictionary, Encoder, LEVEL};
 use crate::key::Db;
 use std::sync::Arc;
 
@@ -13,6 +13,12 @@ const HELD_OUT_ONE_IN: usize = 8;
 const DICTIONARY_DIVISOR: usize = 32;
 const DICTIONARY_BYTES_MIN: usize = 1 << 10;
 const DICTIONARY_BYTES_MAX: usize = 32 << 10;
+/// Long values, such as pages, shrink by another eighth with a larger dictionary and a level that
+/// can index all of it. Those take about 1 MiB, so the sample, and thus the shard, must be large.
+const LONG_MEAN_BYTES_MIN: usize = 2 << 10;
+const LONG_SAMPLE_BYTES_MIN: usize = 512 << 10;
+const LONG_DICTIONARY_DIVISOR: usize = 8;
+const LONG_LEVEL: i32 = 3;
 /// A new dictionary must save this fraction of what the current one produces.
 const GAIN_DIVISOR: usize = 10;
 
@@ -42,9 +48,15 @@ impl Sample {
     }
 
     pub(super) fn train(&self) -> Option<Dictionary> {
-        let bytes_max = self.len() / DICTIONARY_DIVISOR;
-        let bytes_max = bytes_max.clamp(DICTIONARY_BYTES_MIN, DICTIONARY_BYTES_MAX);
-        Dictionary::train(&self.bytes, &self.lengths, bytes_max)
+        let has_long_values = self.bytes.len() >= self.lengths.len() * LONG_MEAN_BYTES_MIN;
+        let (bytes_max, level) = if has_long_values && self.len() >= LONG_SAMPLE_BYTES_MIN {
+            (self.len() / LONG_DICTIONARY_DIVISOR, LONG_LEVEL)
+        } else {
+            let bytes = self.len() / DICTIONARY_DIVISOR;
+            let bytes = bytes.clamp(DICTIONARY_BYTES_MIN, DICTIONARY_BYTES_MAX);
+            (bytes, LEVEL)
+        };
+        Dictionary::train(&self.bytes, &self.lengths, bytes_max, level)
     }
 
     /// The length of the held-out values, and that of their frames.
