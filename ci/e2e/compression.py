@@ -53,8 +53,11 @@ def a_cache_holds_more_than_its_limit(_root: Path) -> None:
     with Server([COREWHEEL, "server"], extra=flags) as server, connect(server) as client:
         fill(client)
         check(client)
-        wait_strictly("the dictionaries", lambda: float(resp.info(client)["compression_ratio"]) > 3)
-        for name in ("compression_dictionaries", "compressions_usec", "decompressions_usec", "dictionary_trainings_usec"):
+        wait_strictly("the dictionaries", lambda: count(client, "compression_dictionaries") >= 2)
+        # Values that were compressed without one get it when memory is short again.
+        client.call("CONFIG", "SET", "maxmemory", 8 << 20)
+        wait_strictly("their effect", lambda: float(resp.info(client)["compression_ratio"]) > 3)
+        for name in ("compressions_usec", "decompressions_usec", "dictionary_trainings_usec"):
             assert count(client, name) > 0, name
         metrics = wait_for("the gateway", lambda: urllib.request.urlopen(f"http://127.0.0.1:{http_port}/metrics").read())
         assert b'corewheel_data_bytes{residency="compressed"}' in metrics
@@ -72,6 +75,32 @@ def no_write_is_refused_while_values_can_be_compressed(_root: Path) -> None:
             assert json.loads(call(client, f"JSON.GET {number}")) == json.loads(VALUES[number])
             assert (call(client, f"HSET {number + 1} seen 1"), call(client, f"HGET {number + 1} data")) == (1, VALUES[number + 1])
             assert call(client, f"OBJECT ENCODING {number + 3}") == b"hashtable"
+
+
+def a_much_lower_limit_is_met_by_compression(_root: Path) -> None:
+    with resp_server("--cache", "--maxmemory", "1gb", cores=4) as server, connect(server) as client:
+        fill(client)
+        assert count(client, "compressed_values") == 0
+        client.call("CONFIG", "SET", "maxmemory", 9 << 20)
+        wait_strictly("the new limit", lambda: count(client, "used_memory") <= 9 << 20)
+        check(client)
+        # What does not fit compressed is still evicted.
+        client.call("CONFIG", "SET", "maxmemory", 4 << 20)
+        wait_strictly("the evictions", lambda: count(client, "evicted_keys") > KEYS // 4)
+
+
+def a_replica_retires_its_dictionaries_after_an_erasure(_root: Path) -> None:
+    with resp_server(cores=2) as server, resp_server("--cache", *LIMIT, cores=1) as replica:
+        follow(replica, server)
+        with connect(server) as client, connect(replica) as reader:
+            call(client, "SELECT 3")
+            fill(client)
+            settle(server, replica)
+            wait_strictly("the dictionary", lambda: count(reader, "compression_dictionaries") > 0)
+            # A dictionary outlives its values, unless it is retired.
+            call(client, "NAMESPACE ERASE 3 key:")
+            wait_strictly("the erasure", lambda: count(reader, "compressed_values") + count(reader, "compression_dictionaries") == 0)
+            assert count(client, "sync_full") == 1
 
 
 def a_bulk_load_is_compressed_before_it_moves_to_the_disk(root: Path) -> None:
@@ -161,6 +190,8 @@ if __name__ == "__main__":
     cases = [
         a_cache_holds_more_than_its_limit,
         no_write_is_refused_while_values_can_be_compressed,
+        a_much_lower_limit_is_met_by_compression,
+        a_replica_retires_its_dictionaries_after_an_erasure,
         a_bulk_load_is_compressed_before_it_moves_to_the_disk,
         a_restart_keeps_what_fitted,
         a_hot_restart_and_a_replica_keep_it,

@@ -5,6 +5,7 @@
 //! least used values are compressed between requests. At the limit, writes compress too before they
 //! evict or fail, and a node that evicts nothing compresses even its hot values.
 
+use super::limit_cut::LimitCut;
 use config::settings::Settings;
 use config::value_compression::{Mode, ValueCompression};
 use shards::Shard;
@@ -71,6 +72,7 @@ pub(crate) struct CompressionDriver {
     /// The shard's sizes for which its plan holds.
     planned_bytes: Range<usize>,
     is_urgent: bool,
+    limit_cut: LimitCut,
     /// The shard's size after the last iteration.
     used_bytes: usize,
     has_work: bool,
@@ -153,6 +155,11 @@ impl CompressionDriver {
         if pressure.is_loading {
             compress_above_bytes = compress_above_bytes.min(share_bytes);
         }
+        if self.limit_cut.observe(limit_bytes, pressure.total_bytes) {
+            shard.hurry_compression();
+        }
+        let tolerated_bytes = self.limit_cut.tolerated_bytes();
+        let overshoot_bytes = limit_bytes / OVERSHOOT_DIVISOR;
         let has_other_relief = pressure.enforces_limit || shard.spills();
         self.is_urgent = !has_other_relief && pressure.total_bytes > limit_bytes;
         shard.set_compression_plan(CompressionPlan {
@@ -161,7 +168,10 @@ impl CompressionDriver {
                 false => shard_bytes_at(limit_bytes - margin_bytes * PROMOTION_MARGINS),
             },
             compress_above_bytes,
-            over_limit_bytes: shard_bytes_at(limit_bytes + limit_bytes / OVERSHOOT_DIVISOR),
+            over_limit_bytes: shard_bytes_at(
+                tolerated_bytes.unwrap_or(limit_bytes) + overshoot_bytes,
+            ),
+            is_catching_up: tolerated_bytes.is_some(),
             is_urgent: self.is_urgent,
         });
         let tolerance_bytes = share_bytes / REPLAN_DIVISOR;
@@ -214,6 +224,9 @@ impl CompressionDriver {
     /// Call on the periodic tick.
     pub(crate) fn tick(&mut self, shard: &mut Shard, is_loading: bool) {
         shard.tick_compression();
+        if self.training.is_none() {
+            self.limit_cut.tick();
+        }
         self.train(shard, is_loading);
     }
 

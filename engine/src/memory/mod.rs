@@ -5,6 +5,7 @@ pub(crate) mod allocator;
 pub mod capacity_forecast;
 pub(crate) mod compression;
 mod defrag;
+mod limit_cut;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
 pub(crate) mod reserve;

@@ -104,10 +104,7 @@ impl Shard {
     /// that nothing should be evicted or refused.
     #[inline(never)]
     pub(super) fn compress_for_write(&mut self, now: u64) -> bool {
-        if !self.has_compression_work() {
-            return false;
-        }
-        let is_rich = self.compress_step(now);
+        let is_rich = self.has_compression_work() && self.compress_step(now);
         is_rich || self.residency.compressor().has_relief(self.used_bytes())
     }
 }

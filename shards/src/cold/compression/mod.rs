@@ -65,6 +65,8 @@ pub struct CompressionPlan {
     pub compress_above_bytes: usize,
     /// Above this, the server is clearly over its limit.
     pub over_limit_bytes: usize,
+    /// The limit has been lowered, and some shard may still be compressing its values for that.
+    pub is_catching_up: bool,
     /// The server is over its limit and evicts nothing, so even hot values are compressed.
     pub is_urgent: bool,
 }
@@ -259,9 +261,9 @@ impl Compressor {
     /// Whether further steps are likely to free the memory that the server lacks.
     #[inline]
     pub(crate) fn has_relief(&self, used_bytes: usize) -> bool {
-        self.pace.is_eager()
-            && self.needs_memory(used_bytes)
-            && used_bytes <= self.plan.over_limit_bytes
+        let is_working = self.pace.is_eager() && self.needs_memory(used_bytes);
+        let awaits_others = self.plan.is_catching_up && self.options.databases.contains(&true);
+        (is_working || awaits_others) && used_bytes <= self.plan.over_limit_bytes
     }
 
     /// Lets the hand make a whole lap, whatever it finds.
@@ -407,8 +409,9 @@ impl Compressor {
     pub(super) fn count_read(&mut self, db: Db, stub: Handle, used_bytes: usize) -> bool {
         let is_wanted = self.recent_reads.count(stub.bits());
         // Where compression is off, only an eviction could make room.
+        let is_short = self.plan.is_urgent || self.plan.is_catching_up;
         let may_displace =
-            self.is_on_in(db) && used_bytes <= self.plan.over_limit_bytes && !self.plan.is_urgent;
+            self.is_on_in(db) && used_bytes <= self.plan.over_limit_bytes && !is_short;
         used_bytes < self.plan.promote_below_bytes || (is_wanted && may_displace)
     }
 
