@@ -102,12 +102,11 @@ class Servers(unittest.TestCase):
 
     def test_postgres_exporter(self) -> None:
         source = f"{self.server.dsn('app')}?sslmode=disable"
-        # That collector cannot read NULL, and there is no background writer to count.
-        options = ["--no-collector.bgwriter", f"--web.listen-address={LOOPBACK}:{self.port}"]
-        log = self.start("prometheus-postgres-exporter", *options, DATA_SOURCE_NAME=source)
+        log = self.start("prometheus-postgres-exporter", f"--web.listen-address={LOOPBACK}:{self.port}", DATA_SOURCE_NAME=source)
         metrics = dict(line.rsplit(" ", 1) for line in self.request("/metrics").splitlines() if not line.startswith("#"))
         self.assertNotRegex(log.read_text(), "level=error|Error running query")
         self.assertEqual((metrics["pg_up"], metrics["pg_exporter_last_scrape_error"]), ("1", "0"))
+        self.assertTrue(any(name.startswith("pg_stat_bgwriter_buffers_alloc") for name in metrics))
         for prefix in ["pg_stat_database_xact_commit", "pg_stat_database_numbackends", "pg_stat_activity_count", "pg_settings_max_conn"]:
             self.assertGreater(sum(float(value) for name, value in metrics.items() if name.startswith(prefix)), 0, prefix)
 

@@ -97,11 +97,11 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 12_289,
         name: "pg_stat_bgwriter",
-        columns: "checkpoints_timed int8=null, checkpoints_req int8=null, checkpoint_write_time \
-                  float8=null, checkpoint_sync_time float8=null, buffers_checkpoint int8=null, \
-                  buffers_clean int8=null, maxwritten_clean int8=null, buffers_backend int8=null, \
-                  buffers_backend_fsync int8=null, buffers_alloc int8=null, \
-                  stats_reset timestamptz",
+        // There is no buffer pool, so no page is ever allocated, written or checkpointed.
+        columns: "checkpoints_timed int8=0, checkpoints_req int8=0, checkpoint_write_time \
+                  float8=0, checkpoint_sync_time float8=0, buffers_checkpoint int8=0, \
+                  buffers_clean int8=0, maxwritten_clean int8=0, buffers_backend int8=0, \
+                  buffers_backend_fsync int8=0, buffers_alloc int8=0, stats_reset timestamptz",
         source: Source::View("SELECT pg_postmaster_start_time()"),
     },
     Declaration {
