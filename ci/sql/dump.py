@@ -30,7 +30,16 @@ LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMA
     CREATE VIEW late.ranks AS SELECT name::late.mood::int FROM late.author;
     CREATE EXTENSION unaccent SCHEMA late; CREATE TEXT SEARCH DICTIONARY late.stems (template = snowball, language = french);
     CREATE TEXT SEARCH CONFIGURATION late.plain (copy = german); CREATE INDEX ON late.author USING gin (to_tsvector('late.plain', name));
-    ALTER TEXT SEARCH CONFIGURATION late.plain ALTER MAPPING FOR word WITH late.unaccent, late.stems;"""
+    ALTER TEXT SEARCH CONFIGURATION late.plain ALTER MAPPING FOR word WITH late.unaccent, late.stems;
+    CREATE COLLATION late.caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+    CREATE TABLE late.login (mail text COLLATE late.caseless PRIMARY KEY); INSERT INTO late.login VALUES ('Ann');
+    CREATE TABLE late.ranged (a text) PARTITION BY RANGE (a COLLATE late.numbers);
+    CREATE TABLE late.early PARTITION OF late.ranged FOR VALUES FROM ('a2') TO ('a10'); INSERT INTO late.ranged VALUES ('a9');
+    REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC;
+    GRANT EXECUTE ON FUNCTION md5(text), sum(int), concat, json_object_agg TO pg_monitor;
+    REVOKE SELECT ON pg_proc FROM PUBLIC; GRANT SELECT ON pg_shadow TO pg_monitor; GRANT SELECT (proname) ON pg_proc TO pg_monitor;
+    REVOKE USAGE ON TYPE money FROM PUBLIC; REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC;
+    GRANT USAGE ON SCHEMA pg_catalog TO pg_monitor;"""
 
 
 def create(endpoint: Endpoint, database: str, script: str = "") -> None:

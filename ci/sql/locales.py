@@ -102,8 +102,6 @@ class Locales(unittest.TestCase):
                 duplicate = session.pgconn.exec_params(b"INSERT INTO t VALUES ($1)", ["Émile".encode()], None, [Format.BINARY])
                 self.assertIn(b"duplicate key", duplicate.error_message)
                 session.execute(f"CREATE DATABASE english {LOCALES['english']}")
-                ranged = outcome(session, 'CREATE TABLE r (a text COLLATE "en_US") PARTITION BY RANGE (a)')
-                self.assertEqual(ranged, "0A000")
             server.restart()
             with server.wait_ready("english") as session:
                 self.assertEqual(outcome(session, "SELECT 'a' < 'B'"), [(True,)])

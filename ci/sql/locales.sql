@@ -47,3 +47,19 @@ create view sorted as select t from word order by t collate "sv-x-icu" limit 9; 
 alter table word alter v type text collate "sv-x-icu"; select v from word order by v; alter table word alter de type text;
 select attname, collname from pg_attribute join pg_collation c on c.oid = attcollation where attrelid = 'word'::regclass order by attnum;
 select datcollate, datctype, current_setting('lc_collate') from pg_database where datname = current_database();
+-- Distinct values are aggregated in the order of their collation.
+select array_agg(distinct t), string_agg(distinct de, ',') from word;
+-- Range partitions follow the collation of their key.
+create table ranged (a text, n int) partition by range (a, n); create table low partition of ranged for values from (minvalue, minvalue) to ('b', 5);
+create table middle partition of ranged for values from ('b', 5) to ('Z', 0); create table high partition of ranged for values from ('Z', 0) to ('ö', 0);
+create table rest partition of ranged default; insert into ranged select a, n from unnest('{a,A,b,B,ä,é,z,Z,zz,ö,-c}'::text[]) a, unnest('{1,9}'::int[]) n;
+select tableoid::regclass, * from ranged; select * from ranged where a = 'B'; select * from ranged where a in ('ä', 'z'); select * from ranged where a < 'B';
+select * from ranged where a >= 'é' and a <= 'Z'; select * from ranged where a < 'b' collate "C"; select * from ranged where a > 'z' collate "sv-x-icu";
+update ranged set a = 'C' where a = 'a' returning tableoid::regclass;
+create table declared (a varchar) partition by range (a collate "de-x-icu"); create table early partition of declared for values from ('a') to ('M');
+create table late partition of declared for values from ('l') to ('z'); create table late partition of declared for values from ('M') to ('z');
+insert into declared values ('Ä'), ('m'), ('N') returning tableoid::regclass; insert into declared values ('Z'); select a from declared where a > 'M';
+select pg_get_partkeydef('declared'::regclass); alter table declared detach partition early concurrently; insert into early values ('B'); insert into early values ('n');
+create table foreign_order (a varchar collate "sv-x-icu"); alter table declared attach partition foreign_order default;
+create table bytewise (a text) partition by range (a collate "C"); create table capitals partition of bytewise for values from ('A') to ('a');
+insert into bytewise values ('Z'); insert into bytewise values ('b'); select a from bytewise where a > 'b';

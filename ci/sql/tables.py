@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import ClassVar
 
-from psycopg import pq
+from psycopg import OperationalError, pq
 
 from judge.polling import wait_for
-from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.sql import LOCALE, Connection, Postgres, SqlServer, outcome
 from judge.suite import QUICK, run_classes
 
 HERE = Path(__file__).resolve().parent
@@ -39,18 +39,21 @@ INDEXES = [
     'CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (a, b DESC); ALTER TABLE r ALTER b TYPE varchar COLLATE "sv-x-icu"',
     'CREATE INDEX ON r (b COLLATE "sv-x-icu", a)',
 ]
+CASELESS = "CREATE COLLATION c (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
 UNSUPPORTED = {
     "CREATE TABLE x OF y": "typed table",
     "CREATE RULE x AS ON INSERT TO x DO NOTHING": "CREATE RULE",
     "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",
     "CREATE EXTENSION postgis": "postgis",
-    "GRANT SET ON PARAMETER work_mem TO ann": "privilege on a parameter",
-    "GRANT SELECT ON pg_shadow TO ann": "granting more on a built-in table",
-    "REVOKE EXECUTE ON FUNCTION md5(text) FROM PUBLIC": "built-in function from PUBLIC",
     "CREATE CAST (varchar AS json) WITHOUT FUNCTION": "WITHOUT FUNCTION",
     "CREATE TYPE r AS RANGE (subtype = int, canonical = f)": "range type with canonical",
     "CREATE TYPE r AS RANGE (subtype = int); SELECT range_agg(r(1, 2))": "multirange",
-    "CREATE COLLATION c (provider = icu, locale = 'und', deterministic = false)": "nondeterministic",
+    f"{CASELESS}; SELECT array_agg(DISTINCT 'a' COLLATE c)": "DISTINCT in an aggregate",
+    f"{CASELESS}; SELECT array_position('{{a}}', 'A' COLLATE c)": "array_position",
+    f"{CASELESS}; WITH RECURSIVE r (a) AS (SELECT 'a' COLLATE c UNION TABLE r) TABLE r": "recursive UNION",
+    f"{CASELESS}; CREATE TABLE x (a text COLLATE c) PARTITION BY LIST (a)": "partition key",
+    f"{CASELESS}; CREATE TABLE x (a text COLLATE c, EXCLUDE (a WITH =))": "exclusion constraint",
+    f"{CASELESS}; CREATE TABLE x (a text PRIMARY KEY); ALTER TABLE x ALTER a TYPE text COLLATE c": "primary key",
     "CREATE COLLATION c (provider = icu, locale = 'de-u-co-phonebk')": "ICU option co-phonebk",
     "CREATE TEXT SEARCH DICTIONARY d (template = ispell)": "template ispell",
     "SET logical_decoding_work_mem = 1000": "work_mem",
@@ -155,12 +158,18 @@ class Tables(unittest.TestCase):
     def test_indexes_are_used(self) -> None:
         connection = self.enterContext(self.ours.connect())
         connection.execute("CREATE TABLE e (a int, b bigint, c varchar(9) UNIQUE, PRIMARY KEY (a, b)); CREATE INDEX ON e (lower(c))")
+        connection.execute(f"{CASELESS.replace(' c ', ' caseless ')}; ALTER TABLE e ADD d text, ADD f text COLLATE caseless")
+        connection.execute("CREATE INDEX ON e (d text_pattern_ops); CREATE INDEX ON e (f)")
         for sql, expected in {
             "SELECT * FROM e WHERE b = 2 AND a = 1": "Index Scan using e_pkey",
             "SELECT * FROM e WHERE a = 1 OR a = 2": "Index Scan using e_pkey",
             "SELECT * FROM e WHERE a = 1 ORDER BY b DESC LIMIT 1": "Index Scan Backward using e_pkey",
             "SELECT max(c) FROM e": "Index Scan Backward using e_c_key",
-            "SELECT * FROM e WHERE c LIKE 'ab%'": "Index Scan using e_c_key",
+            # As in PostgreSQL, the texts with one prefix are not adjacent in a language's order.
+            "SELECT * FROM e WHERE c LIKE 'ab%'": "Seq Scan" if LOCALE else "Index Scan using e_c_key",
+            "SELECT * FROM e WHERE d LIKE 'ab%'": "Index Scan using e_d_idx",
+            "SELECT * FROM e WHERE f = 'a'": "Index Scan using e_f_idx",
+            "SELECT * FROM e WHERE f IN ('a', 'b')": "Index Scan using e_f_idx",
             "UPDATE e SET b = 1 WHERE c IN ('x', 'y')": "Index Scan using e_c_key",
             "DELETE FROM e WHERE lower(c) = 'x'": "Index Scan using e_lower_idx",
             "SELECT * FROM e WHERE b = 2": "Seq Scan",
@@ -189,6 +198,17 @@ class Tables(unittest.TestCase):
         options = r"-c search_path=a,\ b --lock-timeout=2s -capp.name=x"
         sessions = {"admin": [self.enterContext(endpoint.connect(options=options)) for endpoint in (self.ours, self.reference)]}
         self.compare(sessions, [("admin", f"RESET ALL; SHOW {name}") for name in ("search_path", "lock_timeout", "app.name")])
+
+    def test_a_privileged_startup_option_needs_a_grant(self) -> None:
+        sessions = self.database("granted")["admin"]
+        login = {"dbname": "granted", "user": "ann", "password": "pw", "options": "-c session_replication_role=replica"}
+        for endpoint, admin in zip((self.ours, self.reference), sessions, strict=True):
+            admin.execute("GRANT SET ON PARAMETER session_replication_role TO ann")
+            with endpoint.connect(**login) as session:
+                self.assertEqual(outcome(session, "SHOW session_replication_role"), [("replica",)])
+            admin.execute("REVOKE SET ON PARAMETER session_replication_role FROM ann")
+            with self.assertRaisesRegex(OperationalError, "permission denied to set parameter"):
+                endpoint.connect(**login)
 
     def test_an_old_snapshot_reads_but_cannot_write_past_ddl(self) -> None:
         old, new = (self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect()))

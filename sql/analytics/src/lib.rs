@@ -197,6 +197,10 @@ impl QueryEngine for Analytics {
         catalog::table_by_oid(oid)
     }
 
+    fn system_tables(&self, schema: &str) -> Vec<Arc<Table>> {
+        catalog::tables_in(schema)
+    }
+
     fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
         catalog::call(name, args, context)
     }

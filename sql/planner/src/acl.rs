@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::Privilege::{
-    Connect, Create, Delete, Execute, Insert, References, Select, Temporary, Trigger, Truncate,
-    Update, Usage,
+    AlterSystem, Connect, Create, Delete, Execute, Insert, References, Select, Set, Temporary,
+    Trigger, Truncate, Update, Usage,
 };
 use crate::metadata::{Grants, Privilege};
-use crate::objects::{Definition, Object};
+use crate::objects::{Builtin, Definition, Object, SYSTEM_OWNER};
 
 /// The grantee that stands for every role.
 pub const PUBLIC: &str = "public";
@@ -25,6 +25,7 @@ pub const COLUMN_PRIVILEGES: &[Privilege] = &[Insert, Select, Update, References
 pub const SEQUENCE_PRIVILEGES: &[Privilege] = &[Select, Update, Usage];
 pub const SCHEMA_PRIVILEGES: &[Privilege] = &[Usage, Create];
 pub const DATABASE_PRIVILEGES: &[Privilege] = &[Create, Temporary, Connect];
+pub const PARAMETER_PRIVILEGES: &[Privilege] = &[Set, AlterSystem];
 
 /// One privilege of one role.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -128,7 +129,16 @@ impl AccessList {
         list
     }
 
-    /// That of a type, routine or database, or the default privileges of a role.
+    /// That of a built-in object before any `GRANT` or `REVOKE`.
+    pub fn initial(builtin: &Builtin) -> Self {
+        let mut list = Self::new(SYSTEM_OWNER, builtin.all_privileges(), &Grants::new(), None);
+        for privilege in builtin.public_privileges() {
+            list.grant(Entry::plain(PUBLIC, *privilege));
+        }
+        list
+    }
+
+    /// That of a type, routine, database or built-in object, or the default privileges of a role.
     pub fn of_object(object: &Object) -> Self {
         let all: &[Privilege] = match object.definition {
             // The defaults for one schema are an addition, so they lack the owner.
@@ -136,6 +146,7 @@ impl AccessList {
             Definition::DefaultGrants(kind, None) => privileges_of_kind(kind),
             Definition::Routine(_) => &[Execute],
             Definition::Database => DATABASE_PRIVILEGES,
+            Definition::Builtin(ref builtin) => builtin.all_privileges(),
             _ if object.is_type() => &[Usage],
             _ => &[],
         };

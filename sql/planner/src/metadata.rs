@@ -307,9 +307,9 @@ pub struct ColumnStatistics {
     pub distinct: u64,
 }
 
-/// A privilege on a relation, schema, routine or database.
+/// A privilege on a relation, schema, routine, database or parameter.
 ///
-/// The last three have no stored name of their own. The catalog's codec translates them.
+/// Three have no stored name of their own. The catalog's codec translates them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Privilege {
     /// Add rows.
@@ -330,6 +330,10 @@ pub enum Privilege {
     Usage,
     /// Create objects in a schema, or schemas in a database.
     Create,
+    /// Change a parameter that otherwise only superusers may.
+    Set,
+    /// Part of `ALL` for a parameter; has no effect.
+    AlterSystem,
     /// Call a routine.
     #[serde(skip)]
     Execute,
@@ -362,7 +366,19 @@ impl Table {
         self.columns.len()
     }
 
-    /// The index of the primary key.
+    /// The index of the primary key, unless that is deferrable. With a nondeterministic collation,
+    /// it is not the key under which rows are stored.
+    pub fn declared_primary_key(&self) -> Option<&Index> {
+        let is_declared = |index: &Index| {
+            let mut constraints = self.constraints.iter();
+            constraints
+                .any(|own| matches!(own.kind, ConstraintKind::PrimaryKey(oid) if oid == index.oid))
+        };
+        let mut indexes = self.indexes.iter();
+        indexes.find(|index| index.primary || (index.unique && is_declared(index)))
+    }
+
+    /// The index of the primary key, if rows are stored under it.
     pub fn primary_key(&self) -> Option<&Index> {
         self.indexes.iter().find(|index| index.primary)
     }

@@ -4,6 +4,7 @@
 //! These types are part of the stored catalog format (JSON), so a new field needs a default.
 //! Expressions are [definitions](crate::definition).
 
+mod builtin;
 mod groups;
 mod set;
 
@@ -15,6 +16,7 @@ use sql_types::internal::{
     CastContext, Collation, Datum, Dictionary, Mapping, Result, Type, TypeArena, Volatility,
 };
 
+pub use self::builtin::{Builtin, BuiltinKind, SYSTEM_OWNER};
 pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
 use crate::AccessKind;
@@ -72,6 +74,8 @@ pub enum Definition {
     /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in
     /// one schema or else in any.
     DefaultGrants(char, Option<Oid>),
+    /// Holds the privileges on a built-in object or a parameter, and has its name.
+    Builtin(Builtin),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -258,6 +262,9 @@ fn is_zero(number: &u64) -> bool {
 #[serde(default)]
 pub struct RelationOptions {
     pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
+    /// By part of the partition key, its `COLLATE` clause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub partition_collations: BTreeMap<usize, Collation>,
     /// A hash key with a type that release 0.2.0 hashed differently is hashed as in PostgreSQL.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_postgres_hash: bool,
@@ -414,6 +421,7 @@ impl Object {
         role: Role -> Role,
         operator: Operator -> Oid,
         cast: Cast -> Cast,
+        builtin: Builtin -> Builtin,
         collation: Collation -> Collation,
         subtype: Range -> Type,
         search_mapping: SearchConfiguration -> Mapping,
@@ -471,10 +479,14 @@ impl Object {
             Definition::Range(_) => Some("a range type"),
             Definition::Collation(_) => Some("a collation"),
             Definition::Cast(_) => Some("a cast"),
+            Definition::Builtin(_) => Some("a privilege on a built-in object or parameter"),
             Definition::SearchConfiguration(_) => Some("a text search configuration"),
             Definition::Dictionary(_) => Some("a text search dictionary"),
             Definition::Options(own) if !own.delete_set_columns.is_empty() => {
                 Some("a referential action with a column list")
+            }
+            Definition::Options(own) if !own.partition_collations.is_empty() => {
+                Some("a partition key with a collation")
             }
             Definition::Options(own) => own
                 .indexes

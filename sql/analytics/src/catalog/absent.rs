@@ -47,11 +47,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         "ftrelid oid, ftserver oid, ftoptions _text",
     ),
     (
-        3394,
-        "pg_init_privs",
-        "objoid oid, classoid oid, objsubid int4, privtype char, initprivs _text",
-    ),
-    (
         2995,
         "pg_largeobject_metadata",
         "oid oid, lomowner oid, lomacl _text",
@@ -102,11 +97,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
         "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc",
     ),
     (2613, "pg_largeobject", "loid oid, pageno int4, data bytea"),
-    (
-        6243,
-        "pg_parameter_acl",
-        "oid oid, parname text, paracl _text",
-    ),
     (
         12490,
         "pg_prepared_xacts",

@@ -3,16 +3,18 @@
 use sql_executor::internal::Context;
 use sql_planner::acl::{self, AccessList, PUBLIC};
 use sql_planner::metadata::{Oid, Privilege};
-use sql_types::internal::{ARRAY_OID_OFFSET, Datum, Error, Result, sqlstate};
+use sql_planner::objects::{Builtin, BuiltinKind};
+use sql_types::internal::{ARRAY_OID_OFFSET, Datum, Error, Result, Type, sqlstate};
 
-use super::{builtin, names, object, privileges, relation};
+use super::routines::LANGUAGES;
+use super::{builtin_privileges, names, object, privileges, relation};
 
 /// The object that a function asks about.
 struct Subject<'a> {
     /// The privileges that may be named.
     known: &'static [Privilege],
     holds: Box<dyn Fn(Privilege) -> bool + 'a>,
-    /// A built-in object has none.
+    /// Another database has none.
     list: Option<AccessList>,
     /// The columns on which a grant option counts too.
     columns: Vec<usize>,
@@ -30,6 +32,13 @@ impl<'a> Subject<'a> {
             list,
             columns: Vec::new(),
         }
+    }
+
+    fn of_builtin(context: &'a Context, role: &'a str, builtin: Builtin) -> Self {
+        let list = context.catalog().objects().builtin_access_list(&builtin);
+        Self::new(list.all, Some(list), move |privilege| {
+            context.holds_builtin(role, &builtin, privilege)
+        })
     }
 
     fn may_grant(&self, context: &Context, role: &str, privilege: Privilege) -> bool {
@@ -94,14 +103,6 @@ pub(super) fn inquire(context: &Context, function: &str, args: &[Datum]) -> Resu
             };
             continue;
         }
-        // No privilege on a parameter can be granted here.
-        if function == "has_parameter_privilege" {
-            if !matches!(name, "set" | "alter system") {
-                return Err(privileges::unrecognized(written));
-            }
-            holds_any |= context.is_superuser_role(role);
-            continue;
-        }
         let Some(subject) = subject(context, function, role, target, column.first())? else {
             return Ok(None);
         };
@@ -137,6 +138,7 @@ fn subject<'a>(
     };
     let catalog = context.catalog();
     let is_superuser = context.is_superuser_role(role);
+    let builtin = |builtin| Subject::of_builtin(context, role, builtin);
     Ok(match function {
         "has_database_privilege" => {
             let database = catalog.database();
@@ -157,25 +159,30 @@ fn subject<'a>(
         }
         "has_schema_privilege" => {
             let oid = oid(names::require_schema)?;
-            let holds = move |privilege| match catalog.schema_by_oid(oid) {
-                Some(schema) => context.holds(role, oid, &schema.owner, &schema.grants, privilege),
-                None => privilege == Privilege::Usage,
+            let Some(schema) = catalog.schema_by_oid(oid) else {
+                let name = names::schema_name(context, oid);
+                return Ok(name.map(|name| builtin(Builtin::new(BuiltinKind::Schema, name))));
             };
-            names::schema_name(context, oid)
-                .map(|_| Subject::new(acl::SCHEMA_PRIVILEGES, catalog.access_list(oid), holds))
+            let holds =
+                move |privilege| context.holds(role, oid, &schema.owner, &schema.grants, privilege);
+            let list = catalog.access_list(oid);
+            Some(Subject::new(acl::SCHEMA_PRIVILEGES, list, holds))
         }
         "has_function_privilege" => {
             let oid = oid(|context, name| names::parse_routine(context, name, true))?;
-            let routine = object(context, oid);
-            let holds = move |privilege| {
-                routine
-                    .is_none_or(|own| context.holds(role, oid, &own.owner, &own.grants, privilege))
+            let Some(own) = object(context, oid) else {
+                return Ok(builtin_privileges::function(oid).map(builtin));
             };
-            let exists = routine.is_some() || builtin::is_visible(builtin::PG_PROC, oid).is_some();
-            exists.then(|| Subject::new(&[Privilege::Execute], catalog.access_list(oid), holds))
+            let holds =
+                move |privilege| context.holds(role, oid, &own.owner, &own.grants, privilege);
+            let list = catalog.access_list(oid);
+            Some(Subject::new(&[Privilege::Execute], list, holds))
         }
         "has_type_privilege" => {
             let oid = oid(names::parse_type)? % ARRAY_OID_OFFSET;
+            if let Some(ty) = Type::from_oid(oid) {
+                return Ok(Some(builtin(Builtin::of_type(ty))));
+            }
             Some(Subject::new(
                 &[Privilege::Usage],
                 catalog.access_list(oid),
@@ -183,18 +190,17 @@ fn subject<'a>(
             ))
         }
         "has_language_privilege" => {
-            let is_known = target
-                .as_str()
-                .is_none_or(|name| matches!(name, "sql" | "plpgsql" | "wasm" | "internal"));
-            if !is_known {
+            let found = LANGUAGES
+                .into_iter()
+                .find(|(oid, name, ..)| *target == (*oid).into() || target.as_str() == Some(name));
+            if found.is_none() && target.as_str().is_some() {
                 return Err(undefined("language", target));
             }
-            Some(Subject::new(&[Privilege::Usage], None, |_| true))
+            found.map(|(_, name, ..)| builtin(Builtin::new(BuiltinKind::Language, name)))
         }
+        "has_parameter_privilege" => target.as_str().map(Builtin::parameter).map(builtin),
         "has_tablespace_privilege" if target.as_str().is_none_or(|name| name == "pg_default") => {
-            Some(Subject::new(&[Privilege::Create], None, move |_| {
-                is_superuser
-            }))
+            Some(builtin(builtin_privileges::default_tablespace()))
         }
         "has_tablespace_privilege" => return Err(undefined("tablespace", target)),
         // These objects cannot be created.
@@ -231,7 +237,13 @@ fn of_relation<'a>(
     let Some(table) = relation(context, oid) else {
         return Ok(None);
     };
-    let list = context.catalog().access_list(oid);
+    let catalog = context.catalog();
+    let of_system_table = || {
+        catalog
+            .objects()
+            .builtin_access_list(&Builtin::relation(table))
+    };
+    let list = Some(catalog.access_list(oid).unwrap_or_else(of_system_table));
     let on_whole = move |privilege| context.has_privilege(role, table, privilege);
     let position = match (function, column) {
         ("has_table_privilege", _) => {

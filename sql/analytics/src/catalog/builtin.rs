@@ -26,6 +26,7 @@ pub(super) const PG_CAST: Oid = 2605;
 pub(super) const PG_COLLATION: Oid = 3456;
 pub(super) const PG_OPCLASS: Oid = 2616;
 pub(super) const PG_AM: Oid = 2601;
+pub(super) const PG_TABLESPACE: Oid = 1213;
 pub(super) const HEAP: Oid = 2;
 pub(super) const BTREE: Oid = 403;
 const DEFAULT_COLLATION: Oid = 100;
@@ -90,7 +91,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: PG_COLLATION,
         name: "pg_collation",
         columns: "oid oid, collname name, collnamespace oid=11, collowner oid=10, collprovider \
-            char, collisdeterministic bool=t,
+            char, collisdeterministic bool,
             collencoding int4=-1, collcollate text, collctype text, colliculocale text,
             collversion text",
         source: Source::Builtin(collations, Some(declared_collations)),
@@ -116,7 +117,7 @@ pub(super) const TABLES: &[Declaration] = &[
         source: Source::Builtin(methods::rows, None),
     },
     Declaration {
-        oid: 1213,
+        oid: PG_TABLESPACE,
         name: "pg_tablespace",
         columns: "oid oid, spcname name, spcowner oid=10, spcacl _text=null, spcoptions _text=null",
         source: Source::Builtin(|| vec![row![1663_u32, "pg_default"]], None),
@@ -140,6 +141,7 @@ fn collations() -> Vec<Row> {
         DEFAULT_COLLATION,
         "default",
         "d",
+        true,
         Datum::Null,
         Datum::Null,
         Datum::Null,
@@ -149,13 +151,14 @@ fn collations() -> Vec<Row> {
 }
 
 /// The columns of `pg_collation` that depend on the rules, in their order.
-fn collation_rules(collation: Collation) -> [(&'static str, Datum); 5] {
+fn collation_rules(collation: Collation) -> [(&'static str, Datum); 6] {
     let icu = collation.icu_locale();
     let locale = icu
         .is_none()
         .then(|| collation.name().replace("ucs_basic", "C"));
     fields![
         collprovider: if icu.is_some() { "i" } else { "c" },
+        collisdeterministic: !collation.is_nondeterministic(),
         collcollate: locale.clone(),
         collctype: locale,
         colliculocale: icu,
@@ -293,6 +296,16 @@ pub(super) fn function(name: &str, types: Option<&[Oid]>) -> Option<Oid> {
     find_oid(PG_PROC, |row| {
         row[1].as_str() == Some(name) && types.as_ref().is_none_or(|types| row[10] == *types)
     })
+}
+
+/// The OIDs of the aggregate functions.
+pub(super) fn aggregates() -> impl Iterator<Item = Oid> {
+    let kind = super::TABLES[&PG_PROC].table.column("prokind");
+    let kind = kind.expect("the column is declared");
+    let aggregates = rows(PG_PROC)
+        .iter()
+        .filter(move |row| row[kind].as_str() == Some("a"));
+    aggregates.filter_map(|row| Some(row[0].as_int()? as Oid))
 }
 
 fn find_oid(table: Oid, matches: impl Fn(&Row) -> bool) -> Option<Oid> {

@@ -9,7 +9,7 @@ use sql_planner::metadata::{
     Table,
 };
 use sql_planner::objects::{Deferral, IndexOptions};
-use sql_types::quote_ident;
+use sql_types::internal::{Collation, quote_ident};
 
 use super::names;
 
@@ -68,17 +68,8 @@ pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: boo
         .enumerate()
         .map(|(part, key)| {
             let declared = options.declared_collations.get(&part);
-            let collate = declared.map(|own| {
-                let name = own
-                    .declared_oid()
-                    .and_then(|oid| names::format_object(context, oid));
-                format!(
-                    " COLLATE {}",
-                    name.unwrap_or_else(|| quote_ident(own.name()))
-                )
-            });
             key_value(context, table, key, pretty)
-                + &collate.unwrap_or_default()
+                + &collate_clause(context, declared)
                 + &key_options(context, key)
         })
         .collect();
@@ -368,4 +359,16 @@ pub(super) fn constraint_kind(
         ConstraintKind::Check(_) => ("c", "CHECK", None),
         ConstraintKind::ForeignKey(key) => ("f", "FOREIGN KEY", Some(key)),
     }
+}
+
+/// What follows a part of an index or partition key that was declared with a collation.
+pub(super) fn collate_clause(context: &Context, declared: Option<&Collation>) -> String {
+    let Some(collation) = declared else {
+        return String::new();
+    };
+    let own_name = collation
+        .declared_oid()
+        .and_then(|oid| names::format_object(context, oid));
+    let name = own_name.unwrap_or_else(|| quote_ident(collation.name()));
+    format!(" COLLATE {name}")
 }

@@ -109,6 +109,7 @@ pub(super) fn address(object: &Object) -> Option<Address> {
         Definition::Options(_)
         | Definition::Role(_)
         | Definition::Database
+        | Definition::Builtin(_)
         | Definition::DefaultGrants(..) => return None,
     };
     Some((class, object.oid, 0))

@@ -229,12 +229,15 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
             .into(),
         "pg_get_function_result" => routine
             .and_then(|routine| routines::result(context, routine))
+            .or_else(|| routines::builtin_result(context, oid))
             .into(),
         "pg_get_function_arguments" => routine
             .map(|routine| routines::arguments(context, routine, true))
+            .or_else(|| routines::builtin_arguments(context, oid))
             .into(),
         "pg_get_function_identity_arguments" => routine
             .map(|routine| routines::arguments(context, routine, false))
+            .or_else(|| routines::builtin_arguments(context, oid))
             .into(),
         "pg_get_function_arg_default" => {
             let default =

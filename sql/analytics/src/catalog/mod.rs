@@ -20,6 +20,7 @@ mod absent;
 mod acl_functions;
 mod activity;
 mod builtin;
+mod builtin_privileges;
 mod constraints;
 mod definitions;
 mod dependencies;
@@ -104,6 +105,7 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
     let catalogs = [
         activity::TABLES,
         builtin::TABLES,
+        builtin_privileges::TABLES,
         constraints::TABLES,
         dependencies::TABLES,
         distributions::TABLES,
@@ -258,6 +260,12 @@ pub(crate) fn table(schema: &str, name: &str) -> Option<Arc<Table>> {
         .cloned()
 }
 
+pub(crate) fn tables_in(schema: &str) -> Vec<Arc<Table>> {
+    let tables = TABLES.values().map(|system| &system.table);
+    let in_schema = tables.filter(|table| table.schema == schema);
+    in_schema.cloned().collect()
+}
+
 /// Stored views refer to system tables by OID and to their columns by position, so neither may
 /// change.
 pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
@@ -357,6 +365,7 @@ async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result
             .collect(),
         Source::Builtin(_, added) => {
             let mut rows = selection.matching(builtin::rows(system.table.oid));
+            builtin_privileges::fill_in(context, &system.table, &mut rows);
             rows.extend(added.into_iter().flat_map(|added| added(selection)));
             return Ok(rows);
         }

@@ -135,6 +135,14 @@ fn describe(context: &Context, table: &Table) -> Option<Row> {
         BTREE
     };
     let key_types = || keys.iter().map(|key| key_column(context, table, key).ty);
+    let collations = keys.iter().enumerate().map(|(part, key)| {
+        let column = key_column(context, table, key);
+        let declared = objects.options(table.oid).partition_collations.get(&part);
+        match declared.copied().or(column.collation) {
+            Some(collation) => collation.oid().into(),
+            None => types::property(column.ty, "typcollation"),
+        }
+    });
     Some(row![
         table.oid,
         strategy_name(*strategy)[..1].to_lowercase(),
@@ -142,21 +150,22 @@ fn describe(context: &Context, table: &Table) -> Option<Row> {
         default.unwrap_or(0),
         array(keys.iter().map(|key| key.column().map_or(0, ordinal))),
         array(key_types().map(|ty| builtin::operator_class(method, None, ty))),
-        array(key_types().map(|ty| types::property(ty, "typcollation"))),
+        array(collations),
         key_expressions(keys),
     ])
 }
 
 pub(super) fn key_definition(context: &Context, table: &Table) -> Option<String> {
-    let (strategy, keys) = context
-        .catalog()
-        .objects()
-        .options(table.oid)
-        .partitioning
-        .as_ref()?;
+    let options = context.catalog().objects().options(table.oid);
+    let (strategy, keys) = options.partitioning.as_ref()?;
     let keys: Vec<_> = keys
         .iter()
-        .map(|key| definitions::key_value(context, table, key, false))
+        .enumerate()
+        .map(|(part, key)| {
+            let declared = options.partition_collations.get(&part);
+            definitions::key_value(context, table, key, false)
+                + &definitions::collate_clause(context, declared)
+        })
         .collect();
     Some(format!(
         "{} ({})",

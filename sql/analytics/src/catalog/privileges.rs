@@ -5,16 +5,16 @@ use sql_planner::acl::{AccessList, Entry};
 pub(super) use sql_planner::acl::{PUBLIC, TABLE_PRIVILEGES};
 use sql_planner::metadata::Oid;
 use sql_planner::metadata::Privilege::{
-    self, Connect, Create, Delete, Execute, Insert, References, Select, Temporary, Trigger,
-    Truncate, Update, Usage,
+    self, AlterSystem, Connect, Create, Delete, Execute, Insert, References, Select, Set,
+    Temporary, Trigger, Truncate, Update, Usage,
 };
-use sql_planner::objects::{Definition, Object};
+use sql_planner::objects::{Builtin, Definition, Object};
 use sql_types::internal::{Datum, Error, Result, sqlstate};
 
-use super::{array, names, optional_array};
+use super::{array, builtin_privileges, names, optional_array};
 
 /// In the order in which an item lists them.
-const LETTERS: [(char, Privilege); 12] = [
+const LETTERS: [(char, Privilege); 14] = [
     ('a', Insert),
     ('r', Select),
     ('w', Update),
@@ -27,10 +27,15 @@ const LETTERS: [(char, Privilege); 12] = [
     ('C', Create),
     ('T', Temporary),
     ('c', Connect),
+    ('s', Set),
+    ('A', AlterSystem),
 ];
 
 pub(super) fn name(privilege: Privilege) -> String {
-    format!("{privilege:?}").to_uppercase()
+    match privilege {
+        AlterSystem => "ALTER SYSTEM".to_owned(),
+        _ => format!("{privilege:?}").to_uppercase(),
+    }
 }
 
 fn item(grantee: &str, letters: &str, grantor: &str) -> String {
@@ -53,7 +58,7 @@ fn item(grantee: &str, letters: &str, grantor: &str) -> String {
 
 /// The items for one column, or for the whole object. Those that the object starts with come
 /// first, and each follows the one that gave its grantor the option, as a dump needs.
-fn items(list: &AccessList, column: Option<usize>, starts_public: bool) -> Vec<String> {
+pub(super) fn items(list: &AccessList, column: Option<usize>, starts_public: bool) -> Vec<String> {
     let mut entries: Vec<_> = list
         .entries()
         .iter()
@@ -95,6 +100,9 @@ pub(super) fn to_value(list: &AccessList, public: &[Privilege]) -> Option<Datum>
 
 /// That of a relation or schema.
 pub(super) fn of(context: &Context, oid: Oid) -> Option<Datum> {
+    if let Some(system) = super::table_by_oid(oid) {
+        return builtin_privileges::of(context, &Builtin::relation(&system));
+    }
     let is_listed = context.catalog().objects().get(oid).is_none();
     to_value(
         &context.catalog().access_list(oid).filter(|_| is_listed)?,
@@ -109,20 +117,24 @@ pub(super) fn of_object(object: &Object) -> Option<Datum> {
 }
 
 pub(super) fn of_column(context: &Context, table: Oid, position: usize) -> Datum {
-    let holder = context.catalog().objects().holder(table);
-    let has_entries = holder.is_some_and(|holder| {
-        holder
-            .detailed_grants
-            .iter()
-            .any(|entry| entry.column == Some(position))
-    });
-    let list = has_entries
-        .then(|| context.catalog().access_list(table))
-        .flatten();
+    let list = list_with_column(context, table, position);
     optional_array(
         list.iter()
             .flat_map(|list| items(list, Some(position), false)),
     )
+}
+
+/// A relation's list, if it may have entries for the column.
+fn list_with_column(context: &Context, table: Oid, position: usize) -> Option<AccessList> {
+    let objects = context.catalog().objects();
+    if objects.has_builtins()
+        && let Some(system) = super::table_by_oid(table)
+    {
+        return builtin_privileges::shown_list(context, &Builtin::relation(&system));
+    }
+    let mut entries = objects.holder(table)?.detailed_grants.iter();
+    entries.find(|entry| entry.column == Some(position))?;
+    context.catalog().access_list(table)
 }
 
 /// A row of `pg_default_acl`.

@@ -2,13 +2,16 @@
 
 use sql_executor::internal::{Context, Row};
 use sql_planner::metadata::{Oid, Table};
-use sql_planner::objects::{Callee, Language, Mode, Object, Parameter, Routine, RoutineKind};
-use sql_types::internal::{Datum, Type, quote_ident, quote_literal};
+use sql_planner::objects::{
+    Builtin, BuiltinKind, Callee, Language, Mode, Object, Parameter, Routine, RoutineKind,
+};
+use sql_types::internal::{ANY_OID, Datum, Type, quote_ident, quote_literal};
 
 use super::builtin::{self, PG_PROC};
 use super::names::{qualified, schema_oid, user_oid};
 use super::{
-    Declaration, Selection, Source, array, definitions, optional_array, privileges, types,
+    Declaration, Selection, Source, array, builtin_privileges, definitions, optional_array,
+    privileges, types,
 };
 
 pub(super) const PG_LANGUAGE: Oid = 2612;
@@ -17,21 +20,22 @@ const INTERNAL: Oid = 12;
 const SQL: Oid = 14;
 const WASM: Oid = 13_602;
 
+/// The OID and name of each language, whether it is procedural, and whether it is trusted.
+pub(super) const LANGUAGES: [(Oid, &str, bool, bool); 4] = [
+    (INTERNAL, "internal", false, false),
+    (SQL, "sql", false, true),
+    (PLPGSQL, "plpgsql", true, true),
+    (WASM, "wasm", false, true),
+];
+
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_LANGUAGE,
         name: "pg_language",
         columns: "oid oid, lanname name, lanowner oid=10, lanispl bool, lanpltrusted bool, \
             lanplcallfoid oid=0, laninline oid=0,
-                  lanvalidator oid=0, lanacl _text=null",
-        source: Source::Catalog(|_| {
-            vec![
-                row![INTERNAL, "internal", false, false],
-                row![SQL, "sql", false, true],
-                row![PLPGSQL, "plpgsql", true, true],
-                row![WASM, "wasm", false, true],
-            ]
-        }),
+                  lanvalidator oid=0, lanacl _text",
+        source: Source::Catalog(languages),
     },
     Declaration {
         oid: 2600,
@@ -45,19 +49,7 @@ pub(super) const TABLES: &[Declaration] = &[
                   aggtranstype oid, aggtransspace int4=0, aggmtranstype oid=0, aggmtransspace \
             int4=0, agginitval text,
                   aggminitval text=null",
-        source: Source::PerObject(|_, object| {
-            let RoutineKind::Aggregate(aggregate) = &object.routine()?.kind else {
-                return None;
-            };
-            let finish = aggregate.finish.as_ref().map_or(0, callee_oid);
-            Some(row![
-                object.oid,
-                callee_oid(&aggregate.step),
-                finish,
-                aggregate.state.oid(),
-                aggregate.initial.as_deref()
-            ])
-        }),
+        source: Source::Selected(aggregates),
     },
 ];
 
@@ -265,6 +257,41 @@ pub(super) fn result(context: &Context, routine: &Routine) -> Option<String> {
     })
 }
 
+/// The arguments of a built-in function, which have neither names nor defaults.
+pub(super) fn builtin_arguments(context: &Context, oid: Oid) -> Option<String> {
+    let types = builtin::field(PG_PROC, oid, "proargtypes");
+    let mut names = Vec::new();
+    for ty in types.as_array()? {
+        names.push(signature_type(context, ty.as_int()? as Oid)?);
+    }
+    let is_variadic = builtin::field(PG_PROC, oid, "provariadic").as_int() != Some(0);
+    if let Some(last) = names.last_mut().filter(|_| is_variadic) {
+        last.insert_str(0, "VARIADIC ");
+    }
+    Some(names.join(", "))
+}
+
+pub(super) fn builtin_result(context: &Context, oid: Oid) -> Option<String> {
+    let ty = builtin::field(PG_PROC, oid, "prorettype").as_int()?;
+    let name = signature_type(context, ty as Oid)?;
+    let returns_set = builtin::field(PG_PROC, oid, "proretset").as_bool()?;
+    Some(if returns_set {
+        format!("SETOF {name}")
+    } else {
+        name
+    })
+}
+
+/// Built-in functions are declared with some pseudo-types that no value has.
+fn signature_type(context: &Context, oid: Oid) -> Option<String> {
+    match oid {
+        ANY_OID => Some("\"any\"".to_owned()),
+        builtin::CSTRING => Some("cstring".to_owned()),
+        builtin::INTERNAL => Some("internal".to_owned()),
+        _ => types::format_oid(context, oid),
+    }
+}
+
 pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) -> String {
     let kind = if routine.kind == RoutineKind::Procedure {
         "PROCEDURE"
@@ -343,6 +370,36 @@ pub(super) fn signature(context: &Context, oid: Oid) -> Option<String> {
         .as_array()?
         .iter()
         .filter_map(Datum::as_int)
-        .filter_map(|oid| types::format_oid(context, oid as Oid));
+        .filter_map(|oid| signature_type(context, oid as Oid));
     Some(format!("{name}({})", types.collect::<Vec<_>>().join(",")))
+}
+
+fn languages(context: &Context) -> Vec<Row> {
+    let rows = LANGUAGES.map(|(oid, name, is_procedural, is_trusted)| {
+        let list = builtin_privileges::of(context, &Builtin::new(BuiltinKind::Language, name));
+        row![oid, name, is_procedural, is_trusted, list]
+    });
+    rows.into()
+}
+
+/// A built-in aggregate has no functions of its own. `pg_dump` needs its row if it has privileges.
+fn aggregates(selection: &Selection) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for oid in builtin::aggregates() {
+        rows.push(row![oid, 0_u32, 0_u32, builtin::INTERNAL, Datum::Null]);
+    }
+    for object in selection.objects() {
+        let kind = object.routine().map(|routine| &routine.kind);
+        let Some(RoutineKind::Aggregate(aggregate)) = kind else {
+            continue;
+        };
+        rows.push(row![
+            object.oid,
+            callee_oid(&aggregate.step),
+            aggregate.finish.as_ref().map_or(0, callee_oid),
+            aggregate.state.oid(),
+            aggregate.initial.as_deref()
+        ]);
+    }
+    rows
 }

@@ -4,11 +4,12 @@ use sql_executor::internal::{Context, Description, Row};
 
 use sql_planner::metadata::Oid;
 use sql_planner::metadata::Privilege::{Connect, Temporary};
-use sql_types::internal::{Datum, EXTENSIONS, Result};
+use sql_planner::objects::{Builtin, BuiltinKind};
+use sql_types::internal::{EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
-use super::privileges;
 use super::{Declaration, PG_CATALOG, Selection, Source};
+use super::{builtin_privileges, privileges};
 
 pub(super) const PG_DATABASE: Oid = 1262;
 pub(super) const PG_EXTENSION: Oid = 3079;
@@ -167,7 +168,11 @@ fn extensions(context: &Context) -> Vec<Row> {
 
 fn namespaces(selection: &Selection) -> Vec<Row> {
     let mut rows = SYSTEM_SCHEMAS
-        .map(|(oid, name)| row![oid, name, user_oid(BOOTSTRAP_USER), Datum::Null])
+        .map(|(oid, name)| {
+            let builtin = Builtin::new(BuiltinKind::Schema, name);
+            let list = builtin_privileges::of(selection.context, &builtin);
+            row![oid, name, user_oid(BOOTSTRAP_USER), list]
+        })
         .to_vec();
     for schema in selection.schemas() {
         rows.push(row![

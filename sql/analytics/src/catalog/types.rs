@@ -4,7 +4,7 @@ use sql_executor::internal::{Context, Row};
 use sql_planner::binder::type_by_oid;
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Definition, Object, row_type};
-use sql_types::internal::{Datum, NO_TYPMOD, Type, UserKind};
+use sql_types::internal::{Collation, Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
 use super::names::{schema_oid, user_oid};
@@ -149,7 +149,22 @@ pub(super) fn ranges(selection: &Selection) -> Vec<Row> {
     let describe = |range: &Object| {
         let subtype = *range.subtype()?;
         let class = builtin::operator_class(builtin::BTREE, None, subtype);
-        Some(row![range.oid, subtype.oid(), Datum::Null, 0, class, 0, 0])
+        // A dump must name the collation, unless the database's has the same order.
+        let has_language = !selection.context.catalog().locale().collation.is_bytewise();
+        let collation = if subtype.is_collatable() && has_language {
+            Collation::BYTES.oid()
+        } else {
+            0
+        };
+        Some(row![
+            range.oid,
+            subtype.oid(),
+            Datum::Null,
+            collation,
+            class,
+            0,
+            0
+        ])
     };
     selection.objects().filter_map(describe).collect()
 }

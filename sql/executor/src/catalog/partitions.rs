@@ -1,13 +1,17 @@
 //! The partitions of a table in bound form. A partitioned table stores nothing, and each partition
 //! is a table that may order its columns differently.
 
+mod order;
+
 use std::collections::BTreeMap;
 
+use sql_planner::binder::sort_key;
 use sql_planner::internal::{Comparison, Expr};
 use sql_planner::metadata::{Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_types::internal::{Datum, Result, partition_hash, released_partition_hash};
 
+pub(crate) use self::order::KeyOrder;
 use super::Catalog;
 use super::rules::bind_key;
 use crate::foundation::Row;
@@ -15,9 +19,12 @@ use crate::foundation::Row;
 /// The direct partitions of one table.
 pub(crate) struct Partitions {
     pub(crate) key: Vec<Expr>,
+    pub(crate) order: KeyOrder,
+    /// What an inequality with the first key part compares, if that is not the value.
+    pub(crate) first_sort_key: Option<Expr>,
     strategy: Strategy,
     pub(crate) has_postgres_hash: bool,
-    /// In the order of their bounds.
+    /// In the order of their bounds, which have their [comparable](KeyOrder::bound) form.
     all: Vec<(Oid, PartitionBound)>,
     listed: BTreeMap<Datum, Oid>,
     default: Option<Oid>,
@@ -29,9 +36,11 @@ impl Partitions {
         let Some((strategy, keys)) = &objects.options(table.oid).partitioning else {
             return Ok(None);
         };
-        let bounds = objects
-            .partitions(table.oid)
-            .filter_map(|oid| Some((oid, objects.options(oid).partition_of.clone()?.1)));
+        let order = KeyOrder::of(catalog, table)?;
+        let bounds = objects.partitions(table.oid).filter_map(|oid| {
+            let (_, bound) = objects.options(oid).partition_of.as_ref()?;
+            Some((oid, order.bound(bound)))
+        });
         let (default, mut all): (Vec<_>, Vec<_>) =
             bounds.partition(|(_, bound)| matches!(bound, PartitionBound::Default));
         all.sort_by_cached_key(|(_, bound)| match bound {
@@ -56,9 +65,13 @@ impl Partitions {
         let key = keys
             .iter()
             .map(|key| bind_key(catalog, table, key))
-            .collect::<Result<_>>()?;
+            .collect::<Result<Vec<_>>>()?;
+        let first_collation = Some(order.collation(0)).filter(|own| !own.is_bytewise());
+        let first_sort_key = first_collation.map(|collation| sort_key(&key[0], collation));
         Ok(Some(Self {
             key,
+            order,
+            first_sort_key: first_sort_key.transpose()?,
             strategy: *strategy,
             has_postgres_hash: objects.options(table.oid).has_postgres_hash,
             listed: values.collect(),
@@ -74,7 +87,8 @@ impl Partitions {
             Strategy::Range => {
                 let key: Vec<_> = key
                     .iter()
-                    .map(|value| RangeLimit::Value(Constant(value.clone())))
+                    .enumerate()
+                    .map(|(part, value)| self.order.limit(part, value))
                     .collect();
                 let position = self.all.partition_point(
                     |(_, bound)| matches!(bound, PartitionBound::Range([_, upper]) if *upper <= key)
@@ -136,7 +150,7 @@ impl Partitions {
                     values.iter().any(|own| comparison.holds(own.0.cmp(value)))
                 }
                 PartitionBound::Range([lower, upper]) => {
-                    let value = RangeLimit::Value(Constant(value.clone()));
+                    let value = self.order.limit(0, value);
                     let reaches_down = lower[0] <= value;
                     let reaches_up = value < upper[0] || (value == upper[0] && upper.len() > 1);
                     match comparison {

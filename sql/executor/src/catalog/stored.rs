@@ -173,7 +173,10 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
     let named = object_definitions(object)
         .into_iter()
         .flat_map(|text| definition::references(text).into_keys());
+    let options = object.options().into_iter();
+    let collations = options.flat_map(|options| options.partition_collations.values());
     named
+        .chain(collations.filter_map(|collation| collation.declared_oid()))
         .chain(callees)
         .chain(object.types().into_iter().filter_map(type_reference))
         .collect()
@@ -218,6 +221,9 @@ fn missing_values(table: &Table) -> Vec<(usize, String)> {
 fn stored_privileges(definition: &Definition) -> &'static [(Privilege, Privilege)] {
     match definition {
         Definition::Routine(_) | Definition::DefaultGrants('f', _) => {
+            &[(Privilege::Execute, Privilege::Usage)]
+        }
+        Definition::Builtin(builtin) if builtin.all_privileges() == [Privilege::Execute] => {
             &[(Privilege::Execute, Privilege::Usage)]
         }
         Definition::Database => &[

@@ -239,7 +239,11 @@ impl Context {
             .into_iter()
             .chain(path)
             .filter(|name| {
-                is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok()
+                if is_system_schema(name) {
+                    self.require_system_schema(name).is_ok()
+                } else {
+                    self.require_schema(name, Privilege::Usage).is_ok()
+                }
             })
             .collect()
     }
@@ -398,10 +402,10 @@ impl sql_planner::internal::Catalog for Context {
     }
 
     fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
-        if let Some(name) = qualifier
-            .filter(|name| !is_system_schema(name) && !matches!(*name, TEMPORARY_SCHEMA | "pg_oid"))
-        {
-            self.require_schema(name, Privilege::Usage)?;
+        match qualifier {
+            None | Some(TEMPORARY_SCHEMA | "pg_oid") => {}
+            Some(name) if is_system_schema(name) => self.require_system_schema(name)?,
+            Some(name) => _ = self.require_schema(name, Privilege::Usage)?,
         }
         Ok(self
             .searched_schemas(qualifier)
@@ -458,6 +462,10 @@ impl sql_planner::internal::Catalog for Context {
 
     fn check_storable_syntax(&self, feature: &str) -> Result<()> {
         self.require_level_6(&format!("storing {feature}"))
+    }
+
+    fn check_callable(&self, function: &Function, args: &[Expr]) -> Result<()> {
+        self.require_callable(function, args)
     }
 
     fn variables(&self) -> Option<&dyn Variables> {

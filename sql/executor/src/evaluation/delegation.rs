@@ -10,6 +10,7 @@ use sql_storage::{Isolation, Place, Storage, User};
 use sql_types::{Result, Type};
 
 use super::{Context, Instance, Scope};
+use crate::catalog::partitions::KeyOrder;
 use crate::foundation::interrupt::Canceller;
 use crate::foundation::layout;
 use crate::foundation::names::is_temporary_schema;
@@ -36,6 +37,7 @@ pub struct Delegation {
 #[derive(PartialEq)]
 pub struct Scheme {
     key: Vec<Type>,
+    order: KeyOrder,
     has_postgres_hash: bool,
     bounds: Vec<(PartitionBound, Place)>,
 }
@@ -129,6 +131,7 @@ impl Context {
             Scheme {
                 has_postgres_hash: partitions.has_postgres_hash,
                 key: key.collect(),
+                order: partitions.order.clone(),
                 bounds: bounds.collect::<Option<_>>()?,
             },
         ))

@@ -24,6 +24,7 @@ impl Context {
                     "domain {ty} does not allow null values"
                 );
                 for (name, condition) in &domain.checks {
+                    self.require_calls(condition)?;
                     if condition
                         .eval(std::slice::from_ref(value), &self.eval())?
                         .as_bool()

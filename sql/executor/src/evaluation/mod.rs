@@ -12,6 +12,7 @@
 //! This layer writes no rows and changes no definitions. It reaches the layers that do only
 //! through [`callbacks`].
 
+mod builtin_privileges;
 pub(crate) mod callbacks;
 pub(crate) mod context;
 pub(crate) mod continuous;

@@ -2,8 +2,9 @@
 //! from themselves.
 
 use sql_planner::metadata::{Grants, Oid, Privilege, Schema, Table};
+use sql_planner::objects::Builtin;
 use sql_planner::{Access, AccessKind};
-use sql_types::{Error, Result};
+use sql_types::{Error, Result, Type};
 
 use super::Context;
 use crate::foundation::layout;
@@ -12,15 +13,13 @@ use crate::foundation::names::{
 };
 use crate::syntax::ObjectKind;
 
-/// `pg_authid` and `pg_shadow`.
-const SECRET_CATALOGS: [Oid; 2] = [1260, 12_005];
-
 impl Context {
     /// Whether `user` owns the relation or was granted the privilege.
     pub fn has_privilege(&self, user: &str, table: &Table, privilege: Privilege) -> bool {
         if is_system_schema(&table.schema) {
+            // No privilege makes a system table writable.
             privilege == Privilege::Select
-                && (!SECRET_CATALOGS.contains(&table.oid) || self.is_superuser_role(user))
+                && self.holds_builtin(user, &Builtin::relation(table), privilege)
         } else {
             self.holds(user, table.oid, &table.owner, &table.grants, privilege)
         }
@@ -37,7 +36,13 @@ impl Context {
         if self.has_privilege(user, table, privilege) {
             return true;
         }
-        let holder = self.catalog().objects().holder(table.oid);
+        let objects = self.catalog().objects();
+        let holder = if is_system_schema(&table.schema) {
+            let record = objects.builtin(&Builtin::relation(table));
+            record.map(|object| &**object)
+        } else {
+            objects.holder(table.oid)
+        };
         let entries = holder.iter().flat_map(|holder| &holder.detailed_grants);
         let granted: Vec<_> = entries
             .filter(|entry| entry.privilege == privilege && self.inherits(user, &entry.grantee))
@@ -85,6 +90,9 @@ impl Context {
 
     /// Whether `user` may declare columns and routines with the type that has this OID.
     pub fn may_use_type(&self, user: &str, oid: Oid) -> bool {
+        if let Some(ty) = Type::from_oid(oid) {
+            return self.holds_builtin(user, &Builtin::of_type(ty), Privilege::Usage);
+        }
         self.catalog().objects().get(oid).is_none_or(|ty| {
             !ty.is_private_type || self.holds(user, oid, &ty.owner, &ty.grants, Privilege::Usage)
         })
@@ -233,26 +241,9 @@ impl Context {
         }
         self.require_maintained_views(accesses).await
     }
-
-    /// Only superusers may read the catalogs that have password verifiers.
-    fn authorize_system_table(&self, access: &Access) -> Result<()> {
-        if !SECRET_CATALOGS.contains(&access.relation) {
-            return Ok(());
-        }
-        let view = access
-            .through_view
-            .and_then(|view| self.catalog().table(view));
-        let is_allowed = view.map_or(self.is_superuser(), |view| {
-            self.is_superuser_role(&view.owner)
-        });
-        match self.relations().by_oid(access.relation) {
-            Some(table) if !is_allowed => Err(denied(&table)),
-            _ => Ok(()),
-        }
-    }
 }
 
-fn denied(table: &Table) -> Error {
+pub(super) fn denied(table: &Table) -> Error {
     error!(
         INSUFFICIENT_PRIVILEGE,
         "permission denied for {} {}",

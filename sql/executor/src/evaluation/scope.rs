@@ -14,7 +14,7 @@ use super::{Context, Instance};
 use crate::catalog::Catalog;
 use crate::foundation::interrupt::{Canceller, Interrupt};
 use crate::foundation::lock;
-use crate::foundation::settings::{Settings, is_privileged};
+use crate::foundation::settings::Settings;
 
 #[derive(Clone)]
 pub(crate) struct Scope {
@@ -100,14 +100,7 @@ impl Scope {
         match lower_name.as_str() {
             "role" => return context.set_role(value, local),
             "session_authorization" => return context.set_session_user(value, local),
-            name if is_privileged(name) => {
-                ensure!(
-                    context.is_superuser(),
-                    INSUFFICIENT_PRIVILEGE,
-                    "permission denied to set parameter \"{name}\""
-                )
-            }
-            _ => {}
+            name => context.require_settable(name)?,
         }
         // PostgreSQL 15 does not check `RESET`.
         if let Some(value) = value {

@@ -13,6 +13,8 @@ use super::parameters::{Description, INTERNAL, PARAMETERS, Parameter, SUPERUSER,
 
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
+/// The source in `pg_settings` of a value from the startup message.
+const CLIENT_SOURCE: &str = "client";
 const SETTINGS_MAX: usize = 1000;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
@@ -389,7 +391,7 @@ impl Settings {
     }
 
     /// Applies the stored settings of the database and the user, each with its source, and then the
-    /// client's options.
+    /// client's options. The caller must check that the user may set [those](Self::client_options).
     pub(crate) fn with_startup_values(
         mut self,
         defaults: &[(&'static str, &str, &str)],
@@ -415,17 +417,19 @@ impl Settings {
             .stored()
             .filter(|(name, value)| before.text.get(*name).is_none_or(|old| **old != **value))
         {
-            ensure!(
-                before.identity.is_superuser || !is_privileged(name),
-                INSUFFICIENT_PRIVILEGE,
-                "permission denied to set parameter \"{name}\""
-            );
-            sources.insert(name.to_owned(), "client");
+            sources.insert(name.to_owned(), CLIENT_SOURCE);
         }
         Ok(Self {
             sources: Arc::new(sources),
             ..Self::starting_with(self.after_commit)
         })
+    }
+
+    /// The names of the parameters that the startup message changed.
+    pub(crate) fn client_options(&self) -> Vec<String> {
+        let sources = self.sources.iter();
+        let from_client = sources.filter(|(_, source)| **source == CLIENT_SOURCE);
+        from_client.map(|(name, _)| name.clone()).collect()
     }
 
     /// The rows of `pg_settings`.
@@ -579,7 +583,14 @@ pub(crate) fn canonical_name(name: &str) -> String {
         .map_or_else(|| name.to_lowercase(), |found| found.0.to_owned())
 }
 
-/// Whether only a superuser may change the parameter with this canonical name.
+/// Whether a parameter is known, or has a valid name for an application's own.
+pub(crate) fn is_parameter_name(name: &str) -> bool {
+    let name = canonical_name(name);
+    let is_defined = DEFINITIONS.iter().any(|(known, ..)| *known == name);
+    is_defined || PARAMETERS.contains_key(name.as_str()) || name.contains('.')
+}
+
+/// Whether changing the parameter with this canonical name needs the privilege `SET`.
 pub(crate) fn is_privileged(name: &str) -> bool {
     name == "session_replication_role"
         || PARAMETERS
@@ -821,9 +832,14 @@ mod tests {
             "role=default",
             "session_authorization=default",
             "is_superuser=on",
-            "session_replication_role=replica",
         ] {
             assert!(settings(&format!("-c {option}")).is_err(), "{option}");
         }
+    }
+
+    #[test]
+    fn startup_options_are_listed_for_the_privilege_check() {
+        let settings = settings("-c Session_Replication_Role=replica").unwrap();
+        assert_eq!(settings.client_options(), ["session_replication_role"]);
     }
 }

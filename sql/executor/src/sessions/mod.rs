@@ -96,7 +96,7 @@ impl Session {
             instance.check_login(&session.scope.session.user, own.limits)?;
         }
         Box::pin(session.retire_predecessors()).await?;
-        session.require_connect_privilege().await?;
+        session.require_login_privileges().await?;
         if let Some((.., role)) = defaults.iter().rfind(|(_, name, _)| *name == "role") {
             // As in PostgreSQL, a stored setting that has become invalid does not prevent login.
             if let Err(error) =
@@ -134,18 +134,19 @@ impl Session {
             None,
         )
         .await?;
-        session.require_connect_privilege().await.map(|()| session)
+        session.require_login_privileges().await.map(|()| session)
     }
 
-    async fn require_connect_privilege(&self) -> Result<()> {
+    async fn require_login_privileges(&self) -> Result<()> {
         if self.scope.session.user.is_superuser {
             return Ok(());
         }
-        self.scope
-            .with_latest_catalog()
-            .await?
-            .context()
-            .require_database_privilege(Privilege::Connect)
+        let context = self.scope.with_latest_catalog().await?.context();
+        context.require_database_privilege(Privilege::Connect)?;
+        let options = self.scope.session.variables().settings.client_options();
+        options
+            .iter()
+            .try_for_each(|name| context.require_settable(name))
     }
 
     async fn start(

@@ -14,7 +14,7 @@ use crate::evaluation::notifications::Signal;
 use crate::evaluation::session_state::cursors::Fetched;
 use crate::evaluation::{Context, Rows, Scope};
 use crate::foundation::Field;
-use crate::foundation::settings::canonical_name;
+use crate::foundation::settings::{canonical_name, is_privileged};
 use crate::syntax::{Name, Utility};
 
 pub(crate) async fn run_utility(scope: &mut Scope, utility: &Utility) -> Result<Outcome> {
@@ -32,7 +32,8 @@ pub(crate) async fn run_utility(scope: &mut Scope, utility: &Utility) -> Result<
                     .await
                     .and(scope.with_latest_catalog().await)?
             } else {
-                scope.clone()
+                let names = assignments.iter().map(|(name, _)| name);
+                scope_for_setting(scope, Vec::from_iter(names)).await?
             };
             (
                 assignments
@@ -41,7 +42,10 @@ pub(crate) async fn run_utility(scope: &mut Scope, utility: &Utility) -> Result<
                 "SET",
             )
         }
-        Utility::Reset(Some(name)) => (scope.set(name, None, false), "RESET"),
+        Utility::Reset(Some(name)) => {
+            let current = scope_for_setting(scope, vec![name]).await?;
+            (current.set(name, None, false), "RESET")
+        }
         Utility::Reset(None) => (session.variables().settings.reset_all(), "RESET"),
         Utility::SetConstraints { names, deferred } => (
             set_constraints(scope, names.as_deref(), *deferred).await,
@@ -226,5 +230,17 @@ pub(crate) fn show_columns(name: Option<&str>) -> Arc<[Field]> {
             .enumerate()
             .map(|(id, name)| Field::new(id, name, Type::Text))
             .collect(),
+    }
+}
+
+/// `SET` takes no snapshot, so the session's catalog may be too old to check a privilege with.
+async fn scope_for_setting(scope: &Scope, names: Vec<&String>) -> Result<Scope> {
+    let needs_privilege = names
+        .iter()
+        .any(|name| is_privileged(&canonical_name(name)));
+    if needs_privilege && !scope.session.settings().identity.is_superuser {
+        scope.with_latest_catalog().await
+    } else {
+        Ok(scope.clone())
     }
 }

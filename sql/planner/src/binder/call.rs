@@ -120,6 +120,9 @@ impl Binder<'_> {
         if let ("pg_typeof", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
             resolved.args[0] = self.domain_of(written, value).unwrap_or(value.ty);
         }
+        if let ("pg_collation_for", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
+            return self.collation_for(written, value);
+        }
         match resolved.kind {
             _ if resolved.is_ordered_set() => return wrong_kind("requires WITHIN GROUP"),
             FunctionKind::Window if over.is_none() => return wrong_kind("requires an OVER clause"),
@@ -239,7 +242,8 @@ impl Binder<'_> {
             .into_iter()
             .zip(&function.args)
             .map(|(arg, ty)| self.coerce(arg, *ty))
-            .collect::<Result<_>>()?;
+            .collect::<Result<Vec<_>>>()?;
+        self.reject_search(&function, &args)?;
         let ty = function.ret;
         Ok(Expr::new(ExprKind::Call(function), args, ty))
     }
@@ -285,7 +289,7 @@ impl Binder<'_> {
     }
 
     /// Adds an aggregate to the current query and returns its result column.
-    pub(super) fn aggregate(&mut self, call: AggregateCall) -> Result<Expr> {
+    pub(super) fn aggregate(&mut self, mut call: AggregateCall) -> Result<Expr> {
         self.reject_outer(
             call.args
                 .iter()
@@ -316,6 +320,7 @@ impl Binder<'_> {
                     argument list";
                 return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
             }
+            self.collate_distinct(&mut call)?;
         }
         let ty = call.function.ret;
         if let Some((id, _)) = self

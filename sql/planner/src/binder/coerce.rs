@@ -143,7 +143,10 @@ impl Binder<'_> {
         if ty.has_domain() {
             super::fields::typed_call(
                 "domain_check",
-                vec![value, Expr::literal(ty.oid(), Type::Oid)],
+                vec![
+                    self.collate_as_domain(value, ty)?,
+                    Expr::literal(ty.oid(), Type::Oid),
+                ],
                 ty.base(),
             )
         } else {

@@ -1,10 +1,13 @@
 //! Derives the collation of an expression, and applies it where text is ordered.
 //!
 //! Values compare by their bytes. Under another collation, a sort or an inequality compares the
-//! results of `collation_key` instead. Equality never needs that.
+//! results of `collation_key` instead. [Equality](super::equality) needs that only under a
+//! nondeterministic collation.
 
 use sql_syntax::ast;
-use sql_types::internal::{Collation, Error, Result, Type, resolve_function, sqlstate};
+use sql_types::internal::{
+    Collation, Datum, Error, Result, Type, quote_ident, resolve_function, sqlstate,
+};
 
 use super::coerce::types_of;
 use super::{Binder, Catalog};
@@ -14,6 +17,8 @@ use crate::metadata::{Column, Table};
 
 /// The call that stands for a `COLLATE` clause. It returns its first argument.
 const MARKER: &str = "collate";
+/// The same for a cast to a domain, whose collation counts only as much as that of a column.
+const DOMAIN_MARKER: &str = "collation_of_domain";
 const KEY: &str = "collation_key";
 const PAIR: &str = "collation_pair";
 const CHOSEN: &str = "collation_text";
@@ -26,7 +31,9 @@ pub(super) enum Derived {
     Default,
     Column(Collation),
     /// Columns with different collations.
-    Conflict,
+    Conflict {
+        affects_equality: bool,
+    },
     Clause(Collation),
 }
 
@@ -92,15 +99,26 @@ impl Derived {
             (Self::Clause(_), _) | (_, Self::Default) => self,
             (_, Self::Clause(_)) | (Self::Default, _) => other,
             _ if self == other => self,
-            _ => Self::Conflict,
+            _ => Self::Conflict {
+                affects_equality: self.affects_equality() || other.affects_equality(),
+            },
         })
+    }
+
+    /// Whether it is, or could be, a nondeterministic one. That of a database never is.
+    pub(super) fn affects_equality(self) -> bool {
+        match self {
+            Self::Default => false,
+            Self::Column(collation) | Self::Clause(collation) => collation.is_nondeterministic(),
+            Self::Conflict { affects_equality } => affects_equality,
+        }
     }
 
     fn resolve(self, default: Collation) -> Result<Collation> {
         match self {
             Self::Default => Ok(default),
             Self::Column(collation) | Self::Clause(collation) => Ok(collation),
-            Self::Conflict => Err(Error::new(
+            Self::Conflict { .. } => Err(Error::new(
                 sqlstate::INDETERMINATE_COLLATION,
                 "could not determine which collation to use for string comparison",
             )
@@ -155,6 +173,11 @@ fn call_with(name: &str, value: Expr, collation: Collation) -> Result<Expr> {
     )
 }
 
+/// The inverse of [`call_with`].
+fn passed_collation(call: &Expr) -> Option<Collation> {
+    Collation::from_code(call.args[1].as_literal()?.as_int()?)
+}
+
 /// `columns` gives what is known of a column.
 fn derive<'e>(
     values: impl IntoIterator<Item = &'e Expr>,
@@ -176,9 +199,10 @@ fn derive<'e>(
                 .first()
                 .map_or(Derived::Default, |column| of_column(column.id)),
             ExprKind::Call(function) if function.name == MARKER => {
-                let code = value.args[1].as_literal().and_then(|code| code.as_int());
-                code.and_then(Collation::from_code)
-                    .map_or(Derived::Default, Derived::Clause)
+                passed_collation(value).map_or(Derived::Default, Derived::Clause)
+            }
+            ExprKind::Call(function) if function.name == DOMAIN_MARKER => {
+                passed_collation(value).map_or(Derived::Default, Derived::Column)
             }
             ExprKind::Call(function) if function.name == CHOSEN => {
                 let choice = &value.args[0];
@@ -203,6 +227,27 @@ pub fn collation_over(value: &Expr, table: &Table, default: Collation) -> Result
     derive([value], &columns)?.resolve(default)
 }
 
+/// The collation of each result column of a query, unless it sorts like the database's.
+pub fn result_collations(
+    query: &ast::SelectStmt,
+    catalog: &dyn Catalog,
+) -> Result<Vec<Option<Collation>>> {
+    let mut binder = Binder::without_running(catalog);
+    let default = catalog.collation();
+    let is_default =
+        |own: &Collation| *own == default || (own.is_bytewise() && default.is_bytewise());
+    let mut collations = Vec::new();
+    for column in binder.query(query)?.columns {
+        // The type `name` has a collation of its own.
+        let collation = match column.ty {
+            Type::Name => None,
+            _ => Some(binder.identify(binder.collation_of([&column.reference()])?)),
+        };
+        collations.push(collation.filter(|own| column.ty.is_collatable() && !is_default(own)));
+    }
+    Ok(collations)
+}
+
 /// Whether another version of the collations could give it another value.
 pub fn depends_on_collation(expr: &Expr) -> bool {
     expr.descendants()
@@ -212,8 +257,7 @@ pub fn depends_on_collation(expr: &Expr) -> bool {
 /// If the expression sorts as a value does under a language's collation, those two.
 pub fn split_sort_key(expr: &Expr) -> Option<(&Expr, Collation)> {
     let value = operand_of(expr, KEY).or_else(|| operand_of(expr, PAIR))?;
-    let collation = Collation::from_code(expr.args[1].as_literal()?.as_int()?)?;
-    Some((unmarked(value), collation))
+    Some((unmarked(value), passed_collation(expr)?))
 }
 
 /// What a sort or an inequality compares in place of the value.
@@ -236,7 +280,10 @@ impl Binder<'_> {
             Derived::Column(own) | Derived::Clause(own) => own.is_bytewise(),
             _ => derived == Derived::Default,
         };
+        // The other operand of a comparison may not be bound yet.
+        let mut declared = self.catalog.objects().collations();
         let overrides_nothing = default.is_bytewise()
+            && !declared.any(Collation::is_nondeterministic)
             && self.columns.iter().all(|column| is_plain(column.collation))
             && is_plain(self.derive([&value])?);
         if collation.is_bytewise() && overrides_nothing {
@@ -248,6 +295,52 @@ impl Binder<'_> {
             self.catalog.check_storable(function)?;
         }
         Ok(marked)
+    }
+
+    /// Gives a value the collation of the domain to which it is cast, if that has one.
+    pub(super) fn collate_as_domain(&self, value: Expr, ty: Type) -> Result<Expr> {
+        let object = self.catalog.objects().get(ty.oid());
+        match object.and_then(|object| object.domain()?.columns[0].collation) {
+            Some(collation) => call_with(DOMAIN_MARKER, value, collation),
+            None => Ok(value),
+        }
+    }
+
+    /// An expression has only the rules of a collation. If no built-in one has those, this finds
+    /// the user-defined one.
+    fn identify(&self, rules: Collation) -> Collation {
+        let is_builtin = Collation::named(rules.name()) == Ok(rules);
+        if is_builtin || rules.declared_oid().is_some() {
+            return rules;
+        }
+        let mut declared = self.catalog.objects().collations();
+        declared.find(|own| *own == rules).unwrap_or(rules)
+    }
+
+    /// Evaluates `COLLATION FOR`.
+    pub(super) fn collation_for(&self, written: &ast::Node, value: &Expr) -> Result<Expr> {
+        let null = Expr::literal(Datum::Null, Type::Text);
+        // A clause that changes nothing leaves no trace in the value.
+        let collation = match written {
+            ast::Node::CollateClause(clause) => find_collation(&clause.collname, self.catalog)?,
+            ast::Node::Const(constant, _) if matches!(**constant, ast::Value::String(_)) => {
+                return Ok(null);
+            }
+            _ => {
+                require_collatable(value.ty)?;
+                match self.derive([value])? {
+                    Derived::Default => None,
+                    Derived::Column(own) | Derived::Clause(own) => Some(self.identify(own)),
+                    Derived::Conflict { .. } => return Ok(null),
+                }
+            }
+        };
+        let declared = collation.and_then(|own| self.catalog.objects().get(own.declared_oid()?));
+        let name = match declared {
+            Some(object) => &object.name,
+            None => collation.map_or("default", Collation::name),
+        };
+        Ok(Expr::literal(quote_ident(name), Type::Text))
     }
 
     pub(super) fn derive<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> Result<Derived> {

@@ -223,6 +223,10 @@ impl Binder<'_> {
     pub(super) fn lookup(&self, name: &ast::RangeVar) -> Result<Arc<Table>> {
         let schema = name.schema();
         let relation = name.relname.as_str();
+        // The right to use any other schema is checked when the statement runs.
+        if !self.is_stored && matches!(schema, Some("pg_catalog" | "information_schema")) {
+            self.catalog.schemas(schema)?;
+        }
         let found = match &self.view {
             _ if self.is_stored && schema == Some(OID_SCHEMA) => relation
                 .parse()

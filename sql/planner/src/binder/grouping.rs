@@ -12,8 +12,10 @@ use sql_syntax::ast::{self, GroupingSetKind, Node as Ast};
 use sql_types::internal::{Datum, Error, Result, Type, sqlstate};
 
 use super::Binder;
+use super::equality::refusal;
 use super::ordered_set::direct_arguments;
 use super::query::check_width;
+use super::scalar::returns_set;
 use super::scope::{Clause, Relation, RelationKind, bare_name};
 use super::select::Targets;
 use crate::internal::{
@@ -43,6 +45,10 @@ pub(super) struct Groups {
     /// The select list items that are keys of their own, each with its key: constants, and items
     /// that the list has more than once.
     own_keys: Vec<(usize, ColumnId)>,
+    /// The values that are grouped by their sort keys, each with its key.
+    collated: Vec<(Expr, ColumnId)>,
+    /// For each of those, what the result has in its place.
+    representatives: Vec<(Expr, Expr)>,
 }
 
 fn grouping_error(message: impl Into<String>) -> Error {
@@ -262,6 +268,9 @@ impl Binder<'_> {
         };
         let own = listed.filter(|position| key.is_constant() || is_repeated(position));
         let key = self.comparable(key, "equality")?;
+        if let Some(sort_key) = self.equality_key(&key)? {
+            return self.collated_key(key, sort_key, groups);
+        }
         let known = match own {
             Some(position) => groups
                 .own_keys
@@ -279,6 +288,40 @@ impl Binder<'_> {
         check_width(groups.keys.len()).map(|()| Set::from([id]))
     }
 
+    /// Groups a value of a nondeterministic collation.
+    fn collated_key(&mut self, value: Expr, sort_key: Expr, groups: &mut Groups) -> Result<Set> {
+        // The value is evaluated a second time, for its representative.
+        if value.is_volatile() || returns_set(&value) {
+            return Err(refusal("grouping by a volatile or set-returning function"));
+        }
+        let id = groups.key(&sort_key).unwrap_or_else(|| {
+            let id = self.new_column();
+            groups.keys.push((id, sort_key));
+            id
+        });
+        groups.collated.push((value, id));
+        check_width(groups.keys.len()).map(|()| Set::from([id]))
+    }
+
+    /// Adds the aggregates that give each group one of its equal values.
+    fn add_representatives(
+        &mut self,
+        groups: &mut Groups,
+        calls: &mut Vec<(ColumnId, AggregateCall)>,
+    ) -> Result<()> {
+        for (value, key) in &groups.collated {
+            let (call, mut result) = self.representative(value)?;
+            calls.push(call);
+            if groups.optional.contains(key) {
+                let found = groups.keys.iter().find(|(id, _)| id == key);
+                let key_type = found.map_or(Type::Bytea, |(_, key)| key.ty);
+                result = only_if(!Expr::column(*key, key_type).null_test(), result);
+            }
+            groups.representatives.push((value.clone(), result));
+        }
+        Ok(())
+    }
+
     /// Aggregates the plan's rows, and rewrites the expressions that are evaluated afterward to
     /// read the result.
     pub(super) fn group(
@@ -289,9 +332,12 @@ impl Binder<'_> {
     ) -> Result<Plan> {
         let input: Vec<_> = plan.columns().into_keys().collect();
         let mut calls = take(&mut self.level.aggregates);
+        self.add_representatives(&mut groups, &mut calls)?;
         for expr in above {
             self.read_groups(expr, &mut groups, &input)?;
         }
+        // An aggregate cannot read the result of another.
+        groups.representatives.clear();
         for expr in calls
             .iter_mut()
             .flat_map(|(_, call)| direct_arguments(call))
@@ -304,8 +350,10 @@ impl Binder<'_> {
                 "arguments to GROUPING must be grouping expressions of the associated query level";
             let is_listed = |id: &ColumnId| groups.sets.iter().any(|set| set.contains(id));
             let keys = args.iter().map(|arg| {
+                let collated = groups.collated.iter().find(|(value, _)| value == arg);
                 groups
                     .key(arg)
+                    .or(collated.map(|(_, id)| *id))
                     .filter(is_listed)
                     .ok_or_else(|| arg.location.attach_to(grouping_error(message)))
             });
@@ -336,6 +384,11 @@ impl Binder<'_> {
     ) -> Result<()> {
         if let Some(id) = groups.key(expr).filter(|_| !is_literal_value(expr)) {
             *expr = Expr::column(id, expr.ty);
+            return Ok(());
+        }
+        let mut representatives = groups.representatives.iter();
+        if let Some((_, result)) = representatives.find(|(value, _)| value == expr) {
+            *expr = result.clone();
             return Ok(());
         }
         let Some(id) = expr.as_column().filter(|id| input.contains(id)) else {
@@ -546,13 +599,15 @@ impl Groups {
             return None;
         };
         let is_grouped = |position: &usize| {
-            self.keys.iter().any(|(id, key)| {
-                key.as_column() == Some(first + position) && !self.optional.contains(id)
+            let plain = self.keys.iter().map(|(id, key)| (key, id));
+            let collated = self.collated.iter().map(|(value, id)| (value, id));
+            plain.chain(collated).any(|(value, id)| {
+                value.as_column() == Some(first + position) && !self.optional.contains(id)
             })
         };
         let is_determined = (*first..=first + table.key_position()).contains(&column)
             && table
-                .primary_key()
+                .declared_primary_key()
                 .and_then(Index::columns)
                 .is_some_and(|positions| positions.iter().all(is_grouped));
         is_determined.then_some(table.oid)

@@ -6,6 +6,7 @@ mod call;
 mod coerce;
 mod collation;
 mod dml;
+mod equality;
 mod fields;
 mod from;
 mod grouping;
@@ -42,8 +43,8 @@ use sql_types::internal::{Env, Error, NO_TYPMOD, Result, Type, TypeArena};
 
 use self::collation::Derived;
 pub use self::collation::{
-    collation_over, depends_on_collation, find_collation, require_collatable, sort_key,
-    split_sort_key,
+    collation_over, depends_on_collation, find_collation, require_collatable, result_collations,
+    sort_key, split_sort_key,
 };
 pub use self::names::column_name;
 pub(crate) use self::names::value_function;
@@ -137,6 +138,15 @@ pub trait Catalog {
 
     /// The same for syntax that release 0.2.0 lacks.
     fn check_storable_syntax(&self, _feature: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Fails unless the user may make this call, if it is one of a built-in function.
+    fn check_callable(
+        &self,
+        _function: &sql_types::internal::Function,
+        _args: &[Expr],
+    ) -> Result<()> {
         Ok(())
     }
 
@@ -248,6 +258,11 @@ pub fn bind_view(view: &Arc<Table>, catalog: &dyn Catalog) -> Result<Bound> {
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
 
+/// Fails if a stored query cannot be bound. The user need not be allowed to call its functions.
+pub fn check_view(view: &Arc<Table>, catalog: &dyn Catalog) -> Result<()> {
+    Binder::without_running(catalog).view_query(view).map(drop)
+}
+
 /// The tables whose primary keys a view needs, because it groups by one and reads other columns of
 /// that table.
 pub fn grouped_tables(view: &Arc<Table>, catalog: &dyn Catalog) -> BTreeSet<Oid> {
@@ -273,14 +288,16 @@ pub fn grouped_tables(view: &Arc<Table>, catalog: &dyn Catalog) -> BTreeSet<Oid>
 
 /// Whether rows can be changed through a view without a trigger.
 pub fn is_updatable(view: &Arc<Table>, catalog: &dyn Catalog) -> bool {
-    Binder::new(catalog).simple_view(view).is_ok_and(|found| {
-        found.is_some_and(|simple| {
-            simple
-                .columns
-                .iter()
-                .any(|column| column.as_column().is_some())
+    Binder::without_running(catalog)
+        .simple_view(view)
+        .is_ok_and(|found| {
+            found.is_some_and(|simple| {
+                simple
+                    .columns
+                    .iter()
+                    .any(|column| column.as_column().is_some())
+            })
         })
-    })
 }
 
 /// Checks the query of a new view, and returns its stored form and its columns.
@@ -400,6 +417,8 @@ struct Binder<'a> {
     catalog: &'a dyn Catalog,
     /// Subqueries and parameters are not allowed.
     is_scalar_only: bool,
+    /// The plan will not run, so its calls need no privileges.
+    is_never_run: bool,
     /// A stored definition is being bound, which sees neither the search path nor variables.
     is_stored: bool,
     /// The user-defined casts that it was defined with.
@@ -453,6 +472,13 @@ impl<'a> Binder<'a> {
         Self {
             catalog,
             ..Self::default()
+        }
+    }
+
+    fn without_running(catalog: &'a dyn Catalog) -> Self {
+        Self {
+            is_never_run: true,
+            ..Self::new(catalog)
         }
     }
 

@@ -165,6 +165,10 @@ impl Binder<'_> {
             Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison())
         else {
             let mut call = self.apply(function, args)?;
+            let compares_arrays = matches!(symbol, "@>" | "<@" | "&&");
+            if compares_arrays && self.is_nondeterministic(&call.args)? {
+                return self.operator(symbol, self.collated(call.args)?);
+            }
             if call.ty == Type::Bool {
                 call.args = without_clauses(call.args);
             }
@@ -175,8 +179,7 @@ impl Binder<'_> {
             .zip(&function.args)
             .map(|(arg, ty)| self.coerce_operand(arg, *ty))
             .collect::<Result<_>>()?;
-        let args = if matches!(symbol, "=" | "<>") {
-            self.derive(&args)?;
+        let args = if matches!(symbol, "=" | "<>") && !self.is_nondeterministic(&args)? {
             without_clauses(args)
         } else {
             self.collated(args)?
@@ -372,6 +375,11 @@ impl Binder<'_> {
         {
             array = self.coerce(array, types[1].array()?)?;
         }
+        let left = self.coerce_operand(left, types[0])?;
+        if matches!(symbol, "=" | "<>") && self.is_nondeterministic([&left, &array])? {
+            let mut keys = self.collated(vec![left, array])?;
+            return self.any_element(keys.remove(0), symbol, keys.remove(0), negated);
+        }
         let operands = vec![
             self.test_operand(0, types[0], [&left, &array])?,
             self.test_operand(1, types[1], [&left, &array])?,
@@ -384,11 +392,7 @@ impl Binder<'_> {
         } else {
             ExprKind::Any(Box::new(test))
         };
-        Ok(Expr::new(
-            kind,
-            vec![self.coerce_operand(left, types[0])?, array],
-            Type::Bool,
-        ))
+        Ok(Expr::new(kind, vec![left, array], Type::Bool))
     }
 
     fn any_row(
@@ -415,9 +419,18 @@ impl Binder<'_> {
         let mut pairs = Vec::new();
         for (position, (operand, item)) in left.into_iter().zip(&mut selection.items).enumerate() {
             let value = self.resolve_unknown(item.expr.clone())?;
-            let types = self.resolve_operator(symbol, &[operand.ty, value.ty])?.args;
-            operands.push(self.coerce_operand(operand, types[0])?);
-            item.expr = self.coerce_operand(value, types[1])?;
+            let mut types = self.resolve_operator(symbol, &[operand.ty, value.ty])?.args;
+            let mut pair = vec![
+                self.coerce_operand(operand, types[0])?,
+                self.coerce_operand(value, types[1])?,
+            ];
+            // A join on equal values needs the keys on both of its sides.
+            if matches!(symbol, "=" | "<>") && self.is_nondeterministic(&pair)? {
+                pair = self.collated(pair)?;
+                types = types_of(&pair);
+            }
+            operands.push(pair.remove(0));
+            item.expr = pair.remove(0);
             pairs.push((
                 self.test_operand(position, types[0], [&operands[position], &item.expr])?,
                 self.test_operand(

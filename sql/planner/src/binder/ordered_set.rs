@@ -71,6 +71,7 @@ impl Binder<'_> {
                 "The number of direct arguments does not fit the number of sort keys.",
             ));
         }
+        self.check_callable(&function, &args)?;
         if is_hypothetical(name) {
             for position in 0..keys {
                 let (pair, _) = self.unify(
@@ -81,6 +82,8 @@ impl Binder<'_> {
                 args[position] = pair[0].clone();
                 args[direct + position] = pair[1].clone();
             }
+        } else if name == "mode" && self.is_nondeterministic(&args)? {
+            return Err(super::equality::refusal("mode()"));
         } else {
             args = self.apply(function.clone(), args)?.args;
         }

@@ -82,10 +82,10 @@ impl Binder<'_> {
     /// Allocates a result column for a value.
     pub(super) fn describe(&mut self, name: String, expr: &Expr) -> OutputColumn {
         // A mismatch is an error only where text is compared.
-        let collation = self
-            .derive([expr])
-            .unwrap_or(super::Derived::Conflict)
-            .as_column();
+        let conflict = super::Derived::Conflict {
+            affects_equality: true,
+        };
+        let collation = self.derive([expr]).unwrap_or(conflict).as_column();
         let info = match expr.kind {
             ExprKind::Column(id) => self.columns[id],
             ExprKind::Cast {
@@ -218,6 +218,10 @@ impl Binder<'_> {
                 items: Vec::new(),
             });
         }
+        let compares_rows = !all || name != "UNION";
+        if compares_rows && self.has_equality_keys([&left, &right])? {
+            return self.set_operation_by_keys(kind, all, left, right);
+        }
         let mut operation = SetOperation {
             kind,
             all,
@@ -236,7 +240,7 @@ impl Binder<'_> {
                 );
                 return Err(Error::new(sqlstate::DATATYPE_MISMATCH, message));
             }
-            if !all || name != "UNION" {
+            if compares_rows {
                 self.comparable(Expr::column(id, ty), "equality")?;
             }
             self.columns[id].collation = self.derive([&first.expr, &second.expr])?.as_column();

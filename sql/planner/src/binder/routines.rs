@@ -201,6 +201,7 @@ impl<'a> Binder<'a> {
                 if self.notes.is_some() {
                     self.catalog.check_storable(&function)?;
                 }
+                self.check_callable(&function, &args)?;
                 let extension = function
                     .extension()
                     .and_then(|name| objects.extension(name));
@@ -233,6 +234,15 @@ impl<'a> Binder<'a> {
                 .insert(call.location.0, (candidates[position].object.oid, false))
         });
         self.routine_call(&candidates[position], args, element)
+    }
+
+    /// A view or policy is bound again for each role that uses it, and is checked then.
+    pub(super) fn check_callable(&self, function: &Function, args: &[Expr]) -> Result<()> {
+        let is_view_or_policy = self.notes.is_some() && !self.is_scalar_only;
+        if is_view_or_policy || self.is_never_run {
+            return Ok(());
+        }
+        self.catalog.check_callable(function, args)
     }
 
     /// The function of the user-defined operator that an expression means, if it means one, and

@@ -318,6 +318,7 @@ impl Binder<'_> {
         let mut definitions = Vec::new();
         for operand in operands.iter_mut().filter(|operand| operand.is_volatile()) {
             let id = self.new_column();
+            self.columns[id].collation = self.derive([&*operand])?;
             let ty = operand.ty;
             definitions.push((id, std::mem::replace(operand, Expr::column(id, ty))));
         }

@@ -331,6 +331,7 @@ impl Binder<'_> {
                 .iter()
                 .map(|position| items[*position].expr.clone())
                 .collect();
+            let on = self.equality_keys(on)?;
             let preference = keys
                 .iter()
                 .filter(|key| !on.contains(&key.expr))

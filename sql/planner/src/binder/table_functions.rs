@@ -114,6 +114,7 @@ impl Binder<'_> {
         let mut fields = Vec::<(ColumnId, Expr)>::new();
         for (name, call) in named {
             let id = self.new_column();
+            self.columns[id].collation = self.derive([&call])?.as_column();
             if call.ty.is_row() {
                 for Item { name, expr, .. } in fields_of(&Expr::column(id, call.ty))? {
                     let id = self.new_column();

@@ -144,6 +144,7 @@ impl Binder<'_> {
                 .and_then(|key| self.comparable(key, "equality"))
         });
         let partition = keys.collect::<Result<_>>()?;
+        let partition = self.equality_keys(partition)?;
         let order = self.in_clause(clause, |binder| binder.sort_keys(&window.order_clause))?;
         let (units, bounds) = self.frame(&window, &order)?;
         let ty = call.function.ret;

@@ -186,8 +186,10 @@ impl Column {
 same_variants! {
     Privilege { Insert, Select, Update, Delete, Truncate, References, Trigger, Usage, Create }
     to_internal {}
-    // No relation or schema has these. They get the names under which they are stored.
+    // No relation or schema has these. They get the names under which they are stored, or else
+    // the nearest.
     from_internal {
+        internal::Privilege::Set | internal::Privilege::AlterSystem => Privilege::Update,
         internal::Privilege::Execute | internal::Privilege::Connect => Privilege::Usage,
         internal::Privilege::Temporary => Privilege::Trigger
     }

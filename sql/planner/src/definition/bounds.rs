@@ -1,7 +1,9 @@
 //! The condition that the rows of a partition meet, as a definition over its columns and in the
 //! form that PostgreSQL gives it.
 
-use sql_types::internal::{Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type};
+use sql_types::internal::{
+    Collation, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, quote_ident,
+};
 
 use super::{Piece, Printer, pieces};
 use crate::binder::bind_stored;
@@ -26,6 +28,8 @@ struct Key {
     pieces: Vec<Piece>,
     ty: Type,
     typmod: i32,
+    /// Its `COLLATE` clause.
+    collation: Option<Collation>,
 }
 
 enum Condition {
@@ -65,9 +69,12 @@ pub fn of_partition_bounds(
             .partitioning
             .iter()
             .flat_map(|(_, parts)| parts);
-        let keys = parts
+        let mut keys = parts
             .map(|part| Key::new(part, &parent, table, catalog))
             .collect::<Result<Vec<_>>>()?;
+        for (part, collation) in &objects.options(*oid).partition_collations {
+            keys[*part].collation = Some(*collation);
+        }
         match bound {
             PartitionBound::List(values) => conditions.extend(listed(&keys[0], values)),
             PartitionBound::Range(ends) => {
@@ -138,6 +145,7 @@ impl Key {
             pieces: moved.collect::<Result<_>>()?,
             ty,
             typmod,
+            collation: None,
         })
     }
 }
@@ -326,6 +334,13 @@ impl Printer<'_> {
                 printer.compared_key(key);
                 printer.text(format!(" {symbol} "));
                 printer.datum(value.clone(), key.ty, key.typmod);
+                if let Some(collation) = key.collation {
+                    printer.text(" COLLATE ");
+                    printer.pieces.push(match collation.declared_oid() {
+                        Some(oid) => Piece::Object(oid),
+                        None => Piece::Text(quote_ident(collation.name())),
+                    });
+                }
                 Ok(())
             })?,
             Condition::In(key, values) => {

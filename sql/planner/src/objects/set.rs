@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
-use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Type, TypeArena, UserKind};
+use sql_types::internal::{ARRAY_OID_OFFSET, Attribute, Collation, Type, TypeArena, UserKind};
 
-use super::{Cast, Definition, Groups, IndexOptions, Object, RelationOptions, counted};
+use super::{Builtin, Cast, Definition, Groups, IndexOptions, Object, RelationOptions, counted};
+use crate::acl::AccessList;
 use crate::metadata::{Column, Grants, Oid, Privilege, Table};
 
 /// A clone shares its memory with the original.
@@ -18,6 +19,8 @@ pub struct Objects {
     /// The triggers, policies and options of each relation.
     by_relation: Groups<Oid>,
     roles: RedBlackTreeSetSync<Oid>,
+    builtins: RedBlackTreeSetSync<Oid>,
+    collations: RedBlackTreeSetSync<Oid>,
     /// The options of the partitions of each table.
     by_parent: Groups<Oid>,
     /// The options of the tables that inherit from each table.
@@ -47,6 +50,12 @@ impl Objects {
         if object.role().is_some() {
             self.roles.insert_mut(object.oid);
         }
+        if object.builtin().is_some() {
+            self.builtins.insert_mut(object.oid);
+        }
+        if object.collation().is_some() {
+            self.collations.insert_mut(object.oid);
+        }
         self.by_oid.insert_mut(object.oid, object);
     }
 
@@ -65,6 +74,8 @@ impl Objects {
             self.heirs.remove(parent, oid);
         }
         self.roles.remove_mut(&oid);
+        self.builtins.remove_mut(&oid);
+        self.collations.remove_mut(&oid);
         self.by_oid.remove_mut(&oid);
     }
 
@@ -198,6 +209,36 @@ impl Objects {
 
     pub fn role(&self, name: &str) -> Option<&Arc<Object>> {
         self.named(name).find(|object| object.role().is_some())
+    }
+
+    /// The user-defined ones.
+    pub fn collations(&self) -> impl Iterator<Item = Collation> {
+        let objects = self.collations.iter().map(|oid| &self.by_oid[oid]);
+        objects.filter_map(|object| object.collation().copied())
+    }
+
+    /// Whether the privileges on any built-in object or parameter have changed.
+    pub fn has_builtins(&self) -> bool {
+        !self.builtins.is_empty()
+    }
+
+    /// The records of those privileges.
+    pub fn builtins(&self) -> impl Iterator<Item = (&Object, &Builtin)> {
+        let objects = self.builtins.iter().map(|oid| &*self.by_oid[oid]);
+        objects.filter_map(|object| Some((object, object.builtin()?)))
+    }
+
+    /// The record of one, if it has one.
+    pub fn builtin(&self, builtin: &Builtin) -> Option<&Arc<Object>> {
+        self.named(&builtin.name)
+            .find(|object| object.builtin() == Some(builtin))
+    }
+
+    pub fn builtin_access_list(&self, builtin: &Builtin) -> AccessList {
+        match self.builtin(builtin) {
+            Some(object) => AccessList::of_object(object),
+            None => AccessList::initial(builtin),
+        }
     }
 
     /// The present definition of the type with this OID, which `types` keeps.

@@ -1,12 +1,12 @@
 //! Describes the built-in functions, operators and types for the system catalogs.
 
 use super::registry::{Body, Overload, Parameter, REGISTRY};
-use super::{FunctionKind, Volatility};
+use super::{Function, FunctionKind, Volatility};
 use crate::Type;
 use crate::types::Category;
 
 /// The OID of the pseudo-type `"any"`.
-const ANY: u32 = 2276;
+pub const ANY_OID: u32 = 2276;
 
 /// One way to call a built-in function or operator. Types are given by OID.
 pub struct Signature {
@@ -35,6 +35,25 @@ pub fn signatures() -> impl Iterator<Item = Signature> {
     listed.flat_map(|overload| overload.counts().map(|count| signature(overload, count)))
 }
 
+/// The ways to call the functions of one name, each with the extension that provides it.
+pub fn signatures_named(name: &str) -> Vec<(Signature, Option<&'static str>)> {
+    let mut found = Vec::new();
+    for overload in REGISTRY.overloads(name) {
+        let signatures = overload.counts().map(|count| signature(overload, count));
+        found.extend(signatures.map(|signature| (signature, overload.extension)));
+    }
+    found
+}
+
+#[doc(hidden)]
+impl Function {
+    /// The declaration of a built-in function that this call uses.
+    pub fn signature(&self) -> Signature {
+        let count = self.args.len().min(*self.overload.counts().end());
+        signature(self.overload, count)
+    }
+}
+
 fn signature(overload: &Overload, count: usize) -> Signature {
     Signature {
         name: overload.name,
@@ -54,7 +73,7 @@ fn oid(parameter: Parameter) -> u32 {
         Parameter::Exact(ty) => ty.oid(),
         _ => Type::all()
             .find(|ty| Parameter::from(*ty) == parameter)
-            .map_or(ANY, Type::oid),
+            .map_or(ANY_OID, Type::oid),
     }
 }
 

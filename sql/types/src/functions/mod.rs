@@ -53,11 +53,11 @@ mod vector;
 mod zoned_time;
 
 pub use aggregate::{Accumulator, FrameExclusion, Partial};
-pub use listing::{Signature, signatures, type_category};
+pub use listing::{ANY_OID, Signature, signatures, signatures_named, type_category};
 pub(crate) use regex::Regex;
 use registry::{Body, Overload};
 pub use resolve::{
-    Resolution, choose_user_operator, function_kind, resolve_call, resolve_function,
+    Resolution, SPREAD_CALL, choose_user_operator, function_kind, resolve_call, resolve_function,
     resolve_operator, resolve_procedure, resolve_spread, resolve_symbol,
 };
 pub(crate) use unicode::without_accents;

@@ -132,7 +132,8 @@ pub fn resolve_spread(name: &str, args: &[Type]) -> Result<Option<Function>> {
     }))
 }
 
-const SPREAD_CALL: &str = "variadic_call";
+/// The function that calls a variadic one, whose name is its first argument.
+pub const SPREAD_CALL: &str = "variadic_call";
 
 pub(super) fn register(r: &mut Registry) {
     r.add_named(

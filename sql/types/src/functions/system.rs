@@ -216,6 +216,7 @@ fn format_type(c: &Call) -> Result<Datum> {
             (Some(ty), Some(typmod)) => ty.format(typmod.try_into().unwrap_or(NO_TYPMOD)).into(),
             (Some(ty), None) => ty.to_string().into(),
             (None, _) if oid == 0 => "-".into(),
+            (None, _) if oid == i64::from(super::ANY_OID) => "\"any\"".into(),
             (None, _) => c
                 .env
                 .call("regtypeout", &c.args[..1])

@@ -26,14 +26,19 @@ pub(super) fn register(r: &mut Registry) {
          in:unaccent",
         |c| Ok(without_accents(c.text(c.args.len() - 1)?).into()),
     );
+    // The binder replaces a call with its result.
+    r.scalar("pg_collation_for(any) text nullable stable", |c| {
+        Err(c.function.misused())
+    });
     register_collations(r);
 }
 
 /// Each takes the code of a collation.
 fn register_collations(r: &mut Registry) {
-    r.scalar("collate(anyelement, oid) anyelement", |c| {
-        Ok(c.args[0].clone())
-    });
+    r.scalar(
+        "collate collation_of_domain(anyelement, oid) anyelement",
+        |c| Ok(c.args[0].clone()),
+    );
     r.scalar("collation_key(anynonarray, oid) bytea", |c| {
         Ok(sort_key(c, &c.args[0])?[..].into())
     });

@@ -1,5 +1,7 @@
-//! The collations, and the keys by which they sort. All are deterministic: texts are equal only if
-//! their bytes are, so equality and hashing do not depend on a collation.
+//! The collations, and the keys by which they sort.
+//!
+//! The key of a deterministic collation ends with the text, so texts are equal only if their bytes
+//! are. Under a nondeterministic one, texts are equal if their keys are.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -30,6 +32,7 @@ pub struct Collation {
     /// The position of a built-in one in [`DEFINITIONS`].
     base: usize,
     tailoring: Tailoring,
+    is_nondeterministic: bool,
     /// Set if it is user-defined.
     declared_oid: Option<u32>,
 }
@@ -43,6 +46,8 @@ enum Stored {
         oid: u32,
         base: String,
         tailoring: Tailoring,
+        #[serde(default)]
+        is_nondeterministic: bool,
     },
 }
 
@@ -61,7 +66,7 @@ static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| {
             all.push(Definition {
                 name,
                 tag: tag.map(str::to_owned),
-                collators: Default::default(),
+                collators: std::array::from_fn(|_| OnceLock::new()),
             });
         }
     };
@@ -96,6 +101,7 @@ impl Collation {
         Self {
             base,
             tailoring: Tailoring::NONE,
+            is_nondeterministic: false,
             declared_oid: None,
         }
     }
@@ -111,7 +117,7 @@ impl Collation {
     /// The rules of a language tag with options, such as `de-u-kn`.
     pub fn of_icu_locale(locale: &str) -> Result<Self> {
         let lower = locale.to_ascii_lowercase().replace('_', "-");
-        let (tag, keywords) = lower.split_once("-u-").unwrap_or((&lower, ""));
+        let (tag, tailoring) = Tailoring::split(&lower)?;
         let tag = if tag.is_empty() { "und" } else { tag };
         let has_tag = |own: &Self| {
             own.icu_locale()
@@ -121,10 +127,20 @@ impl Collation {
             crate::Error::unsupported(format_args!("the ICU locale \"{locale}\""))
                 .with_hint("pg_collation lists the locales.")
         })?;
-        Ok(Self {
-            tailoring: Tailoring::parse(keywords)?,
-            ..base
-        })
+        Ok(Self { tailoring, ..base })
+    }
+
+    /// The same rules of ICU, without comparing bytes to break a tie.
+    pub fn nondeterministic(self) -> Self {
+        Self {
+            is_nondeterministic: true,
+            ..self
+        }
+    }
+
+    /// Whether texts with different bytes can be equal.
+    pub fn is_nondeterministic(self) -> bool {
+        self.is_nondeterministic
     }
 
     /// Finds a built-in one by its name in `pg_collation`.
@@ -168,16 +184,18 @@ impl Collation {
 
     /// A number for its rules, by which expressions pass it without a catalog.
     pub fn code(self) -> u32 {
-        (self.base * Tailoring::COUNT + self.tailoring.number()) as u32
+        let rules = self.base * Tailoring::COUNT + self.tailoring.number();
+        2 * rules as u32 + u32::from(self.is_nondeterministic)
     }
 
     /// The inverse of [`Self::code`].
     pub fn from_code(code: i64) -> Option<Self> {
         let code = usize::try_from(code).ok()?;
-        let base = code / Tailoring::COUNT;
-        let tailoring = Tailoring::from_number(code % Tailoring::COUNT);
+        let rules = code / 2;
+        let base = rules / Tailoring::COUNT;
         (base < DEFINITIONS.len()).then_some(Self {
-            tailoring,
+            tailoring: Tailoring::from_number(rules % Tailoring::COUNT),
+            is_nondeterministic: code % 2 == 1,
             ..Self::builtin(base)
         })
     }
@@ -208,6 +226,15 @@ impl Collation {
         })
     }
 
+    /// What to compare in place of a text. Any other value stays as it is, and so does a key.
+    pub fn comparable(self, value: &Datum) -> Datum {
+        if self.is_bytewise() {
+            return value.clone();
+        }
+        let key = self.key_of(value);
+        key.map_or_else(|| value.clone(), |key| key[..].into())
+    }
+
     fn sort_key(self, text: &str) -> Vec<u8> {
         let mut key = Vec::new();
         if let Some(collator) = self.collator() {
@@ -225,7 +252,9 @@ impl Collation {
             }
             key.push(0);
         }
-        key.extend_from_slice(text.as_bytes());
+        if !self.is_nondeterministic {
+            key.extend_from_slice(text.as_bytes());
+        }
         key
     }
 
@@ -272,6 +301,7 @@ impl Serialize for Collation {
                 oid,
                 base,
                 tailoring,
+                is_nondeterministic: self.is_nondeterministic,
             },
             None => Stored::Builtin(base),
         };
@@ -287,7 +317,12 @@ impl<'de> Deserialize<'de> for Collation {
                 oid,
                 base,
                 tailoring,
-            } => Self::named(&base).map(|base| Self { tailoring, ..base }.declared_as(oid)),
+                is_nondeterministic,
+            } => Self::named(&base).map(|base| Self {
+                tailoring,
+                is_nondeterministic,
+                ..base.declared_as(oid)
+            }),
         };
         found.map_err(serde::de::Error::custom)
     }
@@ -297,6 +332,22 @@ impl<'de> Deserialize<'de> for Collation {
 mod tests {
     use super::*;
     use crate::hash::hash_bytes;
+
+    #[test]
+    fn a_code_has_every_option() {
+        let base = Collation::named("de-x-icu").unwrap();
+        for number in 0..Tailoring::COUNT {
+            let tailoring = Tailoring::from_number(number);
+            let collation = Collation { tailoring, ..base };
+            let locale = collation.icu_locale().unwrap();
+            assert_eq!(Collation::of_icu_locale(&locale), Ok(collation));
+            for own in [collation, collation.nondeterministic()] {
+                let decoded = Collation::from_code(own.code().into()).unwrap();
+                assert_eq!(decoded.icu_locale().as_ref(), Some(&locale));
+                assert_eq!(decoded.is_nondeterministic(), own.is_nondeterministic());
+            }
+        }
+    }
 
     /// If this fails, change [`Collation::VERSION`] together with the expected values.
     #[test]

@@ -1,5 +1,6 @@
 //! An index in bound form, and the entries that it has for a row.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -123,6 +124,21 @@ impl BoundIndex {
     /// What the entries are ordered by in a key part.
     pub(crate) fn ordered_key(&self, part: usize) -> Option<&Expr> {
         self.sort_keys.get(part)?.as_ref().or(self.keys.get(part))
+    }
+
+    /// The same, if texts with different bytes can have the same entry.
+    pub(crate) fn nondeterministic_key(&self, part: usize) -> Option<&Expr> {
+        let collation = self.options.collations.get(&part)?;
+        let sort_key = self.sort_keys[part].as_ref();
+        sort_key.filter(|_| collation.is_nondeterministic())
+    }
+
+    /// What a key part has for a value, which may already be a sort key.
+    pub(crate) fn stored_value<'a>(&self, part: usize, value: &'a Datum) -> Cow<'a, Datum> {
+        match self.options.collations.get(&part) {
+            Some(collation) => Cow::Owned(collation.comparable(value)),
+            None => Cow::Borrowed(value),
+        }
     }
 
     /// Whether its entries take a short time to compute and check.

@@ -217,14 +217,17 @@ impl Rules {
                 None
             }
         });
+        defaults.chain(self.row_expressions())
+    }
+
+    /// The same without the defaults.
+    pub(crate) fn row_expressions(&self) -> impl Iterator<Item = &Expr> {
         let named = self
             .generated
             .iter()
             .map(|(_, expr)| expr)
             .chain(self.checks.iter().map(|(_, expr)| expr));
-        defaults
-            .chain(named)
-            .chain(self.indexes.iter().flat_map(BoundIndex::expressions))
+        named.chain(self.indexes.iter().flat_map(BoundIndex::expressions))
     }
 }
 

@@ -57,7 +57,8 @@ impl BoundIndex {
     pub(crate) fn terms(&self, values: &[Datum], letters: Letters) -> Result<BTreeSet<Term>> {
         let mut all = Vec::new();
         for (part, value) in values.iter().enumerate() {
-            let terms = self.classes[part].terms(value, self.keys[part].ty.base(), letters)?;
+            let value = self.stored_value(part, value);
+            let terms = self.classes[part].terms(&value, self.keys[part].ty.base(), letters)?;
             let group = (self.grouped_part() == Some(part))
                 .then(|| self.group_prefix(self.scalar_parts().map(|part| &values[part])));
             for prefix in [self.part_prefix(part)].into_iter().chain(group) {

@@ -53,6 +53,11 @@ pub trait QueryEngine: Send + Sync {
         None
     }
 
+    /// All tables of one of those schemas.
+    fn system_tables(&self, _schema: &str) -> Vec<Arc<Table>> {
+        Vec::new()
+    }
+
     /// Evaluates a function that reads the catalog.
     fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum>;
 }

@@ -1,86 +1,121 @@
-//! `GRANT` and `REVOKE` on built-in objects.
-//!
-//! Their privileges are fixed: every role has the same ones. A statement that agrees with those
-//! succeeds and stores nothing, and one that would change them is refused.
+//! `GRANT` and `REVOKE` on built-in objects and run-time parameters.
 
-use sql_planner::acl::{PUBLIC, SCHEMA_PRIVILEGES, TABLE_PRIVILEGES};
+use sql_planner::acl::AccessList;
 use sql_planner::binder::bind_type;
-use sql_planner::metadata::Privilege::{self, Create, Execute, Select, Usage};
+use sql_planner::metadata::Oid;
+use sql_planner::objects::{Builtin, BuiltinKind, Definition, Object};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::{Result, resolve_call};
+use sql_types::internal::{
+    ANY_OID, Resolution, Result, Signature, Type, resolve_call, signatures, signatures_named,
+};
 
 use super::Editor;
-use super::grants::requested;
+use super::grants::{apply, check_size, requested};
 use crate::foundation::names::is_system_schema;
+use crate::foundation::settings::is_parameter_name;
 use crate::syntax::{Name, text};
 
 impl Editor {
-    /// Returns false if `object`, one of the items after `ON`, is not built in.
-    pub(super) fn grant_on_builtin(
+    pub(super) async fn grant_on_builtin(
+        &mut self,
+        statement: &ast::GrantStmt,
+        builtin: Builtin,
+        grantees: &[String],
+    ) -> Result<()> {
+        self.context.check_interrupt()?;
+        let catalog = self.catalog();
+        let table = match builtin.kind {
+            BuiltinKind::Relation(oid) => self.context.relations().by_oid(oid),
+            _ => None,
+        };
+        let old = catalog.objects().builtin_access_list(&builtin);
+        let mut list = old.clone();
+        let mut requested = requested(statement, list.all, table.as_deref())?;
+        let label = format!("{} {}", builtin.noun(), builtin.name);
+        let grantor = self.choose_grantor(&label, &list, &mut requested, statement)?;
+        apply(statement, &mut list, grantor, grantees, &requested)?;
+        check_size(&list)?;
+        if list == old {
+            return Ok(());
+        }
+        let mut record = match catalog.objects().builtin(&builtin) {
+            Some(known) if is_unchanged(&builtin, &list) => {
+                return self.drop_all(vec![known.oid], false).await;
+            }
+            Some(known) => Object::clone(known),
+            None => {
+                let name = builtin.name.clone();
+                let definition = Definition::Builtin(builtin);
+                self.new_object("", &name, None, definition).await?
+            }
+        };
+        list.store_in(&mut record);
+        self.save_object(record).await
+    }
+
+    /// What one of the items after `ON` stands for. `None` if it is not built in.
+    pub(super) fn builtin_targets(
         &self,
         statement: &ast::GrantStmt,
         object: &Node,
-        grantees: &[String],
-    ) -> Result<bool> {
+    ) -> Result<Option<Vec<Builtin>>> {
         let kind = statement.objtype.trim_start_matches("OBJECT_");
-        let is_whole_schema = statement.targtype == "ACL_TARGET_ALL_IN_SCHEMA";
-        let mut table = None;
-        let (all, public): (&[Privilege], &[Privilege]) = match kind {
-            _ if is_whole_schema && !is_system_schema(&text(object)?) => return Ok(false),
-            "TABLE" if is_whole_schema => (TABLE_PRIVILEGES, &[Select]),
-            // The system schemas have no sequences.
-            "SEQUENCE" => return Ok(is_whole_schema),
-            _ if is_whole_schema => (&[Execute], &[Execute]),
+        if statement.targtype == "ACL_TARGET_ALL_IN_SCHEMA" {
+            let schema = text(object)?;
+            return Ok(is_system_schema(&schema).then(|| self.builtins_in(&schema, kind)));
+        }
+        let found = match kind {
             "TABLE" => {
                 let name = Name::of(object)?;
-                table = self.context.resolve(name.schema.as_deref(), &name.name);
-                match table.as_ref().filter(|own| is_system_schema(&own.schema)) {
-                    None => return Ok(false),
-                    Some(own) if self.context.has_privilege(PUBLIC, own, Select) => {
-                        (TABLE_PRIVILEGES, &[Select])
-                    }
-                    Some(_) => (TABLE_PRIVILEGES, &[]),
-                }
+                let table = self.context.resolve(name.schema.as_deref(), &name.name);
+                let system = table.filter(|table| is_system_schema(&table.schema));
+                system.map(|table| Builtin::relation(&table))
             }
-            "SCHEMA" if is_system_schema(&text(object)?) => (SCHEMA_PRIVILEGES, &[Usage]),
-            "FUNCTION" | "ROUTINE" if self.is_builtin_function(object)? => (&[Execute], &[Execute]),
-            "TYPE" if self.is_builtin_type(object) => (&[Usage], &[Usage]),
-            "LANGUAGE" => {
-                require_listed("language", object, &["sql", "plpgsql", "wasm"])?;
-                (&[Usage], &[Usage])
+            "SCHEMA" => {
+                let name = text(object)?;
+                is_system_schema(&name).then(|| Builtin::new(BuiltinKind::Schema, &name))
             }
-            "TABLESPACE" => {
-                require_listed("tablespace", object, &["pg_default"])?;
-                (&[Create], &[Create])
+            "FUNCTION" | "ROUTINE" => self.builtin_function(object)?,
+            "TYPE" => self.builtin_type(object)?,
+            "LANGUAGE" => Some(language(&text(object)?)?),
+            "TABLESPACE" => Some(tablespace(&text(object)?)?),
+            "PARAMETER_ACL" => {
+                let name = text(object)?;
+                ensure!(
+                    is_parameter_name(&name) || !statement.is_grant,
+                    INVALID_NAME,
+                    "invalid parameter name \"{name}\""
+                );
+                Some(Builtin::parameter(&name))
             }
-            _ => return Ok(false),
+            _ => None,
         };
-        let requested = requested(statement, all, table.as_deref())?;
-        let mut is_public = requested.iter().map(|(own, _)| public.contains(own));
-        let noun = kind.to_lowercase();
-        if statement.is_grant {
-            ensure!(
-                is_public.all(|is_held| is_held),
-                FEATURE_NOT_SUPPORTED,
-                "granting more on a built-in {noun} than PUBLIC has is not supported"
-            );
-        } else if grantees.iter().any(|name| name == PUBLIC) && !statement.grant_option {
-            ensure!(
-                !is_public.any(|is_held| is_held),
-                FEATURE_NOT_SUPPORTED,
-                "revoking a privilege on a built-in {noun} from PUBLIC is not supported"
-            );
+        Ok(found.map(|builtin| vec![builtin]))
+    }
+
+    /// The system schemas have neither sequences nor procedures.
+    fn builtins_in(&self, schema: &str, kind: &str) -> Vec<Builtin> {
+        match kind {
+            "TABLE" => {
+                let engine = &self.context.session().instance.engine;
+                let tables = engine.system_tables(schema);
+                tables.iter().map(|own| Builtin::relation(own)).collect()
+            }
+            "FUNCTION" | "ROUTINE" if schema == "pg_catalog" => signatures()
+                .filter(is_catalog_function)
+                .map(|signature| Builtin::of_signature(signature, None))
+                .collect(),
+            _ => Vec::new(),
         }
-        Ok(true)
     }
 
     /// That includes the functions of extensions.
-    fn is_builtin_function(&self, object: &Node) -> Result<bool> {
+    fn builtin_function(&self, object: &Node) -> Result<Option<Builtin>> {
         let Node::ObjectWithArgs(function) = object else {
-            return Ok(false);
+            return Ok(None);
         };
         if self.find_routine("ROUTINE", function).is_ok() {
-            return Ok(false);
+            return Ok(None);
         }
         let (qualifier, name) = function.objname.split()?;
         let objects = self.context.catalog().objects();
@@ -90,28 +125,90 @@ impl Editor {
                 .is_some_and(|own| qualifier.is_none_or(|schema| own.schema == schema)),
             None => qualifier.is_none_or(is_system_schema),
         };
+        let type_oids = self.argument_oids(function)?;
+        let mut matching = signatures_named(name);
+        matching.retain(|(signature, extension)| {
+            is_visible(*extension)
+                && (function.args_unspecified || signature.parameters == type_oids)
+        });
+        ensure!(
+            matching.len() <= 1 || !function.args_unspecified,
+            AMBIGUOUS_FUNCTION,
+            "function name \"{name}\" is not unique"
+        );
+        if let Some((signature, extension)) = matching.into_iter().next() {
+            return Ok(Some(Builtin::of_signature(signature, extension)));
+        }
+        // One function here may stand for several of PostgreSQL's.
         let types = self.argument_types(function)?;
-        Ok(resolve_call(name, &types, &is_visible, &[]).is_ok())
+        Ok(match resolve_call(name, &types, &is_visible, &[]) {
+            Ok(Resolution::Builtin(function)) => Some(Builtin::function(&function)),
+            _ => None,
+        })
     }
 
-    fn is_builtin_type(&self, object: &Node) -> bool {
+    /// Only a built-in function can take the pseudo-type `"any"`.
+    fn argument_oids(&self, function: &ast::ObjectWithArgs) -> Result<Vec<Oid>> {
+        let mut oids = Vec::new();
+        for argument in &function.objargs {
+            match argument {
+                Node::TypeName(ty) if ty.names.name() == "any" => oids.push(ANY_OID),
+                Node::TypeName(ty) => oids.push(bind_type(ty, &*self.context)?.0.oid()),
+                _ => {}
+            }
+        }
+        Ok(oids)
+    }
+
+    fn builtin_type(&self, object: &Node) -> Result<Option<Builtin>> {
         let Some(names) = ast::Names::of(object.items()) else {
-            return false;
+            return Ok(None);
         };
         let name = ast::TypeName {
             names,
             ..ast::TypeName::default()
         };
-        bind_type(&name, &*self.context).is_ok_and(|(ty, _)| !ty.is_user_defined())
+        let found = bind_type(&name, &*self.context).ok();
+        let Some((ty, _)) = found.filter(|(ty, _)| !ty.is_user_defined()) else {
+            return Ok(None);
+        };
+        ensure!(
+            ty.element().is_none(),
+            INVALID_GRANT_OPERATION,
+            "cannot set privileges of array types"
+        );
+        Ok(Some(Builtin::of_type(ty)))
     }
 }
 
-fn require_listed(noun: &str, object: &Node, names: &[&str]) -> Result<()> {
-    let name = text(object)?;
+/// It is neither an operator nor a part of an extension.
+fn is_catalog_function(signature: &Signature) -> bool {
+    let mut types = signature
+        .parameters
+        .iter()
+        .filter_map(|oid| Type::from_oid(*oid));
+    signature.name.starts_with(char::is_alphabetic) && !types.any(Type::is_extension)
+}
+
+/// Whether a list needs no record.
+fn is_unchanged(builtin: &Builtin, list: &AccessList) -> bool {
+    let has_columns = list.entries().iter().any(|entry| entry.column.is_some());
+    list.is_initial(builtin.public_privileges()) && !has_columns
+}
+
+fn language(name: &str) -> Result<Builtin> {
+    match name {
+        "sql" | "plpgsql" | "wasm" => Ok(Builtin::new(BuiltinKind::Language, name)),
+        "c" | "internal" => bail!(WRONG_OBJECT_TYPE, "language \"{name}\" is not trusted"),
+        _ => bail!(UNDEFINED_OBJECT, "language \"{name}\" does not exist"),
+    }
+}
+
+fn tablespace(name: &str) -> Result<Builtin> {
     ensure!(
-        names.contains(&name.as_str()),
+        name == "pg_default",
         UNDEFINED_OBJECT,
-        "{noun} \"{name}\" does not exist"
+        "tablespace \"{name}\" does not exist"
     );
-    Ok(())
+    Ok(Builtin::new(BuiltinKind::Tablespace, name))
 }

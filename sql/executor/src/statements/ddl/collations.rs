@@ -58,6 +58,7 @@ impl Editor {
 fn rules_of(options: &[ast::DefElem]) -> Result<Collation> {
     let mut locale = None;
     let mut is_icu = false;
+    let mut is_deterministic = true;
     for option in options {
         let value = text(&option.arg)?;
         match (option.defname.as_str(), value.to_lowercase().as_str()) {
@@ -70,11 +71,7 @@ fn rules_of(options: &[ast::DefElem]) -> Result<Collation> {
                 "unrecognized collation provider: {other}"
             ),
             ("deterministic", flag) => match parse_bool(flag) {
-                Some(true) => {}
-                Some(false) => {
-                    return Err(Error::unsupported("a nondeterministic collation")
-                        .with_hint("The type citext ignores case."));
-                }
+                Some(flag) => is_deterministic = flag,
                 None => bail!(SYNTAX_ERROR, "deterministic requires a Boolean value"),
             },
             (name, _) => bail!(
@@ -90,8 +87,18 @@ fn rules_of(options: &[ast::DefElem]) -> Result<Collation> {
         );
     };
     if is_icu {
-        return Collation::of_icu_locale(&locale);
+        let rules = Collation::of_icu_locale(&locale)?;
+        return Ok(if is_deterministic {
+            rules
+        } else {
+            rules.nondeterministic()
+        });
     }
+    ensure!(
+        is_deterministic,
+        FEATURE_NOT_SUPPORTED,
+        "nondeterministic collations not supported with this provider"
+    );
     Collation::of_locale(&locale).ok_or_else(|| {
         error!(INVALID_PARAMETER_VALUE, "invalid locale name: \"{locale}\"")
             .with_hint("pg_collation lists the locales.")

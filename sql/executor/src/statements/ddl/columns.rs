@@ -381,7 +381,9 @@ impl Editor {
             self.alter_identity(oid, position, &[SequenceOption::Type(ty)])
                 .await?;
         }
-        let keeps_rows = proofs::keeps_rows(&self.context, &table, position, &conversion, ty);
+        let keeps_collation = self.table(oid)?.columns[position].collation == old.collation;
+        let keeps_rows = proofs::keeps_rows(&self.context, &table, position, &conversion, ty)
+            && (keeps_collation || !proofs::is_in_expression(&table, position));
         table.columns[position].ty = ty;
         table.columns[position].typmod = typmod;
         if keeps_rows {
@@ -402,7 +404,7 @@ impl Editor {
         self.revalidate_foreign_keys(
             oid,
             position,
-            keeps_rows && (ty == old.ty || !proofs::is_timestamp(ty)),
+            keeps_rows && keeps_collation && (ty == old.ty || !proofs::is_timestamp(ty)),
         )
         .await
     }

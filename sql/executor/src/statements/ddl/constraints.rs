@@ -315,6 +315,10 @@ impl Editor {
         let oid = table.oid;
         let columns = Vec::from_iter(index.keys.iter().filter_map(IndexKey::column));
         let is_immediate = options.deferral.is_none() && options.exclusion.is_empty();
+        // Rows are stored under the bytes of their key, which equal texts may not share.
+        let collations = self.key_collations(&table, &index, &options)?;
+        let is_row_key =
+            primary && is_immediate && !collations.iter().any(|own| own.is_nondeterministic());
         if primary {
             let is_first = !table
                 .constraints
@@ -346,7 +350,7 @@ impl Editor {
             table,
             Index {
                 unique: is_immediate,
-                primary: primary && is_immediate,
+                primary: is_row_key,
                 ..index
             },
             options,
@@ -354,7 +358,7 @@ impl Editor {
         .await?;
         self.update(oid, |table| table.constraints.push(constraint))
             .await?;
-        if primary && !is_immediate {
+        if primary && !is_row_key {
             self.validate(oid, None).await
         } else {
             Ok(())
@@ -453,7 +457,7 @@ impl Editor {
             "a foreign key cannot join a temporary and a permanent table"
         );
 
-        let columns = match parent.primary_key().and_then(Index::columns) {
+        let columns = match parent.declared_primary_key().and_then(Index::columns) {
             _ if !columns.is_empty() => column_positions(&parent, columns)?,
             Some(key) => key,
             None => bail!(

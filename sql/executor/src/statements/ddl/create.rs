@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sql_planner::binder::{bind_query, bind_view, define_view, is_updatable};
+use sql_planner::binder::{
+    bind_query, bind_view, check_view, define_view, is_updatable, result_collations,
+};
 use sql_planner::definition;
 use sql_planner::internal::{Bound, BoundStatement, OutputColumn};
 use sql_planner::metadata::{Column, Oid, Privilege, Schema, Table, TableKind, View};
@@ -350,6 +352,7 @@ impl Editor {
                 ));
             }
             add_result_columns(&mut table, &definition.columns, &bound.columns)?;
+            self.copy_collations(&mut table, definition)?;
             self.save(table).await?;
             self.update_options(oid, |options| options.on_commit = definition.on_commit)
                 .await?;
@@ -363,6 +366,10 @@ impl Editor {
         let (query, columns) = define_view(&definition.query, &*context, &*context)?;
         self.check_view_sources(&table, &query)?;
         add_result_columns(&mut table, &definition.columns, &columns)?;
+        // The columns of a plain view get theirs whenever it is expanded.
+        if definition.kind == ObjectKind::MaterializedView {
+            self.copy_collations(&mut table, definition)?;
+        }
         let view = View {
             query,
             sources: Vec::new(),
@@ -378,12 +385,12 @@ impl Editor {
             .await?;
         self.set_view_options(oid, &definition.view_options).await?;
         self.context.check_continuous(oid)?;
-        let bound = bind_view(self.catalog().require(oid)?, &*self.context)?;
-        if definition.with_data {
-            self.populate(oid, &bound).await.map(Some)
-        } else {
-            Ok(None)
+        let view = self.catalog().require(oid)?.clone();
+        if !definition.with_data {
+            return check_view(&view, &*self.context).map(|()| None);
         }
+        let bound = bind_view(&view, &*self.context)?;
+        self.populate(oid, &bound).await.map(Some)
     }
 
     pub(super) async fn set_view_options(
@@ -479,6 +486,14 @@ impl Editor {
             .settings
             .set_identity(identity, true)?;
         self.context = self.context.scope.context();
+        Ok(())
+    }
+
+    fn copy_collations(&self, table: &mut Table, definition: &QueryDefinition) -> Result<()> {
+        let collations = result_collations(&definition.query, &*self.context)?;
+        for (column, collation) in table.columns.iter_mut().zip(collations) {
+            column.collation = collation;
+        }
         Ok(())
     }
 

@@ -220,7 +220,12 @@ impl Editor {
             .iter()
             .find(|own| own.database == database && own.role == role)
             .map_or(&[][..], |own| &own.settings);
-        let may_change = |name: &str| context.is_superuser() || !is_privileged(name);
+        let may_change = |name: &str| {
+            // A privilege belongs to one database, so it cannot change the settings of others.
+            let is_here = database == context.catalog().database().oid;
+            let is_granted = is_here && context.require_settable(name).is_ok();
+            context.is_superuser() || !is_privileged(name) || is_granted
+        };
         let change = |name: &str, value| SharedChange::Setting {
             database,
             role: role.clone(),

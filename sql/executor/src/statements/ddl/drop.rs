@@ -180,6 +180,10 @@ impl Editor {
             Type::all()
                 .filter(|ty| ty.element().is_none() && ty.extension() == Some(&extension.name))
         });
+        let privileges = extension.into_iter().flat_map(|extension| {
+            let records = objects.builtins();
+            records.filter(|(_, builtin)| builtin.extension() == Some(&extension.name))
+        });
         let parts = objects
             .of_relation(oid)
             .map(|object| object.oid)
@@ -187,6 +191,7 @@ impl Editor {
         parts
             .chain(self.owned_sequences(oid, None))
             .chain(members.map(Type::oid))
+            .chain(privileges.map(|(record, _)| record.oid))
             .collect()
     }
 

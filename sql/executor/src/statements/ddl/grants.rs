@@ -24,8 +24,12 @@ impl Editor {
         let grantees = self.grantees(statement).await?;
         let mut targets = Vec::new();
         for object in &statement.objects {
-            if !self.grant_on_builtin(statement, object, &grantees)? {
+            let Some(builtins) = self.builtin_targets(statement, object)? else {
                 targets.extend(self.grant_targets(statement, object).await?);
+                continue;
+            };
+            for builtin in builtins {
+                Box::pin(self.grant_on_builtin(statement, builtin, &grantees)).await?;
             }
         }
         for oid in targets {
@@ -33,7 +37,8 @@ impl Editor {
             let mut list = self.access_list(oid)?;
             let table = catalog.table(oid).map(|table| &**table);
             let mut requested = requested(statement, list.all, table)?;
-            let grantor = self.choose_grantor(oid, &list, &mut requested, statement)?;
+            let grantor =
+                self.choose_grantor(&self.describe(oid), &list, &mut requested, statement)?;
             apply(statement, &mut list, grantor, &grantees, &requested)?;
             self.save_access_list(oid, list).await?;
         }
@@ -152,9 +157,9 @@ impl Editor {
 
     /// The role in whose name the user acts, or `None` for the owner. Removes the privileges that
     /// it may not grant.
-    fn choose_grantor(
+    pub(super) fn choose_grantor(
         &self,
-        oid: Oid,
+        object: &str,
         list: &AccessList,
         requested: &mut Vec<Requested>,
         statement: &ast::GrantStmt,
@@ -174,8 +179,7 @@ impl Editor {
         ensure!(
             held.iter().any(is_relevant),
             INSUFFICIENT_PRIVILEGE,
-            "permission denied for {}",
-            self.describe(oid)
+            "permission denied for {object}"
         );
 
         let option_count = |role: &&str| {
@@ -211,7 +215,6 @@ impl Editor {
             } else {
                 "not all"
             };
-            let object = self.describe(oid);
             let warning = if statement.is_grant {
                 Error::new(
                     "01007",
@@ -249,11 +252,7 @@ impl Editor {
 
     /// Stores the owner and the privileges of a schema, relation or other object.
     pub(super) async fn save_access_list(&mut self, oid: Oid, list: AccessList) -> Result<()> {
-        ensure!(
-            list.entries().len() <= ENTRIES_MAX,
-            PROGRAM_LIMIT_EXCEEDED,
-            "an object can have at most {ENTRIES_MAX} privileges"
-        );
+        check_size(&list)?;
         let catalog = self.catalog();
         if let Some(object) = catalog.objects().get(oid) {
             let mut object = Object::clone(object);
@@ -303,8 +302,9 @@ impl Editor {
     pub(super) fn require_type_usage(&self, old: &[Type], new: &[Type]) -> Result<()> {
         let gained = new
             .iter()
-            .filter(|ty| ty.is_user_defined() && old.iter().all(|known| known.oid() != ty.oid()));
-        for oid in gained.copied().filter_map(type_reference) {
+            .filter(|ty| old.iter().all(|known| known.oid() != ty.oid()));
+        for &ty in gained {
+            let oid = type_reference(ty).unwrap_or(ty.oid());
             let is_allowed =
                 self.context.is_superuser() || self.context.may_use_type(self.context.user(), oid);
             ensure!(
@@ -316,6 +316,15 @@ impl Editor {
         }
         Ok(())
     }
+}
+
+pub(super) fn check_size(list: &AccessList) -> Result<()> {
+    ensure!(
+        list.entries().len() <= ENTRIES_MAX,
+        PROGRAM_LIMIT_EXCEEDED,
+        "an object can have at most {ENTRIES_MAX} privileges"
+    );
+    Ok(())
 }
 
 /// The privileges that a statement names, for an object that has `all`.
@@ -378,6 +387,8 @@ fn parse_privilege(name: &str) -> Result<Privilege> {
         "create" => Privilege::Create,
         "connect" => Privilege::Connect,
         "execute" => Privilege::Execute,
+        "set" => Privilege::Set,
+        "alter system" => Privilege::AlterSystem,
         "temp" | "temporary" => Privilege::Temporary,
         _ => bail!(SYNTAX_ERROR, "unrecognized privilege type \"{name}\""),
     })

@@ -31,6 +31,7 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Database => "database",
         Definition::Options(_) => "options",
         Definition::DefaultGrants(..) => "default privileges",
+        Definition::Builtin(builtin) => builtin.noun(),
         Definition::Enum(_)
         | Definition::Composite(_)
         | Definition::Domain(..)

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_planner::binder::{bind_scalar, bind_stored};
+use sql_planner::binder::{bind_scalar, bind_stored, collation_over};
 use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_columns};
 use sql_planner::metadata::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_syntax::ast::{self, Node};
-use sql_types::internal::is_hashed_as_released;
-use sql_types::{NO_TYPMOD, Result};
+use sql_types::internal::{Collation, Error, is_hashed_as_released};
+use sql_types::{NO_TYPMOD, Result, Type};
 
 use super::{Editor, proofs};
-use crate::catalog::partitions::position_in;
+use crate::catalog::partitions::{KeyOrder, position_in};
 use crate::catalog::rules::{CONDITION, Rules, bind_key};
 use crate::foundation::names::is_temporary_schema;
 use crate::syntax::{KeyDefinition, Name, ObjectKind, column_reference};
@@ -65,9 +65,9 @@ impl Editor {
             "cannot use \"list\" partition strategy with more than one column"
         );
         let mut keys = Vec::new();
+        let mut collations = BTreeMap::new();
         let mut has_postgres_hash = false;
         for part in &spec.part_params {
-            self.declared_collation(&part.collation)?;
             let expr = if part.name.is_empty() {
                 part.expr.clone()
             } else {
@@ -102,21 +102,13 @@ impl Editor {
                 INVALID_OBJECT_DEFINITION,
                 "a partition key cannot be a constant or use a generated column"
             );
-            // Bounds are compared by their bytes.
-            let default = self.catalog().locale().collation;
-            let is_collated = |position: &usize| {
-                let column = &table.columns[*position];
-                !column.collation.unwrap_or(default).is_bytewise()
-            };
-            if strategy == Strategy::Range
-                && bound.ty.is_collatable()
-                && bound.columns().iter().any(is_collated)
-            {
-                return Err(sql_types::Error::unsupported(
-                    "a range partition key with a linguistic collation",
-                )
-                .with_hint("Declare the column with COLLATE \"C\"."));
+            let declared = self.key_clause(&table, &key, &part.collation)?;
+            if bound.ty.is_collatable() {
+                let default = self.catalog().locale().collation;
+                let own = || collation_over(&bound, &table, default);
+                check_key_collation(strategy, bound.ty, declared.map_or_else(own, Ok)?)?;
             }
+            collations.extend(declared.map(|collation| (keys.len(), collation)));
             has_postgres_hash |= strategy == Strategy::Hash && !is_hashed_as_released(bound.ty);
             keys.push(key);
         }
@@ -135,6 +127,7 @@ impl Editor {
         }
         self.update_options(oid, |options| {
             options.partitioning = Some((strategy, keys));
+            options.partition_collations = collations;
             options.has_postgres_hash = has_postgres_hash;
         })
         .await
@@ -220,6 +213,8 @@ impl Editor {
         self.require_no_pending_checks(parent)?;
         require_same_columns(parent, table)?;
         let bound = self.bound(parent, spec)?;
+        let order = KeyOrder::of(&catalog, parent)?;
+        let comparable = order.bound(&bound);
         let mut affected = catalog.family(oid);
         for sibling in objects.partitions(parent.oid) {
             let Some((_, other)) = &objects.options(sibling).partition_of else {
@@ -227,7 +222,7 @@ impl Editor {
             };
             let name = &catalog.require(sibling)?.name;
             ensure!(
-                !conflicts(&bound, other),
+                !conflicts(&comparable, &order.bound(other)),
                 INVALID_OBJECT_DEFINITION,
                 "partition \"{}\" would overlap partition \"{name}\"",
                 table.name
@@ -389,8 +384,9 @@ impl Editor {
             (Strategy::Range, "r") => {
                 let lower = limits(&spec.lowerdatums)?;
                 let upper = limits(&spec.upperdatums)?;
+                let order = KeyOrder::of(&self.catalog(), parent)?;
                 ensure!(
-                    lower < upper,
+                    order.limits(&lower) < order.limits(&upper),
                     INVALID_OBJECT_DEFINITION,
                     "empty range bound specified for partition"
                 );
@@ -416,6 +412,19 @@ impl Editor {
     }
 }
 
+fn check_key_collation(strategy: Strategy, ty: Type, collation: Collation) -> Result<()> {
+    let is_array_range = strategy == Strategy::Range && ty.element().is_some();
+    let feature = if collation.is_nondeterministic() {
+        "a partition key with a nondeterministic collation"
+    } else if is_array_range && !collation.is_bytewise() {
+        "a range of arrays with a linguistic collation"
+    } else {
+        return Ok(());
+    };
+    Err(Error::unsupported(feature).with_hint("Give the key COLLATE \"C\"."))
+}
+
+/// Both bounds must have their [comparable](KeyOrder::bound) form.
 pub(super) fn conflicts(a: &PartitionBound, b: &PartitionBound) -> bool {
     match (a, b) {
         (PartitionBound::Default, PartitionBound::Default) => true,
@@ -461,6 +470,7 @@ fn require_same_columns(parent: &Table, table: &Table) -> Result<()> {
             typmod,
             not_null,
             generated,
+            collation,
             ..
         },
     ) in parent.visible_columns()
@@ -475,6 +485,12 @@ fn require_same_columns(parent: &Table, table: &Table) -> Result<()> {
             (own.ty, own.typmod, own.generated.is_some()) == (*ty, *typmod, generated.is_some()),
             DATATYPE_MISMATCH,
             "child table \"{}\" has different type for column \"{name}\"",
+            table.name
+        );
+        ensure!(
+            own.collation == *collation,
+            COLLATION_MISMATCH,
+            "child table \"{}\" has different collation for column \"{name}\"",
             table.name
         );
         ensure!(

@@ -38,7 +38,7 @@ pub(super) fn keeps_rows(
         && relabels(conversion, position, old.ty.base_with(old.typmod), is_utc).is_some()
 }
 
-fn is_in_expression(table: &Table, position: usize) -> bool {
+pub(super) fn is_in_expression(table: &Table, position: usize) -> bool {
     let keys = table.indexes.iter().flat_map(|index| &index.keys);
     let keys = keys.filter_map(|key| {
         if let IndexValue::Expression(text) = &key.value {

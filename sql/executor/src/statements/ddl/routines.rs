@@ -264,6 +264,7 @@ impl Editor {
             INVALID_FUNCTION_DEFINITION,
             "no function body specified"
         );
+        self.context.require_language(routine.language)?;
         if routine.language != Language::Wasm {
             let language = routine.language.name();
             ensure!(
@@ -433,6 +434,7 @@ impl Editor {
                         "VAR_SET_CURRENT" => self.context.settings.get(&name)?.to_owned(),
                         _ => continue,
                     };
+                    self.context.require_settable(&name)?;
                     routine.settings.push((name, value));
                 }
                 _ if routine.kind == RoutineKind::Procedure => {
@@ -607,6 +609,7 @@ impl Editor {
             &signatures,
         )? {
             Resolution::Builtin(function) => {
+                self.context.require_callable(&function, &[])?;
                 (Callee::Builtin(names.name().to_owned()), function.ret)
             }
             Resolution::Routine(position, element) => (

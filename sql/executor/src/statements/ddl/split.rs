@@ -11,7 +11,7 @@ use sql_types::Result;
 
 use super::Editor;
 use super::partitions::conflicts;
-use crate::catalog::partitions::convert;
+use crate::catalog::partitions::{KeyOrder, convert};
 use crate::evaluation::query::scan::Cursor;
 use crate::foundation::layout::{self, record};
 use crate::statements::dml::Writer;
@@ -26,17 +26,19 @@ impl Editor {
     ) -> Result<(Table, Cursor)> {
         let catalog = self.catalog();
         let taken = self.bound(parent, spec)?;
+        let order = KeyOrder::of(&catalog, parent)?;
+        let comparable = order.bound(&taken);
         let siblings = catalog
             .objects()
             .partitions(parent.oid)
             .filter_map(|oid| Some((oid, &self.options(oid).partition_of.as_ref()?.1)));
         let candidates = siblings.filter(|(_, bound)| {
-            conflicts(bound, &taken) || matches!(bound, PartitionBound::Default)
+            conflicts(&order.bound(bound), &comparable) || matches!(bound, PartitionBound::Default)
         });
         let source_partition =
             candidates.min_by_key(|(_, bound)| matches!(bound, PartitionBound::Default));
         let Some((oid, rest)) =
-            source_partition.and_then(|(oid, bound)| Some((oid, without(bound, &taken)?)))
+            source_partition.and_then(|(oid, bound)| Some((oid, without(bound, &taken, &order)?)))
         else {
             let hint = "Take one end of a range, some values of a list or of the default \
                 partition, or a remainder of twice the modulus.";
@@ -134,8 +136,13 @@ impl Editor {
 }
 
 /// What is left of a bound without a part of it, if that is one bound.
-fn without(whole: &PartitionBound, part: &PartitionBound) -> Option<PartitionBound> {
+fn without(
+    whole: &PartitionBound,
+    part: &PartitionBound,
+    order: &KeyOrder,
+) -> Option<PartitionBound> {
     use PartitionBound::{Default, Hash, List, Range};
+    let is_below = |a, b| order.limits(a) < order.limits(b);
     match (whole, part) {
         (Default, List(_) | Range(_)) => Some(Default),
         (List(all), List(taken)) => {
@@ -143,10 +150,10 @@ fn without(whole: &PartitionBound, part: &PartitionBound) -> Option<PartitionBou
             let rest = Vec::from_iter(all.iter().filter(|value| !taken.contains(value)).cloned());
             (!rest.is_empty() && rest.len() + taken.len() == all.len()).then_some(List(rest))
         }
-        (Range([lower, upper]), Range([from, to])) if from == lower && to < upper => {
+        (Range([lower, upper]), Range([from, to])) if from == lower && is_below(to, upper) => {
             Some(Range([to.clone(), upper.clone()]))
         }
-        (Range([lower, upper]), Range([from, to])) if from > lower && to == upper => {
+        (Range([lower, upper]), Range([from, to])) if is_below(lower, from) && to == upper => {
             Some(Range([lower.clone(), from.clone()]))
         }
         (

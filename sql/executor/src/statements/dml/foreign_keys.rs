@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use sql_planner::binder::sort_key;
 use sql_planner::internal::Expr;
 use sql_planner::metadata::{Index, Privilege, ReferentialAction, Table};
 use sql_planner::objects::{self, Deferral, IndexOptions};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::codec::encode_row;
-use sql_types::internal::{Datum, Error, Result, Type};
+use sql_types::internal::{Collation, Datum, Error, Result, Type};
 
 use super::deferred::verify_written;
 use super::writer::Change;
@@ -331,6 +332,40 @@ impl Link {
         value
     }
 
+    /// The collation of a part of a key, if it makes texts with different bytes equal.
+    fn nondeterministic_collation(&self, part: usize) -> Option<Collation> {
+        let (_, options) = &self.index;
+        let position = self.index_order.iter().position(|own| *own == part)?;
+        // The index of a partitioned table has no entries, and so only its declared collations.
+        let declared = options.declared_collations.get(&position).copied();
+        let of_column = self.parent.columns[self.key.columns[part]].collation;
+        declared
+            .or(of_column)
+            .filter(|own| own.is_nondeterministic())
+    }
+
+    /// A form of a key that is the same for all equal ones.
+    fn comparable(&self, mut value: Row) -> Row {
+        for (part, field) in value.iter_mut().enumerate() {
+            if let Some(collation) = self.nondeterministic_collation(part) {
+                *field = collation.comparable(field);
+            }
+        }
+        value
+    }
+
+    fn all_comparable<'a>(&self, values: &'a BTreeSet<Row>) -> Cow<'a, BTreeSet<Row>> {
+        if self.compares_bytes() {
+            return Cow::Borrowed(values);
+        }
+        let keys = values.iter().map(|value| self.comparable(value.clone()));
+        Cow::Owned(keys.collect())
+    }
+
+    fn compares_bytes(&self) -> bool {
+        (0..self.columns.len()).all(|part| self.nondeterministic_collation(part).is_none())
+    }
+
     /// Whether exactly one of a pair of columns has the type `character`.
     fn mixes_padding(&self, part: usize) -> bool {
         let [own, referenced] = [
@@ -391,8 +426,8 @@ impl Link {
                 })
             });
         }
-        if is_bounded == Some(true) && (0..self.columns.len()).all(|part| !self.mixes_padding(part))
-        {
+        let has_same_padding = (0..self.columns.len()).all(|part| !self.mixes_padding(part));
+        if is_bounded == Some(true) && has_same_padding && self.compares_bytes() {
             let rules = catalog.rules(self.child.oid)?;
             values.retain(|value, _| {
                 context
@@ -488,6 +523,7 @@ impl Link {
             return Ok(());
         }
         let mut cursor = self.children(context, &values)?;
+        let values = self.all_comparable(&values);
         while let Some(rows) = cursor.next_unfiltered(context).await? {
             cursor.count(context, rows.len(), 0);
             if let Some((row, _)) = self
@@ -541,18 +577,23 @@ impl Link {
         };
         // The cursor sees this statement's writes, so nothing is written until it ends.
         let mut cursor = self.children(context, values)?;
+        let values = self.all_comparable(values);
+        let replacements: BTreeMap<_, _> = replacements
+            .iter()
+            .map(|(old, new)| (self.comparable(old.clone()), new.as_ref()))
+            .collect();
         let mut changes = Vec::new();
         let mut budget = context.budget();
         while let Some(rows) = cursor.next_unfiltered(context).await? {
             let rows_read = rows.len();
-            let children = self.lock_children(context, rows, values, mode).await?;
+            let children = self.lock_children(context, rows, &values, mode).await?;
             cursor.count(context, rows_read, children.len());
             for (old, changed) in children {
                 if changed && context.transaction().isolation() != Isolation::ReadCommitted {
                     return Err(concurrent_update());
                 }
                 budget.charge_row(&old)?;
-                let replacement = replacements[&self.referenced_by(&old)].as_ref();
+                let replacement = replacements[&self.comparable(self.referenced_by(&old))];
                 let new = if deletes {
                     None
                 } else {
@@ -605,23 +646,29 @@ impl Link {
 
     /// A cursor whose key ranges contain every child row with one of the values.
     fn children(&self, context: &Context, values: &BTreeSet<Row>) -> Result<Cursor> {
-        let conditions = self
-            .columns
-            .iter()
-            .enumerate()
-            .filter_map(|(part, position)| {
-                let ty = self.child.columns[*position].ty;
-                // Any number of spaces may follow the value of a `character` parent.
-                if self.mixes_padding(part) && ty.base() != Type::Bpchar {
-                    return None;
+        let mut conditions = Vec::new();
+        for (part, position) in self.columns.iter().enumerate() {
+            let ty = self.child.columns[*position].ty;
+            // Any number of spaces may follow the value of a `character` parent.
+            if self.mixes_padding(part) && ty.base() != Type::Bpchar {
+                continue;
+            }
+            let list: Vec<_> = values
+                .iter()
+                .map(|value| padded_as(value[part].clone(), ty))
+                .collect();
+            if list.contains(&Datum::Null) {
+                continue;
+            }
+            let mut condition = column_in(&self.child, *position, list);
+            if let Some(collation) = self.nondeterministic_collation(part) {
+                for operand in &mut condition.args {
+                    *operand = sort_key(operand, collation)?;
                 }
-                let list: Vec<_> = values
-                    .iter()
-                    .map(|value| padded_as(value[part].clone(), ty))
-                    .collect();
-                (!list.contains(&Datum::Null)).then(|| column_in(&self.child, *position, list))
-            });
-        let filter = Expr::and(conditions.collect::<Vec<_>>());
+            }
+            conditions.push(condition);
+        }
+        let filter = Expr::and(conditions);
         let columns = self
             .columns
             .iter()
@@ -638,7 +685,8 @@ impl Link {
         ))
     }
 
-    /// Locks the rows that have one of the values. Returns those that still do, and whether each is
+    /// Locks the rows that have one of the [comparable](Self::comparable) values.
+    /// Returns those that still do, and whether each is
     /// newer than the snapshot.
     async fn lock_children(
         &self,
@@ -647,7 +695,7 @@ impl Link {
         values: &BTreeSet<Row>,
         mode: LockMode,
     ) -> Result<Vec<(Row, bool)>> {
-        let matches = |row: &Row| values.contains(&self.referenced_by(row));
+        let matches = |row: &Row| values.contains(&self.comparable(self.referenced_by(row)));
         let keys = rows
             .iter()
             .filter(|row| matches(row))

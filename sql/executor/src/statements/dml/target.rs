@@ -46,6 +46,9 @@ impl Target {
         events: &[Event],
         assigned: Vec<usize>,
     ) -> Result<Self> {
+        if context.has_builtin_restrictions() {
+            require_row_functions(context, &rules, events)?;
+        }
         let keeps_rows = rules
             .triggers
             .iter()
@@ -527,4 +530,20 @@ fn already_modified() -> sql_types::Error {
         TRIGGERED_DATA_CHANGE_VIOLATION,
         "tuple to be changed was already modified by an operation triggered by the current command"
     )
+}
+
+/// Checks that the user may call the functions that are evaluated for each written row.
+fn require_row_functions(context: &Context, rules: &Rules, events: &[Event]) -> Result<()> {
+    let writes_rows = events.contains(&Event::Insert) || events.contains(&Event::Update);
+    // A foreign key's action needs no privilege of the user.
+    if !writes_rows
+        || context
+            .is_cascading
+            .load(std::sync::atomic::Ordering::Relaxed)
+    {
+        return Ok(());
+    }
+    rules
+        .row_expressions()
+        .try_for_each(|expr| context.require_calls(expr))
 }

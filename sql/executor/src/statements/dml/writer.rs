@@ -403,6 +403,9 @@ pub(crate) async fn default_values(
                 .collect()
         }
         Some(ColumnDefault::Expression(expr)) => {
+            if count > 0 {
+                context.require_calls(expr)?;
+            }
             let mut values = Vec::with_capacity(count);
             let mut budget = context.budget();
             for _ in 0..count {

@@ -261,6 +261,7 @@ pub(crate) fn run_block(
     body: &str,
     control: Option<&mut dyn Control>,
 ) -> Result<()> {
+    context.require_language(Language::PlPgSql)?;
     let program = parser::parse(body, Language::PlPgSql, context)?;
     let mut interpreter = Interpreter::new(
         enter(context)?,

@@ -34,7 +34,8 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
             return Ok(record(changed_row(call, trigger)?));
         }
         Callee::Builtin(name) => {
-            let row = update_search_column(context, call, trigger, name.ends_with("_column"))?;
+            let is_per_row = name == "tsvector_update_trigger_column";
+            let row = update_search_column(context, call, trigger, is_per_row)?;
             return Ok(record(Some(&row)));
         }
     };

@@ -42,8 +42,15 @@ impl BtreeSearch {
     pub(super) fn new(index: &BoundIndex, conjuncts: &[&Expr]) -> Self {
         let mut equalities = Vec::new();
         let mut bounds = Vec::new();
-        for (key, sort_key) in index.keys.iter().zip(&index.sort_keys) {
-            let (equal, other): (Vec<_>, _) = Condition::all(key, conjuncts)
+        for (part, (key, sort_key)) in index.keys.iter().zip(&index.sort_keys).enumerate() {
+            let mut conditions = Vec::from_iter(Condition::all(key, conjuncts));
+            // Such entries do not serve equality by bytes either.
+            if let Some(sort_key) = index.nondeterministic_key(part) {
+                conditions.retain(|condition| condition.form == Form::Null);
+                conditions.extend(Condition::all(sort_key, conjuncts));
+            }
+            let (equal, other): (Vec<_>, _) = conditions
+                .into_iter()
                 .partition(|condition| condition.comparison == Comparison::Eq);
             let Some(equality) = equal.into_iter().min_by_key(|condition| condition.form) else {
                 bounds = other;
@@ -144,9 +151,10 @@ impl BtreeSearch {
         let mut backward = None;
         let last = order.last()?;
         let is_fixed = |sort: &&SortKey| {
-            index.keys[..fixed]
-                .iter()
-                .any(|key| same_value(key, sorted_value(&sort.expr)))
+            (0..fixed).any(|part| match index.nondeterministic_key(part) {
+                Some(sort_key) => same_value(sort_key, &sort.expr),
+                None => same_value(&index.keys[part], sorted_value(&sort.expr)),
+            })
         };
         for (part, sort) in (fixed..).zip(order.iter().filter(|sort| !is_fixed(sort))) {
             index

@@ -279,9 +279,15 @@ impl AccessPath {
         let Some(partitions) = &self.rules.partitions else {
             return Ok(Vec::new());
         };
-        let found: Vec<_> = Condition::all(&partitions.key[0], &self.conjuncts())
+        let conjuncts = self.conjuncts();
+        let mut found: Vec<_> = Condition::all(&partitions.key[0], &conjuncts)
             .filter(|found| !matches!(found.form, Form::Null | Form::Pattern))
             .collect();
+        // The bounds are not in the order of their bytes.
+        if let Some(sort_key) = &partitions.first_sort_key {
+            found.retain(|condition| condition.comparison == Comparison::Eq);
+            found.extend(Condition::all(sort_key, &conjuncts));
+        }
         let mut conditions = Vec::new();
         for condition @ Condition {
             comparison, form, ..

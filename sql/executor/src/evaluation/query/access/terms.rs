@@ -1,7 +1,7 @@
 //! Searches an index whose entries are terms: every method except B-tree. All conditions are
 //! checked again on the rows.
 
-use sql_planner::internal::{Expr, ExprKind};
+use sql_planner::internal::{Comparison, Expr, ExprKind};
 use sql_planner::metadata::Table;
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::index::{Search, Term};
@@ -140,9 +140,10 @@ impl TermSearch {
             let mut budget = context.budget();
             for operand in operands {
                 context.check_interrupt()?;
+                let operand = index.stored_value(test.part, operand);
                 alternatives.push(
                     match class
-                        .search(test.operator, operand, [key.ty.base(), ty], context)?
+                        .search(test.operator, &operand, [key.ty.base(), ty], context)?
                         .under(&prefix)
                     {
                         Search::Spans(spans) if class.is_sparse() => {
@@ -210,7 +211,11 @@ impl Test {
                 )
             }
             _ => {
-                let found = Condition::new(key, conjunct, expr)
+                let equality = Condition::new(key, conjunct, expr)
+                    .filter(|found| found.comparison == Comparison::Eq);
+                // Sort keys do not serve comparisons by bytes.
+                let found = equality
+                    .or_else(|| Condition::new(index.ordered_key(part)?, conjunct, expr))
                     .filter(|found| matches!(found.form, Form::Value | Form::List))?;
                 let selectivity = selectivity(table, key, &found);
                 (

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use sql_planner::binder::{collation_over, depends_on_collation, require_collatable};
 use sql_planner::metadata::{Index, IndexKey, Oid, Table};
 use sql_planner::objects::IndexOptions;
-use sql_types::Result;
-use sql_types::internal::Collation;
+use sql_syntax::ast::Names;
+use sql_types::index::OperatorClass;
+use sql_types::internal::{Collation, Error, Result};
 
 use crate::catalog::rules::{BoundIndex, bind_key};
 use crate::statements::ddl::Editor;
@@ -22,28 +23,84 @@ impl Editor {
         shape: &IndexShape,
         keys: &[IndexKey],
     ) -> Result<BTreeMap<usize, Collation>> {
-        let catalog = self.catalog();
         let mut declared = BTreeMap::new();
         for (part, (definition, key)) in shape.keys.iter().zip(keys).enumerate() {
-            let Some(collation) = self.declared_collation(&definition.collation)? else {
-                continue;
-            };
-            let value = bind_key(&catalog, table, key)?;
-            require_collatable(value.ty)?;
-            let of_column = key
-                .column()
-                .and_then(|position| table.columns[position].collation);
-            let is_redundant = if self.context.session().database.store.is_level_6() {
-                of_column.map(Collation::oid) == Some(collation.oid())
-            } else {
-                let own = collation_over(&value, table, catalog.locale().collation);
-                collation.is_bytewise() && own.is_ok_and(Collation::is_bytewise)
-            };
-            if !is_redundant {
-                declared.insert(part, collation);
-            }
+            let collation = self.key_clause(table, key, &definition.collation)?;
+            declared.extend(collation.map(|collation| (part, collation)));
         }
         Ok(declared)
+    }
+
+    /// The same for one part of an index or partition key.
+    pub(in crate::statements::ddl) fn key_clause(
+        &self,
+        table: &Table,
+        key: &IndexKey,
+        clause: &Names,
+    ) -> Result<Option<Collation>> {
+        let catalog = self.catalog();
+        let Some(collation) = self.declared_collation(clause)? else {
+            return Ok(None);
+        };
+        let value = bind_key(&catalog, table, key)?;
+        require_collatable(value.ty)?;
+        let of_column = key
+            .column()
+            .and_then(|position| table.columns[position].collation);
+        let is_redundant = if self.context.session().database.store.is_level_6() {
+            of_column.map(Collation::oid) == Some(collation.oid())
+        } else {
+            let own = collation_over(&value, table, catalog.locale().collation);
+            collation.is_bytewise() && own.is_ok_and(Collation::is_bytewise)
+        };
+        Ok((!is_redundant).then_some(collation))
+    }
+
+    /// The collation of each key part of an index. Other types than text have `C`.
+    pub(in crate::statements::ddl) fn key_collations(
+        &self,
+        table: &Table,
+        index: &Index,
+        options: &IndexOptions,
+    ) -> Result<Vec<Collation>> {
+        let catalog = self.catalog();
+        let mut collations = Vec::new();
+        for (part, key) in index.keys.iter().enumerate() {
+            let value = bind_key(&catalog, table, key)?;
+            collations.push(match options.declared_collations.get(&part) {
+                _ if !value.ty.is_collatable() => Collation::BYTES,
+                Some(declared) => *declared,
+                None => collation_over(&value, table, catalog.locale().collation)?,
+            });
+        }
+        Ok(collations)
+    }
+
+    /// Refuses an index that would have to find equal texts by their bytes.
+    fn check_nondeterministic(&self, table: &Table, index: &BoundIndex, part: usize) -> Result<()> {
+        let key = &index.definition.keys[part];
+        let mut partition_keys = self.options(table.oid).partitioning.iter();
+        let is_partition_key =
+            partition_keys.any(|(_, parts)| parts.iter().any(|own| own.value == key.value));
+        let is_array = index.keys[part].ty.element().is_some();
+        if index.definition.primary {
+            let error = Error::unsupported("giving a primary key a nondeterministic collation");
+            return Err(error.with_hint("Drop the key, change the column, and add the key again."));
+        }
+        let feature = if is_for_patterns(key) {
+            "an operator class for patterns"
+        } else if index.is_exclusion() {
+            "an exclusion constraint"
+        } else if index.is_key() && is_array {
+            "a unique array"
+        } else if index.is_key() && is_partition_key {
+            "a unique partition key"
+        } else {
+            return Ok(());
+        };
+        Err(Error::unsupported(format_args!(
+            "{feature} with a nondeterministic collation"
+        )))
     }
 
     /// The options for new entries of an index, under today's collations.
@@ -55,25 +112,26 @@ impl Editor {
     ) -> Result<IndexOptions> {
         options.collations.clear();
         options.collation_version = None;
+        let bound = BoundIndex::new(&self.catalog(), table, index, options.clone())?;
+        let collations = self.key_collations(table, index, &options)?;
+        for (part, collation) in collations.iter().enumerate() {
+            if collation.is_nondeterministic() {
+                self.check_nondeterministic(table, &bound, part)?;
+            }
+        }
         // Neither has entries. Rows must stay readable under any version of the rules, so their
         // keys are always in byte order.
         if index.primary || self.catalog().objects().is_partitioned(table.oid) {
             return Ok(options);
         }
-        let bound = BoundIndex::new(&self.catalog(), table, index, options.clone())?;
-        let default = self.catalog().locale().collation;
-        for (part, key) in bound.keys.iter().enumerate() {
-            let class = index.keys[part].operator_class.as_deref();
-            let is_for_patterns = class.is_some_and(|class| class.contains("_pattern_"));
-            let is_text = key.ty.is_collatable() && key.ty.element().is_none();
-            if bound.has_terms() || is_for_patterns || !is_text {
-                continue;
-            }
-            let collation = match options.declared_collations.get(&part) {
-                Some(declared) => *declared,
-                None => collation_over(key, table, default)?,
+        for (part, collation) in collations.into_iter().enumerate() {
+            let is_ordered = match bound.classes.get(part) {
+                None => !is_for_patterns(&index.keys[part]),
+                // These also hash their values, so equal texts must have the same bytes.
+                Some(class) => *class == OperatorClass::Ordered && !collation.is_nondeterministic(),
             };
-            if !collation.is_bytewise() {
+            let is_array = bound.keys[part].ty.element().is_some();
+            if is_ordered && !is_array && !collation.is_bytewise() {
                 options.collations.insert(part, collation);
             }
         }
@@ -127,4 +185,9 @@ impl Editor {
         }
         Ok(())
     }
+}
+
+fn is_for_patterns(key: &IndexKey) -> bool {
+    let class = key.operator_class.as_deref();
+    class.is_some_and(|class| class.contains("_pattern_"))
 }
