@@ -90,7 +90,7 @@ def a_much_lower_limit_is_met_by_compression(_root: Path) -> None:
 
 
 def a_replica_retires_its_dictionaries_after_an_erasure(_root: Path) -> None:
-    with resp_server(cores=2) as server, resp_server("--cache", *LIMIT, cores=1) as replica:
+    with resp_server(cores=2) as server, resp_server("--cache", *LIMIT, cores=3) as replica:
         follow(replica, server)
         with connect(server) as client, connect(replica) as reader:
             call(client, "SELECT 3")

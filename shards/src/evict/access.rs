@@ -259,7 +259,7 @@ impl AccessTracker {
         self.stamp_ms = now;
     }
 
-    /// Prefetches for [`AccessTracker::created`].
+    /// Prefetches for [`AccessTracker::created`] and [`AccessTracker::note_eviction`].
     #[inline]
     pub(crate) fn prefetch_history(&self, db: Db, partition: PartitionId, hash: u32) {
         self.history.prefetch(db, partition, hash);

@@ -15,7 +15,7 @@ const VOLATILE_EVICTION_COST: usize = 2;
 const LAG_DIVISOR: usize = 16;
 /// Eviction frees this much more than it must, so that small writes share its fixed cost.
 const SLACK_DIVISOR: usize = 8192;
-const SLACK_BYTES_MAX: usize = 512;
+const SLACK_BYTES_MAX: usize = 2048;
 /// Wheel entries swept per eviction while a sweep is running, so that it keeps up with them.
 const SWEEP_PER_EVICTION: usize = 16;
 /// Records of flushed databases that are freed before anything is evicted, and how many of them

@@ -57,6 +57,15 @@ pub(super) struct Pool {
     is_flooded: bool,
 }
 
+/// How sampled keys enter the pool.
+#[derive(Clone, Copy)]
+enum Insertion {
+    /// One by one, unless they are there already.
+    InPlace,
+    /// At the end, until [`Pool::keep_best`]. That mispredicts far fewer branches.
+    Append { score_min: u64 },
+}
+
 /// A shard's counters, which `CONFIG RESETSTAT` may lower.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
@@ -132,7 +141,7 @@ impl Pool {
         self.credit = 0;
     }
 
-    /// The lowest score that [`Pool::offer`] accepts.
+    /// The lowest score that would enter the pool.
     #[inline]
     fn score_min(&self) -> u64 {
         if self.candidates.len() < POOL {
@@ -149,11 +158,14 @@ impl Pool {
         heap: &Heap,
         sample: Sample<'_>,
         (db, partition): (Option<Db>, PartitionId),
-        may_repeat: bool,
+        insertion: Insertion,
         score: impl Fn(Record<'_>) -> Option<u64>,
     ) -> usize {
         let mut count = 0;
-        let mut score_min = self.score_min();
+        let mut score_min = match insertion {
+            Insertion::InPlace => self.score_min(),
+            Insertion::Append { score_min } => score_min,
+        };
         sample.visit(
             #[inline(always)]
             |entry| {
@@ -161,40 +173,48 @@ impl Pool {
                     return;
                 };
                 count += 1;
-                if score >= score_min {
-                    let candidate = Candidate {
-                        score,
-                        key: Sampled {
-                            entry,
-                            partition,
-                            db,
-                        },
-                    };
-                    if may_repeat {
-                        self.offer(candidate)
-                    } else {
-                        self.insert(candidate)
-                    }
+                if score < score_min {
+                    return;
+                }
+                let key = Sampled {
+                    entry,
+                    partition,
+                    db,
+                };
+                if let Insertion::InPlace = insertion {
+                    self.offer(Candidate { score, key });
                     score_min = self.score_min();
+                } else {
+                    self.candidates.push(Candidate { score, key });
                 }
             },
         );
         count
     }
 
+    /// Restores the order and the size of the pool after [`Insertion::Append`].
+    #[inline(never)]
+    fn keep_best(&mut self) {
+        let candidates = &mut self.candidates;
+        if candidates.len() > POOL {
+            let surplus = candidates.len() - POOL;
+            candidates.select_nth_unstable_by_key(surplus, |it| it.score);
+            candidates.drain(..surplus);
+        }
+        candidates.sort_unstable_by_key(|it| it.score);
+    }
+
+    /// Inserts a single candidate in its place.
     #[inline(never)]
     fn offer(&mut self, candidate: Candidate) {
         // A key that is here with an older score only wastes a place. Scores are often equal, so
         // the handles are compared first.
-        if !self.candidates.iter().any(|other| {
+        let is_present = self.candidates.iter().any(|other| {
             other.key.entry.handle == candidate.key.entry.handle && other.score == candidate.score
-        }) {
-            self.insert(candidate);
+        });
+        if is_present {
+            return;
         }
-    }
-
-    #[inline(always)]
-    fn insert(&mut self, candidate: Candidate) {
         let at = self
             .candidates
             .partition_point(|other| other.score < candidate.score);
@@ -203,6 +223,16 @@ impl Pool {
         } else if at > 0 {
             self.candidates.copy_within(1..at, 0);
             self.candidates[at - 1] = candidate;
+        }
+    }
+
+    /// Prefetches what evicting the next victims writes to. A new record then takes their slot.
+    fn prefetch_victims(&self, heap: &Heap, access: &AccessTracker) {
+        for Candidate { key, .. } in self.candidates.iter().rev().take(self.credit) {
+            heap.prefetch(key.entry.handle);
+            if let Some(db) = key.db.filter(|_| access.bytes() > 0) {
+                access.prefetch_history(db, key.partition, key.entry.hash);
+            }
         }
     }
 }
@@ -390,6 +420,7 @@ impl Sampler<'_> {
             }),
         };
         self.pool.credit = (sampled / self.keys_per_eviction).max(1);
+        self.pool.prefetch_victims(self.heap, access);
     }
 
     /// Whether the wheel is the better source of volatile keys. Each of its entries costs several
@@ -486,14 +517,19 @@ impl Sampler<'_> {
                 .iter()
                 .flatten()
                 .for_each(|(_, _, sample)| prefetch_records(heap, *sample));
+            let pool = &mut *self.pool;
+            let insertion = if len < KEYS_WITHOUT_REPEATS {
+                Insertion::InPlace
+            } else {
+                Insertion::Append {
+                    score_min: pool.score_min(),
+                }
+            };
             for &(db, partition, sample) in positions.iter().flatten() {
-                sampled += self.pool.offer_sample(
-                    heap,
-                    sample,
-                    (db, partition),
-                    len < KEYS_WITHOUT_REPEATS,
-                    score,
-                );
+                sampled += pool.offer_sample(heap, sample, (db, partition), insertion, score);
+            }
+            if let Insertion::Append { .. } = insertion {
+                pool.keep_best();
             }
             if sampled >= SAMPLE {
                 break;

@@ -561,10 +561,11 @@ fn eviction_frees_little_more_than_it_must() {
     (0..150_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::Never, START));
     let budget = shard.used_bytes() - 1;
     let record_bytes = shard.used_bytes() / 150_000;
+    let slack_bytes = budget / 8192;
     shard.set_memory_budget(Some(budget));
     assert!(shard.make_room(START));
     assert!(
-        (512..512 + record_bytes).contains(&(budget - shard.used_bytes())),
+        (slack_bytes..slack_bytes + record_bytes).contains(&(budget - shard.used_bytes())),
         "{} bytes",
         budget - shard.used_bytes()
     );

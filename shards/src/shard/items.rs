@@ -148,8 +148,12 @@ impl Shard {
     /// flushed, and with it the index.
     #[inline(never)]
     pub(super) fn remove_tags(&mut self, db: Option<Db>, handle: Handle) {
+        // A record's tags may be in another cache line than its header.
+        let uses_tags = |db: &Db| self.dbs[usize::from(db.0)].tags().len() > 0;
         let record = self.raw_record(handle);
-        if let Some(db) = db.filter(|_| !record.tags().is_empty()) {
+        if let Some(db) = db.filter(uses_tags)
+            && !record.tags().is_empty()
+        {
             let key = self.key(record.key());
             let place = (key.partition(), key.hash);
             self.dbs[usize::from(db.0)].remove_tags(&mut self.heap, place, handle);

@@ -128,6 +128,14 @@ impl Executor {
         }
     }
 
+    /// Inlined, this would copy the job's arguments for every request.
+    #[inline(never)]
+    fn restore_collections_of(&mut self, job: &Job<'_>) {
+        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
+        self.shard
+            .restore_collections(command, job.args, job.db, job.now);
+    }
+
     #[inline(never)]
     fn repeat<'a, S: Streak<'a>, const MAY_WRITE: bool>(
         &mut self,
@@ -175,9 +183,8 @@ impl Executor {
                     is_deferred: false,
                 };
             }
-            if MAY_WRITE {
-                self.shard
-                    .restore_collections(command, job.args, job.db, job.now);
+            if MAY_WRITE && self.shard.residency().has_large_stubs() {
+                self.restore_collections_of(&job);
             }
             let changes_before = self.shard.changes();
             if has_consumers {

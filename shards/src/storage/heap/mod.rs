@@ -317,7 +317,8 @@ impl Heap {
         }
     }
 
-    /// Prefetches a record's cache lines. Reads no memory except the stride table.
+    /// Prefetches a record's cache lines. Reads no memory except the stride table, so the record
+    /// may have been freed.
     #[inline(always)]
     pub(crate) fn prefetch(&self, handle: Handle) {
         let Some(&stride) = self.strides.get(handle.page()) else {
@@ -328,8 +329,9 @@ impl Heap {
             .cast_const();
         prefetch(start);
         // Covers the header, the key and a short value. The hardware prefetcher streams a longer
-        // one.
-        prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
+        // one. The stride is zero if a freed record's page has been released.
+        let covered_bytes = usize::from(stride).min(LINE_BYTES + 1);
+        prefetch(start.wrapping_add(covered_bytes).wrapping_sub(1));
     }
 
     /// Prefetches only a record's header.
