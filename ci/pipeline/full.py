@@ -192,7 +192,7 @@ def sql(server: Job) -> list[Job]:
     servers = Job("sql/servers", "bash ci/sql/applications/run_servers", (server, builds.sql_program()))
     in_locale = [
         Job(f"sql/en_us_{name}", f"SQL_LOCALE=en_US.UTF-8 python3 ci/sql/{name}.py --quick", suites.sql_needs(server))
-        for name in ("scalars", "queries", "analytics", "views", "dump", "tables", "indexes")
+        for name in ("scalars", "queries", "analytics", "views", "dump", "tables", "indexes", "inventory_functions")
     ]
     return [*suites.scripts("sql", suites.sql_needs(server)), *in_locale, applications, servers]
 

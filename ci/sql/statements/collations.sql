@@ -3,6 +3,7 @@ create collation numbers (provider = icu, locale = 'en-US-u-kn-true'); create co
 create collation loose (provider = 'icu', locale = 'de-u-ka-shifted', deterministic = true); create collation bytes from "C"; create collation again from numbers;
 create collation numbers from "C"; create collation if not exists numbers from "C"; create collation bad from "default"; create collation bad from nosuch;
 create collation bad (provider = nosuch, locale = 'C'); create collation bad (provider = icu); create collation bad (locale = 'xx_YY'); create collation bad (a = 1);
+create collation bad (locale = 'C', locale = 'C'); create collation encoded (provider = icu, locale = 'sv_SE.utf8'); select 'z' < 'ä' collate encoded;
 create table release (v text collate numbers unique, w text); insert into release select v, v from unnest('{1.10,1.9,1.09,a-c,ab,A2,a2,a10,B}'::text[]) v;
 select v from release order by v; select w from release order by w collate capitals; select w from release order by w collate public.loose;
 select v from release order by v collate bytes; select min(v), max(w collate again), count(*) filter (where v < 'a10') from release; insert into release values ('1.9');

@@ -185,12 +185,7 @@ fn derive<'e>(
 ) -> Result<Derived> {
     let mut derived = Derived::Default;
     for value in values.into_iter().filter(|value| value.ty.is_collatable()) {
-        let of_column = |id: usize| match columns(id) {
-            Some(Derived::Default) | None if value.ty == Type::Name => {
-                Derived::Column(Collation::BYTES)
-            }
-            known => known.unwrap_or_default(),
-        };
+        let of_column = |id: usize| columns(id).unwrap_or_default();
         let own = match &value.kind {
             ExprKind::Column(id) => of_column(*id),
             ExprKind::Subquery(subquery) => subquery
@@ -216,7 +211,11 @@ fn derive<'e>(
             }
             _ => derive(&value.args, columns)?,
         };
-        derived = derived.merge(own)?;
+        // The type `name` has a collation of its own.
+        derived = derived.merge(match own {
+            Derived::Default if value.ty == Type::Name => Derived::Column(Collation::BYTES),
+            _ => own,
+        })?;
     }
     Ok(derived)
 }

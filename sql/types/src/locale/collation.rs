@@ -118,6 +118,8 @@ impl Collation {
     pub fn of_icu_locale(locale: &str) -> Result<Self> {
         let lower = locale.to_ascii_lowercase().replace('_', "-");
         let (tag, tailoring) = Tailoring::split(&lower)?;
+        // ICU ignores an encoding, as in `en_US.utf8`.
+        let tag = tag.split_once('.').map_or(tag, |(tag, _)| tag);
         let tag = if tag.is_empty() { "und" } else { tag };
         let has_tag = |own: &Self| {
             own.icu_locale()

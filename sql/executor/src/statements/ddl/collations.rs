@@ -1,5 +1,7 @@
 //! User-defined collations. Each is a built-in one, with some of ICU's options.
 
+use std::collections::BTreeSet;
+
 use sql_planner::binder::find_collation;
 use sql_planner::objects::{Definition, Object};
 use sql_syntax::ast::{self, Names};
@@ -59,7 +61,14 @@ fn rules_of(options: &[ast::DefElem]) -> Result<Collation> {
     let mut locale = None;
     let mut is_icu = false;
     let mut is_deterministic = true;
+    let mut seen = BTreeSet::new();
     for option in options {
+        ensure!(
+            seen.insert(&option.defname),
+            SYNTAX_ERROR,
+            "collation attribute \"{}\" is given more than once",
+            option.defname
+        );
         let value = text(&option.arg)?;
         match (option.defname.as_str(), value.to_lowercase().as_str()) {
             ("locale" | "lc_collate", _) => locale = Some(value),
