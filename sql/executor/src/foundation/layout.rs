@@ -42,8 +42,8 @@ pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
 /// Has privileges that were revoked from an owner, options of schemas, the attachments of
 /// partitions and the generations of roles.
 pub(crate) const FOURTH_FORMAT: u32 = 4;
-/// Has the types that release 0.2.0 lacks, collations, indexes of sort keys or vectors, and
-/// operators.
+/// Has the types that release 0.2.0 lacks, collations, indexes of sort keys or vectors, privileges
+/// on built-in objects and parameters, and operators.
 pub(crate) const FIFTH_FORMAT: u32 = 5;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
