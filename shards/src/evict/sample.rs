@@ -284,6 +284,7 @@ impl Evictor {
                     eviction,
                     keys_per_eviction,
                     spares_keys_on_disk: cx.spares_keys_on_disk && attempt < SAMPLE_ATTEMPTS,
+                    has_many_keys: false,
                 };
                 sampler.refill_pool(cx.access, attempt, now);
                 attempt += 1;
@@ -382,6 +383,8 @@ struct Sampler<'a> {
     eviction: Eviction,
     keys_per_eviction: usize,
     spares_keys_on_disk: bool,
+    /// Set by a sample of tables with [`KEYS_WITHOUT_REPEATS`]. Fewer keys fit in the CPU's cache.
+    has_many_keys: bool,
 }
 
 impl Sampler<'_> {
@@ -420,7 +423,9 @@ impl Sampler<'_> {
             }),
         };
         self.pool.credit = (sampled / self.keys_per_eviction).max(1);
-        self.pool.prefetch_victims(self.heap, access);
+        if self.has_many_keys {
+            self.pool.prefetch_victims(self.heap, access);
+        }
     }
 
     /// Whether the wheel is the better source of volatile keys. Each of its entries costs several
@@ -504,6 +509,7 @@ impl Sampler<'_> {
         } else {
             (self.keys_per_eviction / 2).min(POSITIONS_AT_ONCE)
         };
+        self.has_many_keys = len >= KEYS_WITHOUT_REPEATS;
         let mut sampled = 0;
         for _ in 0..tables_max / at_once {
             let mut positions = [None; POSITIONS_AT_ONCE];
@@ -518,12 +524,12 @@ impl Sampler<'_> {
                 .flatten()
                 .for_each(|(_, _, sample)| prefetch_records(heap, *sample));
             let pool = &mut *self.pool;
-            let insertion = if len < KEYS_WITHOUT_REPEATS {
-                Insertion::InPlace
-            } else {
+            let insertion = if self.has_many_keys {
                 Insertion::Append {
                     score_min: pool.score_min(),
                 }
+            } else {
+                Insertion::InPlace
             };
             for &(db, partition, sample) in positions.iter().flatten() {
                 sampled += pool.offer_sample(heap, sample, (db, partition), insertion, score);
