@@ -90,7 +90,7 @@ def capacity(options: argparse.Namespace) -> None:
     if options.json:
         corpora["JSON files"] = files(options.json, "*.json", 16 << 10)
     for folder in options.html:
-        corpora[f"HTML of {folder.name}"] = files([folder], "*.html", 64 << 10)
+        corpora[f"HTML of {folder}"] = files([folder], "*.html", 64 << 10)
     print("| Values (mean bytes) | Keys | Valkey | Ratio | Resident / limit; anonymous | Keys per resident byte, ours / Valkey's |")
     for title, values in corpora.items():
         with valkey(LIMIT_BYTES) as peer, peer.client() as client:
