@@ -76,6 +76,14 @@ class Databases(unittest.TestCase):
             self.connect(user="guest", password="pw")
         admin.execute("ALTER ROLE guest VALID UNTIL 'infinity'")
         self.assertTrue(logs_in())
+        admin.execute("CREATE DATABASE elsewhere")
+        admin.execute("ALTER ROLE guest NOLOGIN")
+        self.assertEqual(outcome(admin, "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'guest'"), [(False,)])
+        for database in ("postgres", "elsewhere"):
+            with self.assertRaisesRegex(psycopg.OperationalError, "is not permitted to log in"):
+                self.server.connect(dbname=database, user="guest", password="pw")
+        admin.execute("ALTER ROLE guest LOGIN")
+        self.assertTrue(logs_in())
 
     def test_copy_with_a_condition(self) -> None:
         session = self.connect()

@@ -31,6 +31,9 @@ LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMA
     CREATE EXTENSION unaccent SCHEMA late; CREATE TEXT SEARCH DICTIONARY late.stems (template = snowball, language = french);
     CREATE TEXT SEARCH CONFIGURATION late.plain (copy = german); CREATE INDEX ON late.author USING gin (to_tsvector('late.plain', name));
     ALTER TEXT SEARCH CONFIGURATION late.plain ALTER MAPPING FOR word WITH late.unaccent, late.stems;
+    CREATE TEXT SEARCH CONFIGURATION late.en (copy = english); CREATE TEXT SEARCH CONFIGURATION late.fr (copy = french);
+    CREATE EXTENSION ltree SCHEMA late; CREATE TABLE late.path (p late.ltree, q late.lquery DEFAULT 'a.*', x late.ltxtquery[]);
+    CREATE VIEW late.below AS SELECT p FROM late.path WHERE p OPERATOR(late.~) 'a.*'::late.lquery;
     CREATE COLLATION late.caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
     CREATE TABLE late.login (mail text COLLATE late.caseless PRIMARY KEY); INSERT INTO late.login VALUES ('Ann');
     CREATE TABLE late.ranged (a text) PARTITION BY RANGE (a COLLATE late.numbers);

@@ -54,6 +54,8 @@ class Vectors(unittest.TestCase):
                 self.assertEqual(outcome(session, f"SELECT ({expression})::text"), [(text,)], expression)
             for expression, code in ERRORS.items():
                 self.assertEqual(outcome(session, f"SELECT {expression}"), code, expression)
+            session.execute("CREATE TABLE half (h halfvec(2), hs halfvec[]); CREATE INDEX ON half USING hnsw (h halfvec_l2_ops)")
+            self.assertIn("h public.halfvec(2),\n    hs public.halfvec[]", server.tool("pg_dump"))
             for name, layout in [(b"vector", ">hh2f"), (b"halfvec", ">hh2e")]:
                 binary = struct.pack(layout, 2, 0, 1.5, -2)
                 echo = b"SELECT $1::%b(2), $1::%b::text" % (name, name)

@@ -18,3 +18,5 @@ select collname from pg_collation where oid in (select attcollation from pg_attr
 ann: drop collation bytes; select 'a2' < 'a10' collate numbers;
 drop collation numbers; drop collation s.capitals; drop collation lax; drop collation again; drop collation bytes; drop collation if exists bytes;
 drop collation numbers, s.capitals, lax, again cascade; select * from release where w = 'B'; select indexname from pg_indexes where tablename = 'release'; table sorted;
+create collation own from "C"; create table shown (a text, b text collate "de-x-icu", c varchar collate own, d text collate "default", e int);
+select column_name, collation_catalog = current_database(), collation_schema, collation_name from information_schema.columns where table_name = 'shown' order by 1;

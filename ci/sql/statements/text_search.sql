@@ -34,3 +34,6 @@ ann: select to_tsvector('folded', 'étés'); alter text search configuration fol
 drop text search configuration folded; drop text search configuration folded cascade; table page; drop text search configuration if exists folded;
 drop text search dictionary stops; drop text search dictionary stops cascade; select 'sparse'::regconfig; alter text search dictionary stems owner to ann;
 ann: drop text search dictionary stems;
+select dictname, oid::regdictionary::text from pg_ts_dict where dictname in ('english_stem', 'french_stem', 'tamil_stem') order by 1;
+create text search configuration bare (copy = german); alter text search configuration bare alter mapping for word with unaccent, german_stem;
+drop extension unaccent; drop extension unaccent cascade; select 'bare'::regconfig;

@@ -40,6 +40,7 @@ select 'a'::citext; select digest('a', 'md5'); create extension citext; create e
 create extension pg_trgm; create extension "uuid-ossp"; create extension citext; create extension if not exists plpgsql;
 create table e (name citext primary key, pairs hstore); insert into e values ('Ann', 'b=>NULL, a=>"x \"y\"", a=>2'); insert into e values ('ANN');
 select *, name like 'a%', pairs -> 'a', pairs ? 'b', pairs - 'a'::text, pairs || 'b=>1', akeys(pairs), to_json(pairs) from e where name = 'ann';
+create table h (h hstore); insert into h values ('a=>1, b=>2'), (null); update h set h['a'] = 'x', h['c'] = null returning h; update h set h[null] = 'y';
 select each(pairs), pairs @> 'b=>NULL', hstore(array['k'], array['v']), hstore(row(1, null)), pairs::jsonb from e;
 select digest('a', 'sha1'), hmac('a', 'k', 'sha256'), crypt('a', crypt('a', gen_salt('bf', 4))) like '$2a$04$%', length(gen_random_bytes(3));
 select similarity('word', 'words'), 'word' % 'words', show_trgm('ab'), uuid_generate_v5(uuid_ns_dns(), 'example.org');

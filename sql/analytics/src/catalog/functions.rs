@@ -149,7 +149,8 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
     };
     let is_in_tree = objects.is_partitioned(oid) || objects.options(oid).partition_of.is_some();
     Ok(match name {
-        "regclassout" | "regconfigout" => names::format_object(context, oid).into(),
+        "regclassout" => names::format_object(context, oid).into(),
+        "regconfigout" => text_search::format_defined(context, oid).into(),
         "regdictionaryout" => text_search::format_dictionary(context, oid).into(),
         "regnamespaceout" => names::schema_name(context, oid).map(quote_ident).into(),
         "regroleout" => names::user_name(oid).as_deref().map(quote_ident).into(),

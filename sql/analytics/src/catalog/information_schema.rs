@@ -59,15 +59,15 @@ pub(super) const TABLES: &[Declaration] = &[
             character_maximum_length int4, numeric_precision int4,
             numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, \
             character_set_name name=null,
-            collation_name name=null, domain_schema name, domain_name name, udt_catalog name,
+            collation_name name, domain_schema name, domain_name name, udt_catalog name,
             udt_schema name, udt_name name, is_identity varchar, identity_generation varchar, \
             is_generated varchar,
             generation_expression varchar, character_octet_length int4,
                   interval_type varchar=null, interval_precision int4=null, collation_schema \
-            name=null, identity_start varchar,
+            name, identity_start varchar,
                   identity_increment varchar, identity_maximum varchar, identity_minimum varchar, \
             identity_cycle varchar, is_updatable varchar, character_set_catalog name=null, \
-            character_set_schema name=null, collation_catalog name=null, domain_catalog name, \
+            character_set_schema name=null, collation_catalog name, domain_catalog name, \
             scope_catalog name=null, scope_schema name=null, scope_name name=null, \
             maximum_cardinality int4=null, dtd_identifier name, is_self_referencing varchar=NO",
         source: Source::PerColumn(columns),
@@ -610,6 +610,7 @@ fn columns(selection: &Selection) -> Vec<Row> {
             let last = row![
                 yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)),
                 is_writable,
+                collation_of(context, column).map(|_| &*context.catalog().database().name),
                 (column.ty.element().is_none() && column.ty != column.ty.base())
                     .then_some(&*context.catalog().database().name),
                 ordinal(position).to_string()
@@ -638,6 +639,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
     let (domain_schema, domain) = names::location(context, column.ty.oid())
         .filter(|_| ty != column.ty)
         .unzip();
+    let (collation_schema, collation) = collation_of(context, column).unzip();
     let declared = ty.decode_typmod(typmod).map(|(size, _)| size);
     let [precision, radix, scale] = numeric_format(ty, typmod);
     let fraction_digits = match ty {
@@ -656,6 +658,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         radix,
         scale,
         fraction_digits,
+        collation,
         domain_schema,
         domain,
         &*context.catalog().database().name,
@@ -680,7 +683,19 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
             .map(|text| definitions::sql(context, table, text, false)),
         (ty.is_string() && ty != Type::Name)
             .then(|| declared.map_or(1 << 30, |characters| 4 * characters)),
+        collation_schema,
     ]
+}
+
+/// The schema and name of a column's collation, unless that is the database's.
+fn collation_of<'a>(context: &'a Context, column: &Column) -> Option<(&'a str, &'a str)> {
+    let collation = column
+        .collation
+        .filter(|own| own.name() != "default" || own.declared_oid().is_some())?;
+    match collation.declared_oid() {
+        Some(oid) => names::location(context, oid),
+        None => Some((PG_CATALOG, collation.name())),
+    }
 }
 
 /// The precision, its radix, and the scale.

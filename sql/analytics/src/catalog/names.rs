@@ -1,5 +1,6 @@
 //! Maps between the names and OIDs of roles, schemas, relations, types and routines.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Mutex, PoisonError};
@@ -148,14 +149,15 @@ fn class_oid(context: &Context, schema: Option<&str>, name: &str) -> Option<Oid>
 
 /// The schema and name of a relation, index, routine or type that is not built in.
 pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
-    let extension = || {
-        context
-            .catalog()
-            .objects()
-            .extension(Type::from_oid(oid)?.extension()?)
-            .map(|own| &**own)
+    let of_extension = || {
+        let ty = Type::from_oid(oid)?;
+        let extension = context.catalog().objects().extension(ty.extension()?)?;
+        match ty.element().unwrap_or(ty).catalog_name() {
+            Cow::Borrowed(name) => Some((&*extension.schema, name)),
+            Cow::Owned(_) => unreachable!("the name of an extension's type is a constant"),
+        }
     };
-    let found = object(context, oid).or_else(extension);
+    let found = object(context, oid);
     let index = || {
         context
             .catalog()
@@ -165,6 +167,7 @@ pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
     let relation = super::relation(context, oid).map(|table| (&*table.schema, &*table.name));
     relation
         .or(found.map(|object| (&*object.schema, &*object.name)))
+        .or_else(of_extension)
         .or_else(index)
 }
 

@@ -159,15 +159,16 @@ async fn all_roles(context: &Context, defaults: &[Defaults]) -> Result<Vec<Attri
             .find(|own| own.database == 0 && own.role == name);
         let is_user = users.contains_key(name);
         let is_superuser = users.get(name) == Some(&true);
+        let limits = stored.map(|own| own.limits).unwrap_or_default();
         Attributes {
             name: name.to_owned(),
             is_user,
-            limits: stored.map(|own| own.limits).unwrap_or_default(),
+            limits,
             is_superuser,
             inherits: role.is_none_or(|role| role.inherits),
             creates_roles: is_superuser || role.is_some_and(|role| role.creates_roles),
             creates_databases: is_superuser || role.is_some_and(|role| role.creates_databases),
-            can_login: is_user || role.is_some_and(|role| role.can_login),
+            can_login: !limits.is_locked && (is_user || role.is_some_and(|role| role.can_login)),
             bypasses_row_security: is_superuser
                 || role.is_some_and(|role| role.bypasses_row_security),
         }

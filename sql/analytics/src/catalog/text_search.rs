@@ -164,10 +164,16 @@ pub(super) fn is_visible(context: &Context, oid: Oid, ty: Type) -> Option<bool> 
     Some(found.is_ok_and(|found| found == oid))
 }
 
+/// The name of a configuration or dictionary that a user has defined. A built-in one may have the
+/// OID of a system view.
+pub(super) fn format_defined(context: &Context, oid: Oid) -> Option<String> {
+    object(context, oid).and_then(|_| names::format_object(context, oid))
+}
+
 /// The output of `regdictionary`, unless the dictionary is in `pg_catalog`.
 pub(super) fn format_dictionary(context: &Context, oid: Oid) -> Option<String> {
     if Dictionary::from_oid(oid) != Some(Dictionary::Unaccent) {
-        return names::format_object(context, oid);
+        return format_defined(context, oid);
     }
     let extension = context.catalog().objects().extension("unaccent")?;
     Some(names::format_object(context, extension.oid)? + &quote_ident(&extension.name))

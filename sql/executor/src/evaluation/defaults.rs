@@ -45,6 +45,9 @@ pub struct LoginLimits {
     pub connections: Option<u32>,
     /// `VALID UNTIL`.
     pub valid_until: Option<i64>,
+    /// `NOLOGIN` for a user of the server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_locked: bool,
 }
 
 #[derive(Clone)]
@@ -193,6 +196,11 @@ impl Instance {
     /// Checks a new session, which is already listed.
     pub(crate) fn check_login(&self, user: &User, limits: LoginLimits) -> Result<()> {
         let name = &user.name;
+        ensure!(
+            !limits.is_locked,
+            INVALID_AUTHORIZATION_SPECIFICATION,
+            "role \"{name}\" is not permitted to log in"
+        );
         ensure!(
             limits.valid_until.is_none_or(|end| sql_types::now() <= end),
             INVALID_PASSWORD,

@@ -268,6 +268,12 @@ impl Binder<'_> {
                     base,
                 ))
             }
+            ((subscripts, []), _) if base == Type::Hstore && subscripts.len() == 1 => {
+                let key = self.json_subscript(subscripts[0])?;
+                let key = self.assign(key, Type::Text, NO_TYPMOD, Some(name))?;
+                let value = self.assign(value, Type::Text, NO_TYPMOD, Some(name))?;
+                self.call("hstore_assign", vec![old, key, value])
+            }
             ((subscripts, []), _) if base == Type::Jsonb => {
                 let mut args = vec![old, self.assign(value, Type::Jsonb, NO_TYPMOD, Some(name))?];
                 for subscript in subscripts {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::registry::Registry;
 use super::{Call, single_column};
-use crate::error::ensure;
+use crate::error::{ensure, error};
 use crate::hstore::{build, of_array, of_values, pairs};
 use crate::internal::{Datum, Dimension, Field, Json, NO_TYPMOD, Result};
 use crate::json::{quote, validate};
@@ -107,7 +107,23 @@ pub(super) fn register(r: &mut Registry) {
             "#= populate_record(anyelement, hstore) anyelement nullable in:hstore",
             populate,
         );
+        r.scalar("hstore_assign(hstore, text, text) hstore nullable", assign);
     });
+}
+
+/// `store[key] = value`, in which a NULL store counts as empty.
+fn assign(c: &Call) -> Result<Datum> {
+    let Some(key) = c.optional_text(1) else {
+        return Err(error!(
+            NULL_VALUE_NOT_ALLOWED,
+            "hstore subscript in assignment must not be null"
+        ));
+    };
+    let old = (!c.args[0].is_null()).then(|| c.jsonb(0)).transpose()?;
+    let others = old.into_iter().flat_map(pairs);
+    Ok(collect(
+        [(key, c.optional_text(2))].into_iter().chain(others),
+    ))
 }
 
 fn register_constructors(r: &mut Registry) {

@@ -153,20 +153,23 @@ impl Editor {
             .await
     }
 
-    /// Applies `CONNECTION LIMIT` or `VALID UNTIL` to a role.
+    /// Applies `CONNECTION LIMIT`, `VALID UNTIL`, `LOGIN` or `NOLOGIN` to a role.
     pub(super) async fn limit_logins(&self, role: &str, option: &ast::DefElem) -> Result<()> {
         let context = &*self.context;
         let all = context.stored_defaults().await?;
         let known = all.iter().find(|own| own.database == 0 && own.role == role);
         let old = known.map(|own| own.limits).unwrap_or_default();
         let mut limits = old;
-        let value = crate::syntax::text(&option.arg)?;
-        if option.defname == "validUntil" {
+        if let ast::Node::Boolean(can_login) = option.arg {
+            limits.is_locked = !can_login;
+        } else if option.defname == "validUntil" {
+            let value = crate::syntax::text(&option.arg)?;
             limits.valid_until = match Datum::from_text(&value, Type::TimestampTz, context)? {
                 Datum::Timestamp(time) if time < i64::MAX => Some(time),
                 _ => None,
             };
         } else {
+            let value = crate::syntax::text(&option.arg)?;
             limits.connections = value.parse().ok();
             ensure!(
                 limits.connections.is_some() || value == "-1",

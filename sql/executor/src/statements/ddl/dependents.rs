@@ -2,12 +2,29 @@
 
 use sql_planner::definition;
 use sql_planner::metadata::{Column, ConstraintKind, IndexValue, Oid, Table};
-use sql_planner::objects::{Definition, Object};
+use sql_planner::objects::{Definition, Object, Objects};
+use sql_types::internal::Dictionary;
 use sql_types::{Result, Type};
 
 use super::Editor;
 use crate::catalog::Property;
 use crate::catalog::stored::type_reference;
+
+/// The text search configurations that use the dictionary of the extension with this OID.
+fn configurations_with_dictionary_of(objects: &Objects, oid: Oid) -> Vec<Oid> {
+    if objects
+        .extension("unaccent")
+        .is_none_or(|extension| extension.oid != oid)
+    {
+        return Vec::new();
+    }
+    let is_unaccent = |oid: &Oid| Dictionary::from_oid(*oid) == Some(Dictionary::Unaccent);
+    let configurations = objects.all().filter(|object| {
+        let mapping = object.search_mapping();
+        mapping.is_some_and(|mapping| mapping.values().flatten().any(is_unaccent))
+    });
+    configurations.map(|object| object.oid).collect()
+}
 
 /// Whether a stored expression names an object. Searching for its number first avoids parsing most
 /// of them.
@@ -82,10 +99,11 @@ impl Editor {
             self.remove_use(&table, Use::Index(index), &described, cascade)
                 .await?;
         }
-        for heir in catalog.objects().heirs(oid) {
-            if !to_drop.contains(&heir) {
-                self.cascade_to(&self.describe(heir), &described, cascade)?;
-                to_drop.push(heir);
+        let heirs = catalog.objects().heirs(oid);
+        for dependent in heirs.chain(configurations_with_dictionary_of(catalog.objects(), oid)) {
+            if !to_drop.contains(&dependent) {
+                self.cascade_to(&self.describe(dependent), &described, cascade)?;
+                to_drop.push(dependent);
             }
         }
         let whole = self.parent(oid).filter(|parent| !to_drop.contains(parent));

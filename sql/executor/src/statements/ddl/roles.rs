@@ -187,7 +187,14 @@ impl Editor {
             });
             match (option.defname.as_str(), &option.arg) {
                 ("inherit", Node::Boolean(flag)) => role.inherits = *flag,
-                ("canlogin", Node::Boolean(flag)) => role.can_login = *flag,
+                ("canlogin", Node::Boolean(flag)) => {
+                    role.can_login = *flag;
+                    // A user of the server could otherwise log in to every other database.
+                    let users = self.context.users().await?;
+                    if users.iter().any(|user| user.name == object.name) {
+                        Box::pin(self.limit_logins(&object.name, option)).await?
+                    }
+                }
                 ("bypassrls", Node::Boolean(flag)) => {
                     ensure!(
                         self.context.is_superuser() || *flag == role.bypasses_row_security,
