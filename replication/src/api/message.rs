@@ -174,7 +174,7 @@ pub enum Event {
     Broadcast(Vec<u8>),
     /// To one core of a leader: a request from a control task of any group.
     GroupRequest(crate::GroupRequest),
-    /// The leader, the membership or a member's health changed.
+    /// The leader, the membership, or a member's health or profile changed.
     StatusChanged,
     /// The replication shard stopped after this error. The process must exit.
     Failed(String),

@@ -73,7 +73,7 @@ pub enum LargerVoter {
 }
 
 /// Another voter, as a possible leader.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     /// `None` until it has reported.
     pub(crate) profile: Option<Arc<Profile>>,

@@ -97,7 +97,11 @@ impl Node {
             .problem
             .filter(|&problem| problem != Problem::Learner)
             .map(|problem| problem.description().to_owned());
-        *lock(&self.shared.health_signals.diagnosis) = Arc::new(diagnosis);
+        let have_voters_changed = {
+            let mut published = lock(&self.shared.health_signals.diagnosis);
+            let previous = std::mem::replace(&mut *published, Arc::new(diagnosis));
+            previous.other_voters != published.other_voters
+        };
         let state = self.log.state();
         let writer = self.log.stats();
         let mut counters = *self.counters.borrow();
@@ -147,6 +151,9 @@ impl Node {
         {
             self.cores.send_all(&Event::StatusChanged);
             self.groups.topology_changed();
+        } else if have_voters_changed {
+            // They decide which memory limit the cores enforce.
+            self.cores.send_all(&Event::StatusChanged);
         }
     }
 }

@@ -163,7 +163,8 @@ impl<K: Kernel> Core<K> {
         self.spiller.is_some() || self.memory.compression.is_on()
     }
 
-    pub(crate) fn apply_memory_settings(&mut self) {
+    /// Sets the limit at which the shard evicts.
+    pub(crate) fn apply_memory_limit(&mut self) {
         if !self.transfer.is_available() {
             return;
         }
@@ -175,16 +176,22 @@ impl<K: Kernel> Core<K> {
         } else {
             self.primary_bytes_max()
         };
-        let total = self.publish_memory_usage();
-        self.fit_shard_to_limit(total);
-        let shard = &mut self.executor.shard;
-        shard.share_limit(
+        self.executor.shard.share_limit(
             &self.shared.ledger,
             usize::from(self.id.0),
             (max > 0).then_some(max as usize),
             fixed_bytes,
             now,
         );
+    }
+
+    fn apply_memory_settings(&mut self) {
+        if !self.transfer.is_available() {
+            return;
+        }
+        let total = self.publish_memory_usage();
+        self.fit_shard_to_limit(total);
+        self.apply_memory_limit();
         if self.moves_values() {
             let (shard, settings) = (&mut self.executor.shard, &self.executor.settings.defrag);
             self.memory

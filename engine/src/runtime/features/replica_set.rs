@@ -61,7 +61,11 @@ impl<K: Kernel> Core<K> {
                     self.with_pubsub(|pubsub| pubsub.on_peer_publication(&message))
                 }
                 CoreInput::Event(Event::GroupRequest(request)) => self.groups.push(request),
-                CoreInput::Event(Event::StatusChanged) => self.poll_cluster(),
+                CoreInput::Event(Event::StatusChanged) => {
+                    // Until the next tick, a leader would evict what a new, larger voter can hold.
+                    self.apply_memory_limit();
+                    self.poll_cluster();
+                }
                 other => member!(self).receive(other),
             }
         }
