@@ -431,5 +431,7 @@ pub(super) fn put_element(element: &[u8], out: &mut Vec<u8>) {
 fn put_long_length(bytes: &mut Vec<u8>, start: usize, length: usize) {
     let mut head = Vec::with_capacity(varint::VARINT_BYTES_MAX);
     varint::put(length as u64, &mut head);
+    // A large entry fills its buffer exactly, which would then double for these few bytes.
+    bytes.reserve_exact(head.len() - 1);
     bytes.splice(start..=start, head);
 }

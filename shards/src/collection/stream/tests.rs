@@ -397,6 +397,19 @@ fn packed_layout_is_stable() {
 }
 
 #[test]
+fn a_large_entry_takes_little_more_than_its_size() {
+    let value = vec![b'x'; 1 << 20];
+    let mut stream = Stream::default();
+    stream.push(
+        NodeLimits::default(),
+        EntryId { ms: 1, seq: 1 },
+        [(&b"field"[..], &value[..])].into_iter(),
+    );
+    let overhead_bytes = stream.bytes() - value.len();
+    assert!(overhead_bytes < 1000, "{overhead_bytes} bytes");
+}
+
+#[test]
 fn tiny_stream_is_small_and_removals_free_memory() {
     let mut stream = Stream::default();
     stream.push(
