@@ -9,7 +9,7 @@ use crate::mesh::channels::Channel;
 use crate::mesh::message::{CoreMessage, MessageBatch};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use crate::net::client_list::Listings;
-use crate::net::connection::{Connection, Modes, Stalls};
+use crate::net::connection::{Connection, LARGE_REPLY_BYTES, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::multi::session::RunningExec;
@@ -544,6 +544,9 @@ impl<K: Kernel> Core<K> {
             return;
         };
         conn.settle_reply(handle.sequence, reply, safe);
+        if reply.len() > LARGE_REPLY_BYTES {
+            self.sessions().measure_deferred_reply(handle.conn);
+        }
         self.after_replies(handle, reply);
     }
 

@@ -8,7 +8,7 @@ use crate::exec::executor::{Executor, first_key};
 use crate::exec::reply_burst::{BURST_TOO_LARGE, BurstTotal, ReplyBurst};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{CoreMessage, MessageBatch};
-use crate::net::connection::Stalls;
+use crate::net::connection::{LARGE_REPLY_BYTES, Stalls};
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use crate::txn::shard_transfer::BUSY;
@@ -174,8 +174,10 @@ impl<K: Kernel> Core<K> {
             }
             let mut reply = batch.bytes(reply);
             let committed = self.executor.journal.committed();
-            let is_plain =
-                self.audit.is_empty() && self.traces.is_empty() && !batch.has_attachments();
+            let is_plain = self.audit.is_empty()
+                && self.traces.is_empty()
+                && !batch.has_attachments()
+                && reply.len() <= LARGE_REPLY_BYTES;
             let Some(conn) = self
                 .clients
                 .get_mut(handle.conn)
@@ -190,6 +192,7 @@ impl<K: Kernel> Core<K> {
                 reply: range,
             }) = messages.get(at)
                 && next.conn == handle.conn
+                && range.len() <= LARGE_REPLY_BYTES
             {
                 handle = *next;
                 reply = batch.bytes(range);

@@ -400,7 +400,7 @@ const WINDOW_MAX: u16 = 1024;
 const RESERVED_REPLIES: usize = 8;
 const OUTPUT_RESERVED_BYTES: std::ops::RangeInclusive<usize> = 4096..=64 * 1024;
 /// A reply larger than this shrinks the window.
-const LARGE_REPLY_BYTES: usize = 16 * 1024;
+pub(crate) const LARGE_REPLY_BYTES: usize = 16 * 1024;
 
 impl Connection {
     /// Whether the input is TLS. On a port that also accepts plaintext, the first byte decides.

@@ -32,6 +32,8 @@ struct Held {
     single_bytes: usize,
     /// Unused output capacity, in addition to `bytes`.
     spare_bytes: usize,
+    /// It has grown since it was last compared with the ceiling.
+    is_unchecked: bool,
 }
 
 struct Upload {
@@ -81,6 +83,7 @@ impl Held {
             bytes,
             single_bytes,
             spare_bytes,
+            is_unchecked: self.is_unchecked,
         })
     }
 }
@@ -91,7 +94,10 @@ impl<K: netio::Kernel> Sessions<'_, K> {
     #[cold]
     pub(super) fn admit_output(&mut self, id: ConnId, more_bytes: usize) -> bool {
         let limit_bytes = self.cx.executor.settings.memory_bytes_max;
-        if !self.measure_growth(id, more_bytes) {
+        let has_grown = self.measure_growth(id, more_bytes);
+        let held = self.clients.large_buffers.held.get_mut(&id);
+        let was_unchecked = held.is_some_and(|held| std::mem::take(&mut held.is_unchecked));
+        if !has_grown && !was_unchecked {
             return true;
         }
         let bytes_max = self
@@ -114,6 +120,17 @@ impl<K: netio::Kernel> Sessions<'_, K> {
              maxmemory-clients)"
         );
         false
+    }
+
+    /// Call after each large reply that fills a reserved slot. Several may do so before the next
+    /// admission, and must not then pass for a single one.
+    #[cold]
+    pub(crate) fn measure_deferred_reply(&mut self, id: ConnId) {
+        if self.measure_growth(id, 0)
+            && let Some(held) = self.clients.large_buffers.held.get_mut(&id)
+        {
+            held.is_unchecked = true;
+        }
     }
 
     /// Call when an incomplete request has grown. Makes its connection wait if necessary.

@@ -338,10 +338,9 @@ fn the_replies_of_active_clients_stay_within_the_bound() {
 fn the_replies_to_deferred_reads_stay_within_the_bound() {
     let mut run = Run::new(1, 1, true);
     let large_keys = (2..run.keys).step_by(VALUE_BYTES.len());
-    // The replies are large enough to pass the ceiling in whichever order the reads complete.
     let pipeline: String = large_keys
-        .take(20)
-        .map(|key| format!("MGET{}\r\n", format!(" {key}").repeat(100)))
+        .take(30)
+        .map(|key| format!("MGET{}\r\n", format!(" {key}").repeat(50)))
         .collect();
     run.abandon(run.world.client(), pipeline.as_bytes());
     run.world.pass(Duration::from_millis(500));
