@@ -1,10 +1,12 @@
 """The disk tier takes whole collections, and data that must stay in memory does not displace it."""
 
+import itertools
 import json
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 from e2e.warm_copies import run_all
 from judge import resp
@@ -33,10 +35,27 @@ def store_strings(client: resp.Client) -> None:
     run_all(client, [["SET", f"cold:{number}", TEXT * 2] for number in range(COLD_KEYS)])
 
 
-def add_streams(client: resp.Client, entry_bytes: int = 8000) -> list[bytes]:
-    """Writes twice the memory limit of data that cannot be spilled, and returns the replies."""
-    commands = [["XADD", f"stream:{number}", "*", "data", "x" * entry_bytes] for number in range(28_000_000 // entry_bytes)]
-    return [reply for start in range(0, len(commands), 50) for reply in client.pipeline_raw(commands[start : start + 50])]
+class Streams(NamedTuple):
+    """Twice the memory limit of data that cannot be spilled."""
+
+    entry_bytes: int = 8000
+    # With few keys, a shard may have none of them.
+    keys: int = 10_000
+    per_transaction: int = 0
+
+    def add(self, client: resp.Client) -> set[bytes]:
+        """Returns the errors."""
+        entry = "x" * self.entry_bytes
+        commands = [["XADD", f"stream:{number % self.keys}", "*", "data", entry] for number in range(28_000_000 // self.entry_bytes)]
+        batch_size = self.per_transaction or (50 if self.entry_bytes < 1_000_000 else 1)
+        replies = []
+        for start in range(0, len(commands), batch_size):
+            batch = commands[start : start + batch_size]
+            replies += client.pipeline_raw([["MULTI"], *batch, ["EXEC"]] if self.per_transaction else batch)
+        return {reply for reply in replies if reply.startswith(b"-")}
+
+
+LOADS = [Streams(), Streams(keys=1), Streams(per_transaction=600), Streams(100_000), Streams(2_000_000), Streams(2_000_000, keys=1)]
 
 
 def every_type_moves_to_the_disk_and_survives_a_restart(root: Path) -> None:
@@ -61,26 +80,40 @@ def every_type_moves_to_the_disk_and_survives_a_restart(root: Path) -> None:
 
 
 def resident_data_evicts_itself_rather_than_cold_data(root: Path) -> None:
-    with tiered(root) as server, connect(server) as client:
-        store_strings(client)
-        assert not any(reply.startswith(b"-") for reply in add_streams(client))
-        assert count(client, "evicted_keys") > 1000
-        assert client.call("EXISTS", *(f"cold:{number}" for number in range(COLD_KEYS))) > COLD_KEYS * 0.95
+    for number, load in enumerate(LOADS):
+        with tiered(root / str(number)) as server, connect(server) as client:
+            store_strings(client)
+            assert not load.add(client), load
+            assert count(client, "evicted_keys") > 0, load
+            cold_keys = client.call("EXISTS", *(f"cold:{number}" for number in range(COLD_KEYS)))
+            assert cold_keys > COLD_KEYS * 0.95, (load, cold_keys)
 
 
 def a_tenant_keeps_its_share(root: Path) -> None:
-    # The last large entry that is accepted takes the server beyond its limit.
-    for policy, entry_bytes in [("allkeys-lru", 8000), ("noeviction", 8000), ("noeviction", 100_000)]:
-        with tiered(root / f"{policy}-{entry_bytes}") as server, connect(server) as pages, connect(server) as events:
+    for number, (policy, load) in enumerate(itertools.product(["allkeys-lru", "noeviction"], LOADS)):
+        with tiered(root / str(number)) as server, connect(server) as pages, connect(server) as events:
             call(pages, "NAMESPACE CREATE pages max-memory 100mb")
-            call(pages, f"NAMESPACE CREATE events max-memory 100mb eviction {policy}")
+            # A share does not depend on a quota.
+            call(events, f"NAMESPACE CREATE events eviction {policy}" + (" max-memory 100mb" if number % 2 else ""))
             call(pages, "SELECT pages")
             call(events, "SELECT events")
             store_strings(pages)
-            errors = {reply for reply in add_streams(events, entry_bytes) if reply.startswith(b"-")}
-            assert any(b"its share" in error for error in errors) == (policy == "noeviction"), errors
-            assert call(pages, "DBSIZE") > COLD_KEYS * 0.99, (policy, call(pages, "DBSIZE"))
+            errors = load.add(events)
+            assert any(b"its share" in error for error in errors) == (policy == "noeviction"), (policy, load, errors)
             assert call(pages, "SET more data") == b"OK"
+            assert call(pages, "DBSIZE") > COLD_KEYS * 0.99, (policy, load, call(pages, "DBSIZE"))
+
+
+def a_neighbor_cannot_add_to_a_tolerated_excess(root: Path) -> None:
+    with tiered(root) as server, connect(server) as pages, connect(server) as events:
+        call(events, "NAMESPACE CREATE events eviction noeviction")
+        call(events, "SELECT events")
+        store_strings(pages)
+        assert Streams(100_000).add(events)
+        entries = call(events, "DBSIZE")
+        assert not Streams().add(pages)
+        wait_strictly("the evictions", lambda: count(pages, "used_memory") < count(pages, "maxmemory") * 1.2)
+        assert call(events, "DBSIZE") == entries
 
 
 def an_index_that_cannot_fit_is_refused(root: Path) -> None:
@@ -103,6 +136,7 @@ if __name__ == "__main__":
         every_type_moves_to_the_disk_and_survives_a_restart,
         resident_data_evicts_itself_rather_than_cold_data,
         a_tenant_keeps_its_share,
+        a_neighbor_cannot_add_to_a_tolerated_excess,
         an_index_that_cannot_fit_is_refused,
     ]
     run_functions(with_fixture(temporary_directory, cases))

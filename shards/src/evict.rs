@@ -4,6 +4,7 @@
 //!
 //! - `reclaim` evicts towards the shard's budget, at the rate that `pace` allows.
 //! - `balance` does so for shards that share one limit, through their `ledger`.
+//! - `shares` decides which tenant's keys go first, if there is a disk tier.
 //! - `sample` chooses victims by the `policy`, and by the use of records that `access` tracks.
 //!   `inbox` exempts undelivered messages.
 
@@ -16,6 +17,7 @@ mod pace;
 mod policy;
 mod reclaim;
 mod sample;
+mod shares;
 
 #[doc(hidden)]
 pub use access::Usage;
@@ -26,8 +28,8 @@ pub(crate) use policy::Policies;
 pub use policy::{Eviction, Lfu};
 pub(crate) use reclaim::{evict_one, reclaim};
 pub(crate) use sample::{Context, Counts, Victim};
+pub(crate) use shares::{Census, Shares, Target, Tenant, TenantUsage};
 
-use crate::key::Db;
 use crate::key_queue::KeyQueue;
 use ledger::Membership;
 use pace::Pace;
@@ -54,9 +56,10 @@ pub(crate) struct Evictor {
 /// The keys that are evicted before others.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Preference {
-    /// Those of this database, by its own policy.
-    pub(crate) db: Option<Db>,
-    pub(crate) spares_keys_on_disk: bool,
+    /// Any other victim is a last resort, for when no shard has a key of the target.
+    pub(crate) target: Target,
+    /// Whether this shard has enough resident keys of the target to search for them.
+    pub(crate) seeks_resident_keys: bool,
 }
 
 /// What eviction needs from its shard.
@@ -138,6 +141,21 @@ impl Evictor {
         match &self.membership {
             Some(member) => Some(member.free_bytes(retained_bytes())),
             None => Some(self.budget_bytes? as isize - retained_bytes() as isize),
+        }
+    }
+
+    /// The limit of all shards, if any.
+    pub(crate) fn limit_bytes(&self) -> Option<usize> {
+        match &self.membership {
+            Some(member) => Some(member.limit_bytes()),
+            None => self.budget_bytes,
+        }
+    }
+
+    /// Call when the [`Target`] changes.
+    pub(crate) fn note_new_target(&self) {
+        if let Some(member) = &self.membership {
+            member.raise_last_resorts();
         }
     }
 

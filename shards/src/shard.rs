@@ -72,7 +72,7 @@ use crate::change_index::ChangeIndex;
 use crate::cold::Residency;
 use crate::collection::{Larges, PackLimits};
 use crate::defrag::Defrag;
-use crate::evict::{AccessTracker, Evictor};
+use crate::evict::{AccessTracker, Evictor, Shares};
 use crate::expire::Expirer;
 use crate::fill_leases::FillLeases;
 use crate::indexing::Indexing;
@@ -206,6 +206,7 @@ pub struct Shard {
     // The subsystems.
     access: AccessTracker,
     evictor: Evictor,
+    shares: Box<Shares>,
     quotas: Quotas,
     /// Set if large writes are admitted by their size.
     headroom: Option<Box<Headroom>>,
@@ -273,6 +274,7 @@ impl Shard {
             foreign_shards: Vec::new(),
             access: AccessTracker::default(),
             evictor: Evictor::default(),
+            shares: Box::default(),
             quotas: Quotas::default(),
             headroom: None,
             expirer: Expirer::new(),

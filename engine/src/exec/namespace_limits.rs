@@ -9,10 +9,12 @@ use config::namespaces::Namespace;
 use config::namespaces::ttl::Before;
 use shards::command::changes::{created_keys, other_db, written_keys};
 use shards::command::properties::{Attribute, Transfer};
-use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, find, keys_of};
+use shards::command::{
+    COMMANDS_BY_NUMBER, Call, Command, Handler, STRING_BYTES_MAX, find, keys_of,
+};
 use shards::stores::Allocation;
 use shards::{Db, Deadline, Full, Shard};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use wire::{Args, Proto, Span};
 
 const OVER_SHARE: &[u8] = b"-OOM memory is full, and this namespace holds more than its share of \
@@ -25,6 +27,12 @@ type KeyAt<'a> = (Db, &'a [u8]);
 struct TtlRuleKey {
     key: DbKey,
     before: Before,
+}
+
+/// About the most that a command adds, unless it copies stored data.
+fn written_bytes(command: &Command, args: Args<'_>) -> usize {
+    let padded_bytes = command.properties().padded_bytes(args) as usize;
+    args.size_bytes().max(padded_bytes.min(STRING_BYTES_MAX))
 }
 
 impl Executor {
@@ -58,15 +66,11 @@ impl Executor {
     }
 
     /// The memory of the large collections that a command names in a namespace, if that has a
-    /// memory quota.
+    /// memory quota or a share of memory.
     fn large_bytes_named(&self, job: &Job<'_>, command: &Command, db: Db) -> usize {
-        if !self.shard.has_larges()
-            || self
-                .settings
-                .namespaces
-                .get(db)
-                .is_none_or(|namespace| namespace.bytes_max == 0)
-        {
+        let namespace = self.settings.namespaces.get(db);
+        let has_quota = namespace.is_some_and(|namespace| namespace.bytes_max > 0);
+        if !self.shard.has_larges() || !(has_quota || self.shard.spills()) {
             return 0;
         }
         // Not only the written keys: `XREADGROUP` declares its keys as read, and grows their
@@ -173,11 +177,11 @@ impl Executor {
             }
             _ => {}
         }
-        self.key_limit_error(
-            other_db(command, args).unwrap_or(db),
-            created_keys(command, args, db).into_iter(),
-            now,
-        )
+        let target = other_db(command, args).unwrap_or(db);
+        self.memory_share_error(target, written_bytes(command, args))
+            .or_else(|| {
+                self.key_limit_error(target, created_keys(command, args, db).into_iter(), now)
+            })
     }
 
     /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is
@@ -192,6 +196,7 @@ impl Executor {
         // Rename targets by source key. A rename adds no key, but recreating the source afterwards
         // does.
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
+        let mut bytes_by_db: BTreeMap<Db, usize> = BTreeMap::new();
         for request in requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             let args = request.args();
@@ -206,6 +211,8 @@ impl Executor {
                 if let Some(why) = self.size_limit_error(command, args, request.db, now) {
                     return Some(why);
                 }
+                let target = other_db(command, args).unwrap_or(request.db);
+                *bytes_by_db.entry(target).or_default() += written_bytes(command, args);
                 let created_keys = created_keys(command, args, request.db);
                 let kept = created_keys
                     .iter()
@@ -217,7 +224,19 @@ impl Executor {
                 );
             }
         }
-        self.key_limits_error(keys, now)
+        bytes_by_db
+            .into_iter()
+            .find_map(|(db, bytes)| self.memory_share_error(db, bytes))
+            .or_else(|| self.key_limits_error(keys, now))
+    }
+
+    fn memory_share_error(&mut self, db: Db, write_bytes: usize) -> Option<&'static [u8]> {
+        // The handler refuses a target database that does not exist.
+        if db.0 >= self.shard.db_count() || self.shard.admit_to_memory_share(db, write_bytes) {
+            return None;
+        }
+        self.quotas.count(db).refusals += 1;
+        Some(OVER_SHARE)
     }
 
     /// Checks the key and memory limits for keys of several namespaces.
@@ -276,10 +295,6 @@ impl Executor {
         keys: impl Iterator<Item = (Db, &'k [u8])>,
         now: u64,
     ) -> Option<&'static [u8]> {
-        if self.shard.exceeds_memory_share(db) {
-            self.quotas.count(db).refusals += 1;
-            return Some(OVER_SHARE);
-        }
         let settings = self.settings.clone();
         let namespace = settings
             .namespaces

@@ -4,7 +4,9 @@
 //! These functions take the [`Membership`] out of the evictor while they evict. The evictor's
 //! budget then is the usage down to which [`evict`] goes.
 
-use super::ledger::{Membership, OtherShards, RANK_FLUSHED, RANK_KEY_MIN, RANK_NONE};
+use super::ledger::{
+    Membership, OtherShards, RANK_FLUSHED, RANK_KEY_MIN, RANK_LAST_RESORT, RANK_NONE,
+};
 use super::pace::EVICTIONS_PER_CALL_MAX;
 use super::reclaim::{evict, next_victim};
 use super::{Host, MemoryLedger};
@@ -121,7 +123,7 @@ fn settle_debt(host: &mut impl Host, member: &mut Membership, now: u64) -> Other
         let victims_max = host.evictor_mut().pace.victims_max(now);
         let freed = free_bytes(host, member, debt.min(needed), floor, victims_max, now);
         // Otherwise the rest of the debt is dropped, and reassigned if an excess remains.
-        let can_continue = freed < needed && member.rank() >= floor.max(RANK_KEY_MIN);
+        let can_continue = freed < needed && member.rank() >= floor.max(RANK_LAST_RESORT);
         member.reduce_debt(if can_continue { freed.min(debt) } else { debt });
         others = member.read_others();
         member.assign_debt(&mut others, eviction, host.split().1.rng, now);
@@ -179,7 +181,7 @@ fn publish_victim(host: &mut impl Host, member: &Membership, now: u64) {
     {
         let (evictor, cx) = host.split();
         member.publish_victim_bytes(cx.bytes_of(&victim));
-        rank = evictor.policies.shard.rank(victim.score, now);
+        rank = victim.rank(evictor.policies.shard, now);
         evictor.return_to_pool(&victim);
     }
     if host.split().1.has_flushed_dbs() {

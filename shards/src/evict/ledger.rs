@@ -12,7 +12,8 @@
 //! adds up the accounts. That reads a cache line of every other core, so a shard makes all of its
 //! decisions from one [`OtherShards`], and reads the accounts again only after it has evicted.
 
-use super::Eviction;
+use super::shares::ShareLedger;
+use super::{Eviction, Shares, Victim};
 use crate::rng::Rng;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,7 +34,9 @@ const LAG_BYTES_MIN: usize = 16 << 20;
 
 /// Ranks order victims across shards; the highest is evicted first.
 pub(super) const RANK_NONE: u64 = 0;
-pub(super) const RANK_KEY_MIN: u64 = 1;
+/// A key outside the [`Target`](super::Target), however cold it is.
+pub(super) const RANK_LAST_RESORT: u64 = 1;
+pub(super) const RANK_KEY_MIN: u64 = 2;
 /// A flushed database is still being freed.
 pub(super) const RANK_FLUSHED: u64 = u64::MAX;
 
@@ -48,6 +51,7 @@ pub struct MemoryLedger {
     accounts: Box<[Account]>,
     /// Writes are being rejected, so no shard may use the rest of its quantum.
     is_exhausted: AtomicBool,
+    shares: Arc<ShareLedger>,
     #[cfg(test)]
     scan_count: AtomicUsize,
 }
@@ -99,6 +103,7 @@ impl MemoryLedger {
         MemoryLedger {
             accounts: (0..shard_count).map(|_| Account::default()).collect(),
             is_exhausted: AtomicBool::new(false),
+            shares: Arc::default(),
             #[cfg(test)]
             scan_count: AtomicUsize::new(0),
         }
@@ -106,6 +111,11 @@ impl MemoryLedger {
 
     pub(super) fn shard_count(&self) -> usize {
         self.accounts.len()
+    }
+
+    /// Links the [`Shares`] of shard number `index` with those of the others.
+    pub(crate) fn link_shares(&self, shares: &mut Shares, index: usize, limit_bytes: usize) {
+        shares.join(&self.shares, (index, self.shard_count()), limit_bytes);
     }
 
     /// Publishes the usage of a shard that does not share a limit. It takes no debt.
@@ -246,6 +256,18 @@ impl Membership {
         others
     }
 
+    pub(super) fn limit_bytes(&self) -> usize {
+        self.limit_bytes
+    }
+
+    /// Lets shards that had only last resorts be assigned debt, so that they look again.
+    pub(super) fn raise_last_resorts(&self) {
+        for (_, Account { rank, .. }) in self.ledger.scan() {
+            // On failure the shard has another rank, which stays.
+            let _ = rank.compare_exchange(RANK_LAST_RESORT, RANK_KEY_MIN, Relaxed, Relaxed);
+        }
+    }
+
     #[inline]
     pub(super) fn is_exhausted(&self) -> bool {
         self.ledger.is_exhausted.load(Relaxed)
@@ -333,7 +355,7 @@ impl Membership {
             return;
         }
         let highest = others.highest_rank.max(self.rank());
-        let floor = eviction.rank_floor(highest, now).max(RANK_KEY_MIN);
+        let floor = eviction.rank_floor(highest, now).max(RANK_LAST_RESORT);
         let part = excess.div_ceil(DEBT_PARTS).max(self.quantum_bytes());
 
         // Each candidate with the sum of the weights up to and including its own.
@@ -365,6 +387,17 @@ impl Membership {
             if earlier_debt == 0 && !self.new_debtors.contains(&index) {
                 self.new_debtors.push(index);
             }
+        }
+    }
+}
+
+impl Victim {
+    #[inline]
+    pub(super) fn rank(&self, eviction: Eviction, now: u64) -> u64 {
+        if self.is_last_resort {
+            RANK_LAST_RESORT
+        } else {
+            eviction.rank(self.score, now)
         }
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn evict(host: &mut impl Host, floor: u64, victims_max: usize, now: u
         let Some(victim) = next_victim(host, None, now) else {
             break;
         };
-        if floor > RANK_NONE && host.evictor().policies.shard.rank(victim.score, now) < floor {
+        if floor > RANK_NONE && victim.rank(host.evictor().policies.shard, now) < floor {
             host.evictor_mut().return_to_pool(&victim);
             break;
         }
@@ -141,9 +141,8 @@ fn may_hold_more(host: &mut impl Host) -> bool {
 pub(super) fn next_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -> Option<Victim> {
     if only_db.is_none()
         && let Some(preference) = host.preference()
-        && let Some(victim) = restricted_victim(host, preference, now)
     {
-        return Some(victim);
+        return preferred_victim(host, preference, now);
     }
     if only_db.is_none() && !host.may_pin_keys() {
         let (evictor, mut cx) = host.split();
@@ -152,17 +151,29 @@ pub(super) fn next_victim(host: &mut impl Host, only_db: Option<Db>, now: u64) -
             return Some(victim);
         }
     }
-    let preference = Preference {
-        db: only_db,
-        spares_keys_on_disk: false,
-    };
-    restricted_victim(host, preference, now)
+    restricted_victim(host, only_db, false, now)
+}
+
+/// A key of the preference's target, or else any other as a last resort.
+#[inline(never)]
+fn preferred_victim(host: &mut impl Host, preference: Preference, now: u64) -> Option<Victim> {
+    let target = preference.target;
+    let mut victim = restricted_victim(host, target.tenant, preference.seeks_resident_keys, now)
+        .or_else(|| restricted_victim(host, None, false, now))?;
+    let is_on_disk = host.split().1.heap.record(victim.entry.handle).is_on_disk();
+    let is_of_other_tenant = target.tenant.is_some_and(|db| db != victim.db);
+    victim.is_last_resort = is_of_other_tenant || (target.spares_keys_on_disk && is_on_disk);
+    Some(victim)
 }
 
 /// Skips inboxes with messages, and the keys that the host pins. If the policy keeps choosing
 /// those, it takes any other.
-fn restricted_victim(host: &mut impl Host, preference: Preference, now: u64) -> Option<Victim> {
-    let only_db = preference.db;
+fn restricted_victim(
+    host: &mut impl Host,
+    only_db: Option<Db>,
+    spares_keys_on_disk: bool,
+    now: u64,
+) -> Option<Victim> {
     let evictor = host.evictor_mut();
     // The shard-wide pool does not apply to a single database.
     let shard_pool = only_db.map(|_| std::mem::take(&mut evictor.pool));
@@ -178,7 +189,7 @@ fn restricted_victim(host: &mut impl Host, preference: Preference, now: u64) -> 
     let mut chosen = None;
     for eviction in attempts {
         let (evictor, mut cx) = host.split();
-        cx.spares_keys_on_disk = preference.spares_keys_on_disk;
+        cx.spares_keys_on_disk = spares_keys_on_disk;
         let Some(victim) = evictor.victim_from_pool(&mut cx, only_db, eviction, now) else {
             break;
         };

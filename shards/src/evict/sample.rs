@@ -95,6 +95,8 @@ pub(crate) struct Victim {
     pub(crate) place: Place,
     pub(crate) entry: Entry,
     pub(super) score: u64,
+    /// See [`Preference::target`](super::Preference::target).
+    pub(super) is_last_resort: bool,
 }
 
 /// The parts of a shard from which victims are chosen.
@@ -258,6 +260,10 @@ impl Evictor {
                     continue;
                 };
                 let record = cx.heap.record(key.entry.handle);
+                // An earlier search may have left it in the pool.
+                if cx.spares_keys_on_disk && attempt <= SAMPLE_ATTEMPTS && record.is_on_disk() {
+                    continue;
+                }
                 let current = score_of(cx.access, eviction, record, cx.access.clock(now), now);
                 if (current >= score || eviction.is_random()) && self.policies.allow(db, record) {
                     self.pool.credit -= 1;
@@ -267,6 +273,7 @@ impl Evictor {
                         place,
                         entry: key.entry,
                         score: current,
+                        is_last_resort: false,
                     });
                 }
             } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {

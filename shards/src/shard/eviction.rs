@@ -89,6 +89,7 @@ impl Shard {
     /// The slow path of [`Shard::make_room`].
     #[inline(never)]
     fn reclaim(&mut self, now: u64) -> bool {
+        self.sync_shares();
         let has_relief =
             (self.compresses() && self.compress_for_write(now)) || self.residency.has_relief();
         let may_stay = has_relief || (self.spills() && self.tolerates_excess());
@@ -149,12 +150,18 @@ impl Shard {
         overhead_bytes: usize,
         now: u64,
     ) {
+        ledger.link_shares(&mut self.shares, index, limit_bytes.unwrap_or(0));
+        self.sync_shares();
         evict::share_limit(self, ledger, index, limit_bytes, overhead_bytes, now);
     }
 
     /// Publishes this shard's usage and takes note of its debt. Call it before and after each batch
     /// of commands, and then [`Shard::make_room`] if [`Shard::is_over_budget`].
     pub fn sync_ledger(&mut self, now: u64) {
+        // While there is relief, no shard evicts before this one has finished spilling.
+        if self.spills() && !self.residency.has_relief() {
+            self.sync_shares();
+        }
         evict::sync_ledger(self, now);
     }
 

@@ -1,15 +1,16 @@
-//! Divides the memory of a shard with a disk tier, once that is full of what cannot be spilled.
+//! Divides the memory of a server with a disk tier, once that is full of what cannot be spilled.
 //!
-//! A key whose value is on disk frees little memory. Evicting in the usual order would therefore
-//! remove much cold data for a little resident data, and all of one tenant's for another's.
+//! This file measures a shard's tenants. [`Shares`](crate::evict::Shares) adds up the shards.
 
 use super::Shard;
-use crate::evict::Preference;
+use crate::evict::{Census, Preference, Tenant, TenantUsage};
+use crate::headroom::SPILLED_WRITE_BYTES_MAX;
 use crate::key::Db;
 
-/// A tenant that cannot evict is refused once less than this fraction of the shard is free.
+/// A tenant that cannot evict is refused if a write would leave less than this fraction of the
+/// limit free.
 const RESERVE_DIVISOR: usize = 256;
-/// Its last accepted writes may take the server beyond its limit by this fraction of the shard.
+/// Memory may then stay above the limit by its last accepted writes and this fraction.
 const OVERSHOOT_DIVISOR: usize = 16;
 
 impl Shard {
@@ -22,80 +23,111 @@ impl Shard {
 
     #[cold]
     fn prefer_resident_data(&self) -> Preference {
-        let policies = self.evictor.policies();
-        let evictable = self.tenants().filter(|db| {
-            let keyspace = &self.dbs[usize::from(db.0)];
-            policies.can_evict_from(*db, keyspace)
-        });
-        let largest = evictable.max_by_key(|db| self.resident_bytes_of(*db));
-        let (key_bytes, stub_bytes) = match largest {
-            Some(db) => {
-                let keyspace = &self.dbs[usize::from(db.0)];
-                let key_bytes = keyspace.resident_bytes() + self.quotas.large_bytes(db);
-                (key_bytes, keyspace.disk_stub_bytes())
-            }
-            None => {
-                let other_bytes = self.stores().resident_bytes() + self.indexing.bytes();
-                let stubs = self.dbs.iter().map(|keyspace| keyspace.disk_stub_bytes());
-                (self.used_bytes().saturating_sub(other_bytes), stubs.sum())
-            }
-        };
+        let target = self.shares.target();
         Preference {
-            db: largest,
-            // Otherwise the keys themselves fill the memory, and the resident ones are the newest.
-            spares_keys_on_disk: stub_bytes < key_bytes / 2,
+            target,
+            seeks_resident_keys: self.usage_of_tenant(target.tenant).is_mostly_values(),
         }
     }
 
-    /// Whether a write to a database that cannot evict must be refused, because it has more than
-    /// an equal share of memory and another tenant's keys would make room.
-    #[doc(hidden)]
-    pub fn exceeds_memory_share(&self, db: Db) -> bool {
-        if !self.spills() || self.residency.has_relief() {
-            return false;
+    /// Exchanges the usage of each tenant with the other shards. That must precede any publication
+    /// of a total that could make them evict.
+    #[inline]
+    pub(super) fn sync_shares(&mut self) {
+        if self.spills() {
+            self.exchange_census();
         }
-        let reserve_bytes = (self.used_bytes() / RESERVE_DIVISOR) as isize;
-        let is_full = self
-            .free_bytes_under_limit()
-            .is_some_and(|free| free < reserve_bytes);
-        is_full && self.crowds_out_others(db)
+    }
+
+    #[cold]
+    fn exchange_census(&mut self) {
+        let usage = |tenant| (tenant, self.usage_of_tenant(tenant));
+        let census: Census = if self.has_bounds() {
+            let dbs = (0..self.db_count()).map(Db);
+            let has_data = |db: &Db| self.len(*db) > 0 || self.stores().bytes_of(db.0) > 0;
+            dbs.filter(has_data).map(Some).map(usage).collect()
+        } else {
+            Census::from_iter([usage(None)])
+        };
+        if self.shares.exchange(census) {
+            self.evictor.note_new_target();
+        }
+    }
+
+    /// Whether a write of `write_bytes` may run. It may not if its database cannot evict, would
+    /// have more than an equal share of memory, and another tenant's keys would have to make room.
+    #[doc(hidden)]
+    pub fn admit_to_memory_share(&mut self, db: Db, write_bytes: usize) -> bool {
+        if !self.spills() || self.evicts_any_key(Some(db), db) || self.can_evict(Some(db)) {
+            return true;
+        }
+        if self.residency.has_relief() && write_bytes <= SPILLED_WRITE_BYTES_MAX {
+            // Whether this write fits shows only once all else has been spilled. The earlier ones
+            // did, unless spilling is still behind.
+            if self.is_spill_behind() {
+                return true;
+            }
+        } else if self.lacks_room_for(write_bytes) {
+            self.exchange_census();
+            if self.shares.total().crowds_out_others(db, write_bytes) {
+                return false;
+            }
+        }
+        let resident_bytes = self.usage_of_tenant(Some(db)).resident_bytes;
+        self.shares.note_checked(db, resident_bytes);
+        true
+    }
+
+    fn lacks_room_for(&self, write_bytes: usize) -> bool {
+        let reserve_bytes = self.evictor.limit_bytes().unwrap_or(0) / RESERVE_DIVISOR;
+        let needed_bytes = (reserve_bytes + write_bytes) as isize;
+        self.free_bytes_under_limit()
+            .is_some_and(|free_bytes| free_bytes < needed_bytes)
     }
 
     /// Whether the excess over the limit is that of a tenant whose writes are now refused. Another
-    /// tenant would lose a hundred keys on disk for each 8 KB of it, so a small excess stays.
+    /// tenant would lose a hundred keys on disk for each 8 KB of it, so it stays.
     #[cold]
     pub(super) fn tolerates_excess(&self) -> bool {
-        let overshoot_bytes = (self.used_bytes() / OVERSHOOT_DIVISOR) as isize;
-        let is_small = self
-            .free_bytes_under_limit()
-            .is_some_and(|free| -free <= overshoot_bytes);
-        let is_refused = |db| self.crowds_out_others(db);
-        is_small && !self.residency.is_disk_full() && self.tenants().any(is_refused)
-    }
-
-    /// Whether a database that cannot evict has more than an equal share, beside one that can.
-    fn crowds_out_others(&self, db: Db) -> bool {
-        !self.can_evict(Some(db))
-            && self.tenants().any(|other| self.can_evict(Some(other)))
-            && self.resident_bytes_of(db) > self.used_bytes() / self.tenants().count()
-    }
-
-    /// The databases that have data, if any has rules of its own.
-    fn tenants(&self) -> impl Iterator<Item = Db> {
-        let count = if self.has_bounds() {
-            self.db_count()
-        } else {
-            0
+        let Some(overshoot_bytes) = self.shares.total().overshoot_bytes() else {
+            return false;
         };
-        let has_data = |db: &Db| self.len(*db) > 0 || self.stores().bytes_of(db.0) > 0;
-        (0..count).map(Db).filter(has_data)
+        let slack_bytes = self.evictor.limit_bytes().unwrap_or(0) / OVERSHOOT_DIVISOR;
+        let tolerated_bytes = (overshoot_bytes + slack_bytes) as isize;
+        let is_tolerated = self
+            .free_bytes_under_limit()
+            .is_some_and(|free_bytes| -free_bytes <= tolerated_bytes);
+        is_tolerated && !self.residency.is_disk_full()
     }
 
-    /// The memory of a database's keys and indexes, less what is on disk or saved by compression.
-    fn resident_bytes_of(&self, db: Db) -> usize {
-        self.dbs[usize::from(db.0)].resident_bytes()
-            + self.quotas.large_bytes(db)
-            + self.indexing.bytes_of(db)
+    fn usage_of_tenant(&self, tenant: Tenant) -> TenantUsage {
+        let Some(db) = tenant else {
+            let other_bytes = self.stores().resident_bytes() + self.indexing.bytes();
+            let stubs = self.dbs.iter().map(|keyspace| keyspace.disk_stub_bytes());
+            return TenantUsage {
+                resident_bytes: self.retained_bytes(),
+                key_bytes: self.retained_bytes().saturating_sub(other_bytes),
+                stub_bytes: stubs.sum(),
+                unchecked_bytes: 0,
+                evicting_shards: 1,
+            };
+        };
+        let keyspace = &self.dbs[usize::from(db.0)];
+        let key_bytes = keyspace.resident_bytes() + self.quotas.large_bytes(db);
+        // A tenant that has only stores counts too.
+        let resident_bytes = (key_bytes + self.indexing.bytes_of(db)).max(1);
+        let can_evict = self.can_evict(Some(db));
+        TenantUsage {
+            resident_bytes,
+            key_bytes,
+            stub_bytes: keyspace.disk_stub_bytes(),
+            unchecked_bytes: if can_evict {
+                0
+            } else {
+                self.shares.unchecked_bytes(db, resident_bytes)
+            },
+            evicting_shards: usize::from(can_evict),
+        }
     }
 
     /// About the memory that stays in use however much is spilled: keys, indexes and tables.

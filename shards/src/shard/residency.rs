@@ -227,6 +227,10 @@ impl Shard {
 
     pub fn set_spill_plan(&mut self, plan: SpillPlan) {
         self.residency.set_plan(plan);
+        if self.is_spill_exhausted() {
+            // Eviction may be about to start on any shard.
+            self.sync_shares();
+        }
         let may_keep_leaves = self.residency.may_keep_leaves(self.used_bytes());
         self.store_host.stores.keep_loaded_leaves(may_keep_leaves);
     }

@@ -72,7 +72,7 @@ impl Shard {
     }
 
     /// Whether any key of `db` may be evicted at the limit of `scope`.
-    pub(super) fn evicts_any_key(&self, scope: Scope, db: Db) -> bool {
+    pub(in crate::shard) fn evicts_any_key(&self, scope: Scope, db: Db) -> bool {
         evicts_any(self.evictor.policies().of(db))
             && (scope.is_some() || evicts_any(self.eviction()))
     }
