@@ -22,6 +22,7 @@ from pgvector import Vector
 
 from judge.polling import wait_for
 from judge.sql import Endpoint, Postgres, SqlServer, outcome
+from sql import extension_members
 
 DIMENSIONS = 32
 ROWS = 5000
@@ -122,6 +123,11 @@ def main() -> None:
         print(f"recall here: {recalls[0]}\nrecall of pgvector: {recalls[1]}")
         assert answers[0] == answers[1], f"\nours:     {answers[0]}\npgvector: {answers[1]}"
         assert all(recalls[0][symbol] > recalls[1][symbol] - 0.05 for symbol in CLASSES)
+        for endpoint in endpoints.values():
+            with endpoint.connect() as session:
+                session.execute("DROP EXTENSION vector CASCADE")
+            extension_members.install(endpoint, ["vector"])
+        extension_members.assert_each_accepts_the_members_of_the_other(ours, reference)
 
 
 if __name__ == "__main__":

@@ -82,9 +82,10 @@ pub mod internal {
     pub use crate::error::{Error, ErrorFields, Result};
     pub use crate::functions::{
         ANY_OID, Accumulator, EXTENSIONS, FrameExclusion, Function, FunctionKind, Partial,
-        Resolution, Rows, SPREAD_CALL, Signature, Volatility, choose_user_operator, function_kind,
-        resolve_call, resolve_function, resolve_operator, resolve_procedure, resolve_spread,
-        resolve_symbol, signatures, signatures_named, type_category,
+        Resolution, Rows, SPREAD_CALL, Signature, Volatility, choose_user_operator,
+        extension_signatures, function_kind, resolve_call, resolve_function, resolve_operator,
+        resolve_procedure, resolve_spread, resolve_symbol, signatures, signatures_named,
+        type_category,
     };
     pub use crate::json::Json;
     pub use crate::locale::{Collation, Letters, Locale};

@@ -3,6 +3,7 @@
 //! A column that is declared with a value has it in every built-in row.
 
 mod functions;
+pub(super) mod members;
 mod methods;
 mod types;
 
@@ -184,27 +185,31 @@ fn declared_collations(selection: &Selection) -> Vec<Row> {
     selection.objects().filter_map(describe).collect()
 }
 
-/// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc`
-/// columns store it.
+/// Puts an OID before each row.
 fn numbered(rows: impl Iterator<Item = (String, Row)>) -> Vec<Row> {
+    numbered_in(DERIVED_OIDS, rows)
+        .map(|(oid, row)| [row![oid], row].concat())
+        .collect()
+}
+
+/// Gives each item an OID. It comes from a fixed hash of the item's key, because `regproc` columns
+/// store it.
+fn numbered_in<T>(
+    oids: Range<Oid>,
+    items: impl Iterator<Item = (String, T)>,
+) -> impl Iterator<Item = (Oid, T)> {
     let mut taken = HashSet::new();
-    let number = |(key, row): (String, Row)| {
+    let number = move |(key, item): (String, T)| {
         let start = hash_term([&key.into()]).iter().fold(0, |hash, byte| {
-            (hash << 8 | usize::from(*byte)) % DERIVED_OIDS.len()
+            (hash << 8 | usize::from(*byte)) % oids.len()
         });
-        let mut candidates =
-            (DERIVED_OIDS.start + start as Oid..DERIVED_OIDS.end).chain(DERIVED_OIDS);
-        [
-            row![
-                candidates
-                    .find(|oid| taken.insert(*oid))
-                    .expect("the range has an OID for every built-in object")
-            ],
-            row,
-        ]
-        .concat()
+        let mut candidates = (oids.start + start as Oid..oids.end).chain(oids.clone());
+        let oid = candidates
+            .find(|oid| taken.insert(*oid))
+            .expect("the range has an OID for every built-in object");
+        (oid, item)
     };
-    BTreeMap::from_iter(rows).into_iter().map(number).collect()
+    BTreeMap::from_iter(items).into_iter().map(number)
 }
 
 /// The rows of `pg_get_keywords`, each as an array.
@@ -252,9 +257,11 @@ fn find(table: Oid, oid: Oid) -> Option<&'static Row> {
         .map(|position| &rows(table)[position])
 }
 
-/// One column of the row with this OID, or NULL.
+/// One column of the row with this OID, or NULL. That includes the functions of extensions.
 pub(super) fn field(table: Oid, oid: Oid, column: &str) -> Datum {
+    let member = members::by_oid(oid).filter(|_| table == PG_PROC);
     find(table, oid)
+        .or(member.map(|member| &member.row))
         .zip(super::TABLES[&table].table.column(column))
         .map(|(row, column)| row[column].clone())
         .into()

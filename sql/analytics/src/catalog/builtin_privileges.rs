@@ -104,8 +104,11 @@ pub(super) fn fill_in(context: &Context, catalog: &Table, rows: &mut [Row]) {
     }
 }
 
-/// The built-in function with this OID in `pg_proc`.
+/// The built-in or extension's function with this OID in `pg_proc`.
 pub(super) fn function(oid: Oid) -> Option<Builtin> {
+    if let Some(member) = builtin::members::by_oid(oid) {
+        return Some(member.subject.clone());
+    }
     let name = builtin::field(PG_PROC, oid, "proname");
     let types = builtin::field(PG_PROC, oid, "proargtypes");
     let oids = types.as_array()?.iter().filter_map(Datum::as_int);
@@ -116,7 +119,7 @@ pub(super) fn function(oid: Oid) -> Option<Builtin> {
     Some(Builtin::new(kind, name.as_str()?))
 }
 
-fn scalar_type(oid: Oid) -> Option<Builtin> {
+pub(super) fn scalar_type(oid: Oid) -> Option<Builtin> {
     let ty = Type::from_oid(oid)?;
     ty.element().is_none().then(|| Builtin::of_type(ty))
 }

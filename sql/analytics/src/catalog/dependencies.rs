@@ -8,7 +8,7 @@ use sql_planner::metadata::{ConstraintKind, IndexValue, Oid, Table};
 use sql_planner::objects::{Definition, Object};
 use sql_types::Type;
 
-use super::builtin::{PG_CAST, PG_COLLATION, PG_OPERATOR, PG_PROC, PG_TYPE};
+use super::builtin::{PG_CAST, PG_COLLATION, PG_OPERATOR, PG_PROC, PG_TYPE, members};
 use super::constraints::{self, PG_CONSTRAINT};
 use super::names::{schema_oid, user_oid};
 use super::relations::{self, PG_ATTRDEF, PG_CLASS};
@@ -236,6 +236,11 @@ impl Dependencies<'_> {
             object_references(object)
                 .into_iter()
                 .for_each(|oid| self.needs(own, oid, 0));
+            if matches!(object.definition, Definition::Extension) {
+                for function in members::of(object) {
+                    self.add((PG_PROC, function.oid, 0), own, "e");
+                }
+            }
         }
         for (ty, ..) in types::defined(selection) {
             let own = (PG_TYPE, ty.oid(), 0);

@@ -155,7 +155,9 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "regnamespaceout" => names::schema_name(context, oid).map(quote_ident).into(),
         "regroleout" => names::user_name(oid).as_deref().map(quote_ident).into(),
         "regtypeout" => types::format_oid(context, oid).into(),
-        "regprocout" if routine.is_some() => names::format_object(context, oid).into(),
+        "regprocout" if routine.is_some() || builtin::members::by_oid(oid).is_some() => {
+            names::format_object(context, oid).into()
+        }
         "regprocout" => builtin::field(PG_PROC, oid, "proname"),
         "regoperatorout" => {
             let operand = |side| {

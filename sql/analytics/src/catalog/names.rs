@@ -15,6 +15,7 @@ use sql_types::internal::{
     ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate,
 };
 
+use super::builtin::members;
 use super::{INFORMATION_SCHEMA, PG_CATALOG, builtin, object, text_search};
 
 /// Owns the built-in objects.
@@ -150,6 +151,10 @@ fn class_oid(context: &Context, schema: Option<&str>, name: &str) -> Option<Oid>
 /// The schema and name of a relation, index, routine or type that is not built in.
 pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
     let of_extension = || {
+        if let Some(member) = members::by_oid(oid) {
+            let extension = context.catalog().objects().extension(member.extension)?;
+            return Some((&*extension.schema, member.name));
+        }
         let ty = Type::from_oid(oid)?;
         let extension = context.catalog().objects().extension(ty.extension()?)?;
         match ty.element().unwrap_or(ty).catalog_name() {
@@ -176,6 +181,9 @@ pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
     let member = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty).oid());
     let oid = member.unwrap_or(oid % ARRAY_OID_OFFSET);
     let (_, name) = location(context, oid)?;
+    if let Some(function) = members::by_oid(oid) {
+        return Some(find_routine(context, None, name, Some(&function.parameters)) == Some(oid));
+    }
     let found = match object(context, oid).map(|object| &object.definition) {
         Some(Definition::Routine(routine)) => {
             find_routine(context, None, name, Some(&signature(routine)))
@@ -309,10 +317,19 @@ fn find_routine(
     };
     let builtin =
         builtin::function(name, types).filter(|_| matches!(schema, None | Some(PG_CATALOG)));
+    let in_schema = |schema: &str| {
+        let declared = search(context, Some(schema), name).find(fits);
+        declared.map(|object| object.oid).or_else(|| {
+            let (member, _) = members::installed(context).find(|(member, extension)| {
+                (member.name, &*extension.schema) == (name, schema)
+                    && types.is_none_or(|types| member.parameters == types)
+            })?;
+            Some(member.oid)
+        })
+    };
     builtin.or_else(|| {
-        search(context, schema, name)
-            .find(fits)
-            .map(|object| object.oid)
+        let schemas = context.schemas(schema).ok()?;
+        schemas.iter().find_map(|schema| in_schema(schema))
     })
 }
 

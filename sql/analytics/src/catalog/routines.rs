@@ -7,7 +7,7 @@ use sql_planner::objects::{
 };
 use sql_types::internal::{ANY_OID, Datum, Type, quote_ident, quote_literal};
 
-use super::builtin::{self, PG_PROC};
+use super::builtin::{self, PG_PROC, members};
 use super::names::{qualified, schema_oid, user_oid};
 use super::{
     Declaration, Selection, Source, array, builtin_privileges, definitions, optional_array,
@@ -65,6 +65,7 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
     selection
         .objects()
         .filter_map(|object| Some(describe(context, object, object.routine()?)))
+        .chain(members::rows(selection))
         .collect()
 }
 
@@ -361,6 +362,10 @@ pub(super) fn signature(context: &Context, oid: Oid) -> Option<String> {
             super::names::format_object(context, oid)?,
             array(routine.signature().into_iter().map(Type::oid)),
         ),
+        None if members::by_oid(oid).is_some() => (
+            super::names::format_object(context, oid)?,
+            builtin::field(PG_PROC, oid, "proargtypes"),
+        ),
         None => (
             quote_ident(builtin::field(PG_PROC, oid, "proname").as_str()?),
             builtin::field(PG_PROC, oid, "proargtypes"),
@@ -385,7 +390,10 @@ fn languages(context: &Context) -> Vec<Row> {
 /// A built-in aggregate has no functions of its own. `pg_dump` needs its row if it has privileges.
 fn aggregates(selection: &Selection) -> Vec<Row> {
     let mut rows = Vec::new();
-    for oid in builtin::aggregates() {
+    let of_extensions = members::installed(selection.context)
+        .filter(|(member, _)| member.is_aggregate)
+        .map(|(member, _)| member.oid);
+    for oid in builtin::aggregates().chain(of_extensions) {
         rows.push(row![oid, 0_u32, 0_u32, builtin::INTERNAL, Datum::Null]);
     }
     for object in selection.objects() {

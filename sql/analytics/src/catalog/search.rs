@@ -9,6 +9,7 @@ use sql_planner::metadata::{Oid, Schema, Table};
 use sql_planner::objects::Object;
 use sql_types::internal::{ARRAY_OID_OFFSET, Datum, Type};
 
+use super::builtin::members;
 use super::{TABLES, names};
 
 /// The name of an array type that is this long may lack the end of its element's name.
@@ -339,10 +340,13 @@ fn candidates(context: &Context, term: &Term) -> Vec<Oid> {
 }
 
 /// The definitions that an OID may stand for: by itself, or as an index, constraint, default,
-/// label, array type or type of an extension.
+/// label, array type or member of an extension.
 fn owners(context: &Context, oid: Oid) -> Vec<Oid> {
     let catalog = context.catalog();
-    let member = Type::from_oid(oid).and_then(|ty| catalog.objects().extension(ty.extension()?));
+    let member = Type::from_oid(oid)
+        .and_then(Type::extension)
+        .or(members::by_oid(oid).map(|function| function.extension))
+        .and_then(|name| catalog.objects().extension(name));
     let derived = [
         Some(oid),
         Some(oid % ARRAY_OID_OFFSET),

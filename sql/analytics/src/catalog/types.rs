@@ -7,8 +7,8 @@ use sql_planner::objects::{Definition, Object, row_type};
 use sql_types::internal::{Collation, Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
-use super::names::{schema_oid, user_oid};
-use super::{Declaration, Selection, Source, definitions, object};
+use super::names::{BOOTSTRAP_USER, schema_oid, user_oid};
+use super::{Declaration, Selection, Source, builtin_privileges, definitions, object};
 
 pub(super) const TABLES: &[Declaration] = &[Declaration {
     oid: 3501,
@@ -77,13 +77,21 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
         let array = element.array().ok();
         for ty in [element].into_iter().chain(array) {
             let is_array = ty != element;
+            let (owner, access_list) = if element.is_extension() {
+                let subject = builtin_privileges::scalar_type(ty.oid());
+                let list = subject.and_then(|own| builtin_privileges::of(context, &own));
+                (BOOTSTRAP_USER, list)
+            } else {
+                let list = object(context, ty.oid()).and_then(super::privileges::of_object);
+                (owner, list)
+            };
             let common = fields![
                 oid: ty.oid(),
                 typname: ty.catalog_name(),
                 typnamespace: schema_oid(context, schema),
                 typowner: user_oid(owner),
                 typispreferred: false,
-                typacl: object(context, ty.oid()).and_then(super::privileges::of_object),
+                typacl: access_list,
                 typcollation: property(ty, "typcollation"),
                 typelem: if is_array { element.oid() } else { 0 },
                 typarray: array.filter(|_| !is_array).map_or(0, Type::oid),

@@ -1,5 +1,7 @@
 //! Describes the built-in functions, operators and types for the system catalogs.
 
+use std::ops::RangeInclusive;
+
 use super::registry::{Body, Overload, Parameter, REGISTRY};
 use super::{Function, FunctionKind, Volatility};
 use crate::Type;
@@ -35,11 +37,32 @@ pub fn signatures() -> impl Iterator<Item = Signature> {
     listed.flat_map(|overload| overload.counts().map(|count| signature(overload, count)))
 }
 
+/// The functions of an extension, without its operators, in no particular order.
+pub fn extension_signatures(extension: &str) -> impl Iterator<Item = Signature> {
+    let listed = REGISTRY.all().filter(move |overload| {
+        overload.extension == Some(extension)
+            && overload.name.starts_with(char::is_alphabetic)
+            && !matches!(overload.body, Body::Unsupported)
+    });
+    listed.flat_map(|overload| declared_counts(overload).map(|count| signature(overload, count)))
+}
+
+/// The numbers of parameters with which PostgreSQL declares a function. Optional ones stand for
+/// overloads, except in the one function of an extension that has defaults.
+fn declared_counts(overload: &Overload) -> RangeInclusive<usize> {
+    let counts = overload.counts();
+    if overload.name == "pg_stat_statements_reset" {
+        *counts.end()..=*counts.end()
+    } else {
+        counts
+    }
+}
+
 /// The ways to call the functions of one name, each with the extension that provides it.
 pub fn signatures_named(name: &str) -> Vec<(Signature, Option<&'static str>)> {
     let mut found = Vec::new();
     for overload in REGISTRY.overloads(name) {
-        let signatures = overload.counts().map(|count| signature(overload, count));
+        let signatures = declared_counts(overload).map(|count| signature(overload, count));
         found.extend(signatures.map(|signature| (signature, overload.extension)));
     }
     found
@@ -49,7 +72,8 @@ pub fn signatures_named(name: &str) -> Vec<(Signature, Option<&'static str>)> {
 impl Function {
     /// The declaration of a built-in function that this call uses.
     pub fn signature(&self) -> Signature {
-        let count = self.args.len().min(*self.overload.counts().end());
+        let counts = declared_counts(self.overload);
+        let count = self.args.len().clamp(*counts.start(), *counts.end());
         signature(self.overload, count)
     }
 }

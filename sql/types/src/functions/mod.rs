@@ -53,7 +53,9 @@ mod vector;
 mod zoned_time;
 
 pub use aggregate::{Accumulator, FrameExclusion, Partial};
-pub use listing::{ANY_OID, Signature, signatures, signatures_named, type_category};
+pub use listing::{
+    ANY_OID, Signature, extension_signatures, signatures, signatures_named, type_category,
+};
 pub(crate) use regex::Regex;
 use registry::{Body, Overload};
 pub use resolve::{

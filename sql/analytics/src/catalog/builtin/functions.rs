@@ -13,7 +13,7 @@ fn is_operator(signature: &Signature) -> bool {
     !signature.name.starts_with(char::is_alphabetic)
 }
 
-fn key(signature: &Signature) -> String {
+pub(super) fn key(signature: &Signature) -> String {
     format!("{} {:?}", signature.name, signature.parameters)
 }
 
@@ -26,7 +26,7 @@ pub(super) fn rows() -> Vec<Row> {
     )
 }
 
-fn describe(function: &Signature) -> Row {
+pub(super) fn describe(function: &Signature) -> Row {
     let returns_set = function.kind == FunctionKind::Set;
     row![
         function.name,

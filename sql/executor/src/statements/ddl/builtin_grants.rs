@@ -6,7 +6,8 @@ use sql_planner::metadata::Oid;
 use sql_planner::objects::{Builtin, BuiltinKind, Definition, Object};
 use sql_syntax::ast::{self, Node};
 use sql_types::internal::{
-    ANY_OID, Resolution, Result, Signature, Type, resolve_call, signatures, signatures_named,
+    ANY_OID, EXTENSIONS, Resolution, Result, Signature, Type, extension_signatures, resolve_call,
+    signatures, signatures_named,
 };
 
 use super::Editor;
@@ -91,6 +92,31 @@ impl Editor {
             _ => None,
         };
         Ok(found.map(|builtin| vec![builtin]))
+    }
+
+    /// The functions of extensions that `ALL FUNCTIONS IN SCHEMA` or `ALL ROUTINES IN SCHEMA` covers.
+    pub(super) fn extension_functions_in(
+        &self,
+        statement: &ast::GrantStmt,
+        object: &Node,
+    ) -> Result<Vec<Builtin>> {
+        let has_functions = matches!(&*statement.objtype, "OBJECT_FUNCTION" | "OBJECT_ROUTINE");
+        if statement.targtype != "ACL_TARGET_ALL_IN_SCHEMA" || !has_functions {
+            return Ok(Vec::new());
+        }
+        let schema = text(object)?;
+        let objects = self.context.catalog().objects();
+        let mut functions = Vec::new();
+        for (name, _) in EXTENSIONS {
+            if objects
+                .extension(name)
+                .is_some_and(|own| own.schema == schema)
+            {
+                let signatures = extension_signatures(name);
+                functions.extend(signatures.map(|own| Builtin::of_signature(own, Some(name))));
+            }
+        }
+        Ok(functions)
     }
 
     /// The system schemas have neither sequences nor procedures.

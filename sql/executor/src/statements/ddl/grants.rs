@@ -2,9 +2,9 @@
 
 use sql_planner::acl::{AccessList, COLUMN_PRIVILEGES, Entry, PUBLIC};
 use sql_planner::metadata::{Oid, Privilege, Schema, Table};
-use sql_planner::objects::Object;
+use sql_planner::objects::{Builtin, Object};
 use sql_syntax::ast::{self, DropBehavior, Node};
-use sql_types::{Error, Result, Type};
+use sql_types::{Error, Result, Type, sqlstate};
 
 use super::objects::noun;
 use super::{Editor, column_position};
@@ -18,16 +18,25 @@ const ENTRIES_MAX: usize = 20_000;
 /// A privilege on a column, or with `None` on the whole object.
 pub(super) type Requested = (Privilege, Option<usize>);
 
+fn is_undefined(error: &Error) -> bool {
+    // The pseudo-types of support functions are refused as unsupported.
+    matches!(
+        error.code,
+        sqlstate::UNDEFINED_FUNCTION | sqlstate::UNDEFINED_OBJECT | sqlstate::FEATURE_NOT_SUPPORTED
+    )
+}
+
 impl Editor {
     pub(super) async fn grant(&mut self, statement: &ast::GrantStmt) -> Result<()> {
         self.check_grantor(statement.grantor.as_ref()).await?;
         let grantees = self.grantees(statement).await?;
         let mut targets = Vec::new();
         for object in &statement.objects {
-            let Some(builtins) = self.builtin_targets(statement, object)? else {
-                targets.extend(self.grant_targets(statement, object).await?);
-                continue;
+            let (declared, builtins) = match self.targets_of(statement, object).await {
+                Err(error) if is_undefined(&error) && self.skip_absent_member(object) => continue,
+                found => found?,
             };
+            targets.extend(declared);
             for builtin in builtins {
                 Box::pin(self.grant_on_builtin(statement, builtin, &grantees)).await?;
             }
@@ -43,6 +52,19 @@ impl Editor {
             self.save_access_list(oid, list).await?;
         }
         Ok(())
+    }
+
+    /// The declared and the built-in objects that one of the items after `ON` stands for.
+    async fn targets_of(
+        &mut self,
+        statement: &ast::GrantStmt,
+        object: &Node,
+    ) -> Result<(Vec<Oid>, Vec<Builtin>)> {
+        let members = self.extension_functions_in(statement, object)?;
+        Ok(match self.builtin_targets(statement, object)? {
+            Some(builtins) => (Vec::new(), [builtins, members].concat()),
+            None => (self.grant_targets(statement, object).await?, members),
+        })
     }
 
     /// `GRANTED BY` exists only for the standard's sake.

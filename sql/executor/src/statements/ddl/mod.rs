@@ -3,6 +3,7 @@
 //! A transaction applies its changes to a private copy of the catalog. [`locks`] keeps conflicting
 //! changes apart. Readers need no lock: they see definitions and rows from one snapshot.
 
+mod absent_members;
 mod alter;
 mod analyze;
 mod attachments;
