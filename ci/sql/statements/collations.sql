@@ -20,3 +20,7 @@ drop collation numbers; drop collation s.capitals; drop collation lax; drop coll
 drop collation numbers, s.capitals, lax, again cascade; select * from release where w = 'B'; select indexname from pg_indexes where tablename = 'release'; table sorted;
 create collation own from "C"; create table shown (a text, b text collate "de-x-icu", c varchar collate own, d text collate "default", e int);
 select column_name, collation_catalog = current_database(), collation_schema, collation_name from information_schema.columns where table_name = 'shown' order by 1;
+create domain d_own as text collate own; create domain d_plain as text; create domain d_list as text[] collate "C"; create type pair as (a text collate "de-x-icu", b text, c int);
+select domain_name, collation_catalog = current_database(), collation_schema, collation_name from information_schema.domains where domain_name like 'd\_%' order by 1;
+select attribute_name, collation_schema, collation_name from information_schema.attributes where udt_name = 'pair' order by 1;
+select object_name, collation_schema, collation_name from information_schema.element_types where object_name = 'd_list';

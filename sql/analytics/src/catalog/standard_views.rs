@@ -8,15 +8,28 @@ macro_rules! type_columns {
     () => {
         "data_type varchar, character_maximum_length int4, character_octet_length int4, \
          character_set_catalog name=null, character_set_schema name=null, character_set_name \
-         name=null, collation_catalog name=null, collation_schema name=null, collation_name \
-         name=null, numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, \
+         name=null, collation_catalog name, collation_schema name, collation_name name, \
+         numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, \
          datetime_precision int4, interval_type varchar=null, interval_precision int4=null, "
     };
 }
 
-/// Their values for the type `t` with a modifier.
+/// A value of the row of `pg_collation` with this OID, unless that is the database's collation.
+macro_rules! of_collation {
+    ($value:literal, $oid:literal) => {
+        concat!(
+            "(SELECT ",
+            $value,
+            " FROM pg_collation WHERE oid = ",
+            $oid,
+            " AND oid <> 100), "
+        )
+    };
+}
+
+/// The values of `type_columns` for the type `t` with a modifier and a collation.
 macro_rules! type_values {
-    ($modifier:literal) => {
+    ($modifier:literal, $collation:literal) => {
         concat!(
             "CASE WHEN t.typcategory = 'A' THEN 'ARRAY' WHEN t.typnamespace = 11 THEN \
              format_type(t.oid, NULL) ELSE 'USER-DEFINED' END, ",
@@ -25,7 +38,14 @@ macro_rules! type_values {
             "), _pg_char_octet_length(t.oid, \
                 ",
             $modifier,
-            "), _pg_numeric_precision(t.oid, ",
+            "), ",
+            of_collation!("current_database()", $collation),
+            of_collation!(
+                "(SELECT nspname FROM pg_namespace WHERE oid = collnamespace)",
+                $collation
+            ),
+            of_collation!("collname", $collation),
+            "_pg_numeric_precision(t.oid, ",
             $modifier,
             "), \
                     _pg_numeric_precision_radix(t.oid, ",
@@ -112,14 +132,19 @@ macro_rules! of_enabled_roles {
 /// A `FROM` item with everything that is declared with a type.
 macro_rules! typed_objects {
     () => {
-        "(SELECT table_schema, table_name, 'TABLE', dtd_identifier, udt_schema, udt_name FROM \
-         columns UNION ALL SELECT udt_schema, udt_name, 'USER-DEFINED TYPE', dtd_identifier, \
-         attribute_udt_schema, attribute_udt_name FROM attributes UNION ALL SELECT domain_schema, \
-         domain_name, 'DOMAIN', dtd_identifier, udt_schema, udt_name FROM domains UNION ALL SELECT \
-         specific_schema, specific_name, 'ROUTINE', dtd_identifier, udt_schema, udt_name FROM \
-         parameters UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', dtd_identifier, \
-         type_udt_schema, type_udt_name FROM routines) typed (schema, name, kind, dtd, \
-         type_schema, type_name)"
+        "(SELECT table_schema, table_name, 'TABLE', dtd_identifier, udt_schema, udt_name, \
+         collation_catalog, collation_schema, collation_name FROM columns \
+         UNION ALL SELECT udt_schema, udt_name, 'USER-DEFINED TYPE', dtd_identifier, \
+         attribute_udt_schema, attribute_udt_name, collation_catalog, collation_schema, \
+         collation_name FROM attributes \
+         UNION ALL SELECT domain_schema, domain_name, 'DOMAIN', dtd_identifier, udt_schema, \
+         udt_name, collation_catalog, collation_schema, collation_name FROM domains \
+         UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', dtd_identifier, udt_schema, \
+         udt_name, NULL, NULL, NULL FROM parameters \
+         UNION ALL SELECT specific_schema, specific_name, 'ROUTINE', dtd_identifier, \
+         type_udt_schema, type_udt_name, NULL, NULL, NULL FROM routines) \
+         typed (schema, name, kind, dtd, type_schema, type_name, collation_catalog, \
+         collation_schema, collation_name)"
     };
 }
 
@@ -213,7 +238,7 @@ pub(super) const TABLES: &[Declaration] = &[
             "SELECT ",
             path!("c", "rel"),
             ", attname, attnum, ",
-            type_values!("atttypmod"),
+            type_values!("atttypmod", "attcollation"),
             path!("t", "typ"),
             ", attnum FROM pg_class c JOIN pg_attribute ON attrelid = c.oid JOIN pg_type t ON \
              t.oid = atttypid WHERE relkind = 'c' AND has_type_privilege(reltype, 'USAGE')"
@@ -233,7 +258,7 @@ pub(super) const TABLES: &[Declaration] = &[
             "SELECT ",
             path!("d", "typ"),
             ", ",
-            type_values!("d.typtypmod"),
+            type_values!("d.typtypmod", "d.typcollation"),
             "d.typdefault, ",
             path!("t", "typ"),
             " FROM pg_type d JOIN pg_type t ON t.oid = d.typbasetype WHERE \
@@ -309,8 +334,8 @@ pub(super) const TABLES: &[Declaration] = &[
         ),
         source: Source::View(concat!(
             "SELECT current_database(), schema, name, kind, dtd, CASE t.typnamespace WHEN 11 THEN \
-             format_type(t.oid, NULL) ELSE 'USER-DEFINED' END, NULL, NULL, NULL, NULL, NULL, NULL, \
-             ",
+             format_type(t.oid, NULL) ELSE 'USER-DEFINED' END, NULL, NULL, collation_catalog, \
+             collation_schema, collation_name, NULL, NULL, NULL, NULL, ",
             path!("t", "typ"),
             ", 'a' || dtd FROM ",
             typed_objects!(),
