@@ -187,6 +187,24 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             conn.settle_reply(handle.sequence, reply, committed);
+            let id = handle.conn;
+            let following = messages[at..].iter().map_while(|message| match message {
+                CoreMessage::Reply { handle, reply } if handle.conn == id => {
+                    Some((handle.sequence, batch.bytes(reply)))
+                }
+                _ => None,
+            });
+            let settled = conn.settle_in_order(following, committed);
+            at += settled;
+            if settled > 0
+                && let CoreMessage::Reply {
+                    handle: last,
+                    reply: range,
+                } = &messages[at - 1]
+            {
+                handle = *last;
+                reply = batch.bytes(range);
+            }
             while let Some(CoreMessage::Reply {
                 handle: next,
                 reply: range,

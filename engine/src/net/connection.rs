@@ -741,6 +741,39 @@ impl Connection {
         }
     }
 
+    /// [`Connection::settle_reply`] for as many of the leading `replies` as are small and can go
+    /// straight to `output`. Each comes with its slot. Returns their number.
+    #[inline(always)]
+    pub(crate) fn settle_in_order<'a>(
+        &mut self,
+        replies: impl Iterator<Item = (u32, &'a [u8])>,
+        synced: Lsn,
+    ) -> usize {
+        if self.ear.is_some() {
+            return 0;
+        }
+        let is_memcached = self.memcached.is_some();
+        let mut next = self.sequence_front;
+        for ((sequence, reply), slot) in replies.zip(&self.pending) {
+            let is_next = sequence == next && matches!(slot, Pending::Owed);
+            if !is_next || reply.len() > LARGE_REPLY_BYTES || (is_memcached && is_resp(reply)) {
+                break;
+            }
+            self.output.extend_from_slice(reply);
+            next = next.wrapping_add(1);
+        }
+        let count = next.wrapping_sub(self.sequence_front);
+        if count > 0 {
+            self.pending.drain(..count as usize);
+            self.sequence_front = next;
+            self.in_flight -= count;
+            self.has_queued_locally &= self.in_flight > 0;
+            self.window = (u32::from(self.window) + count).min(WINDOW_MAX.into()) as u16;
+            self.release_ready(synced);
+        }
+        count as usize
+    }
+
     /// Whether this reply is the first that is pending, and the client wants it.
     #[inline]
     pub(crate) fn is_next_reply(&self, sequence: u32) -> bool {
@@ -946,6 +979,29 @@ mod tests {
         assert_eq!(conn.output, b"abcde");
         assert!(conn.pending.is_empty());
         assert_eq!(conn.pending_bytes, 0);
+    }
+
+    #[test]
+    fn a_run_of_replies_ends_at_a_slot_that_is_not_next() {
+        let mut conn = connection();
+        let first = conn.reserve_reply();
+        let second = conn.reserve_reply();
+        conn.queue_ready(b"c");
+        let fourth = conn.reserve_reply();
+        let fifth = conn.reserve_reply();
+        let early = [(second, &b"b"[..])];
+        assert_eq!(conn.settle_in_order(early.into_iter(), Lsn(0)), 0);
+
+        let run = [(first, &b"a"[..]), (second, b"b"), (fourth, b"d")];
+        assert_eq!(conn.settle_in_order(run.into_iter(), Lsn(0)), 2);
+        assert_eq!(conn.output, b"abc");
+        assert_eq!(conn.in_flight, 2);
+
+        let large = vec![b'x'; LARGE_REPLY_BYTES + 1];
+        let run = [(fourth, &b"d"[..]), (fifth, &large)];
+        assert_eq!(conn.settle_in_order(run.into_iter(), Lsn(0)), 1);
+        assert_eq!(conn.output, b"abcd");
+        assert!(conn.is_next_reply(fifth));
     }
 
     #[test]

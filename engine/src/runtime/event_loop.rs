@@ -141,9 +141,7 @@ impl<K: Kernel> Core<K> {
     #[doc(hidden)]
     #[inline]
     pub fn finish_iteration(&mut self, worked: bool) -> Result<(), FatalError> {
-        if self.recovery.is_some() {
-            self.poll_recovery();
-        }
+        self.poll_recovery();
         if let Some(why) = self.wal.take_failure() {
             return Err(FatalError::Log(why));
         }

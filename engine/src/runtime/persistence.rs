@@ -100,8 +100,17 @@ impl<K: Kernel> Core<K> {
         is_delayed || self.waits_for_leadership(id, request)
     }
 
-    /// Advances recovery. This core starts serving once every core has finished.
+    /// Advances recovery, if it is in progress. This core starts serving once every core has
+    /// finished.
+    #[inline]
     pub(crate) fn poll_recovery(&mut self) {
+        if self.recovery.is_some() {
+            self.step_recovery();
+        }
+    }
+
+    #[cold]
+    fn step_recovery(&mut self) {
         self.compress_while_loading();
         // After a failure `recovery` stays set, so that the rest of the iteration serves no
         // requests.

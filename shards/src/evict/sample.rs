@@ -209,17 +209,17 @@ impl Pool {
     /// Inserts a single candidate in its place.
     #[inline(never)]
     fn offer(&mut self, candidate: Candidate) {
-        // A key that is here with an older score only wastes a place. Scores are often equal, so
-        // the handles are compared first.
-        let is_present = self.candidates.iter().any(|other| {
-            other.key.entry.handle == candidate.key.entry.handle && other.score == candidate.score
-        });
-        if is_present {
-            return;
-        }
         let at = self
             .candidates
             .partition_point(|other| other.score < candidate.score);
+        // A key that is here with an older score only wastes a place.
+        let is_present = self.candidates[at..]
+            .iter()
+            .take_while(|other| other.score == candidate.score)
+            .any(|other| other.key.entry.handle == candidate.key.entry.handle);
+        if is_present {
+            return;
+        }
         if self.candidates.len() < POOL {
             self.candidates.insert(at, candidate);
         } else if at > 0 {
