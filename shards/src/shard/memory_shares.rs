@@ -3,8 +3,8 @@
 //! This file measures a shard's tenants. [`Shares`](crate::evict::Shares) adds up the shards.
 
 use super::Shard;
+use super::headroom::SPILLED_WRITE_BYTES_MAX;
 use crate::evict::{Census, Preference, Tenant, TenantUsage};
-use crate::headroom::SPILLED_WRITE_BYTES_MAX;
 use crate::key::Db;
 
 /// A tenant that cannot evict is refused if a write would leave less than this fraction of the

@@ -94,7 +94,7 @@ impl Editor {
         Ok(found.map(|builtin| vec![builtin]))
     }
 
-    /// The functions of extensions that `ALL FUNCTIONS IN SCHEMA` or `ALL ROUTINES IN SCHEMA` covers.
+    /// The functions of extensions that `ALL FUNCTIONS` or `ALL ROUTINES IN SCHEMA` covers.
     pub(super) fn extension_functions_in(
         &self,
         statement: &ast::GrantStmt,
