@@ -9,7 +9,7 @@ use super::{Call, Handler, cache, keys, memcached, strings};
 use crate::key::Key;
 use crate::memcached::Row;
 use crate::shard::{HashedKey, Shard};
-use wire::Span;
+use wire::{Args, Span};
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
 pub use cache::get_or_defer as cache_get_or_defer;
@@ -303,20 +303,34 @@ fn short_header(input: &[u8], mark: u8) -> Option<(usize, usize)> {
 
 /// Runs a command with several keys. `hashed` has one entry for each.
 pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[HashedKey]) {
-    let args = call.args;
-    let key = |nth: usize, index: usize| Key {
-        bytes: args.get(index),
-        hash: hashed[nth].hash,
-        slot: hashed[nth].slot,
-    };
+    let key = hashed_keys(call.args, hashed);
     match op {
-        Op::Mget => strings::mget_with(shard, call, |_, index| key(index - 1, index)),
+        Op::Mget => mget_hashed(shard, call, hashed),
         Op::Mset => strings::mset_with(shard, call, |_, index| key(index / 2, index)),
         Op::Del => keys::del_with(shard, call, |_, index| key(index - 1, index)),
         Op::ItemMget => memcached::read::mget_with(shard, call, |_, index| key(index - 1, index)),
         Op::Get | Op::Set | Op::Single | Op::CacheGet | Op::ItemGet => {
             unreachable!("{op:?} has one key")
         }
+    }
+}
+
+/// Inlined beside the other commands, its loop would keep fewer values in registers.
+#[inline(never)]
+fn mget_hashed(shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[HashedKey]) {
+    // One check here spares one for each key.
+    let hashed = &hashed[..call.args.len() - 1];
+    let key = hashed_keys(call.args, hashed);
+    strings::mget_with(shard, call, |_, index| key(index - 1, index));
+}
+
+/// Returns the `nth` key of a request, which is its argument at `index`.
+#[inline(always)]
+fn hashed_keys<'a>(args: Args<'a>, hashed: &[HashedKey]) -> impl Fn(usize, usize) -> Key<'a> {
+    move |nth, index| Key {
+        bytes: args.get(index),
+        hash: hashed[nth].hash,
+        slot: hashed[nth].slot,
     }
 }
 
@@ -333,7 +347,7 @@ pub fn handler_of(number: u16) -> fn(&mut Shard, &mut Call<'_, '_>) {
 mod tests {
     use super::*;
     use crate::command::{COMMANDS_BY_NUMBER, Flags, Keys, Resolved, resolve};
-    use wire::{Args, Limits, Parsed, parse, put_request};
+    use wire::{Limits, Parsed, parse, put_request};
 
     fn named(name: &[u8]) -> Option<u16> {
         Fused::named(

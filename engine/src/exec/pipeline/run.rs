@@ -394,9 +394,13 @@ fn sample_affinity<K: Kernel>(core: &mut Core<K>, id: ConnId, executed: &[Parsed
     let Some(conn) = core.clients.get_mut(id).filter(|_| run_len > 0) else {
         return;
     };
-    let request = keyed
-        .nth(conn.affinity.sample_index(run_len))
-        .expect("the index is below the length");
+    let index = conn.affinity.sample_index(run_len);
+    // Usually every request uses shards, and a second scan is not needed.
+    let request = if run_len == executed.len() {
+        &executed[index]
+    } else {
+        keyed.nth(index).expect("the index is below the length")
+    };
     let destination = match request.route {
         Route::Engine => conn.multi.as_ref().and_then(|multi| multi.script_core()),
         _ => Some(request.destination(core.id)),
