@@ -21,6 +21,7 @@ create index on word using gin (t gin_trgm_ops); set enable_seqscan = off;
 select t from word where t ilike '%ШИБ%'; select t from word where t % 'ошибка'; select t from word where lower(t) = 'école';
 reset enable_seqscan;
 select unaccent('Crème Brûlée — ß, Łódź, ﬁ, Ёж, й, ά'), public.unaccent('public.unaccent', 'é'), 'unaccent'::regdictionary;
+select unaccent('1½ cups, ¼ ¾ ⅐ ⅒ ⅓ ⅞ ⅟ ↉, 1⁄2, 20 ℃, 68 ℉, № 5, ℅ ℗ ℡, ™ ²');
 select unaccent('x', 'é');
 select normalize(U&'e\0301'), normalize('ﬁé', nfkd), 'é' is nfd normalized;
 -- Order.

@@ -14,7 +14,9 @@ use crate::locale::category;
 const REPLACEMENTS: &str = "ÆAE æae ÐD ðd ØO øo ÞTH þth ßss ẞSS ĐD đd ĦH ħh ıi ĸq ĿL ŀl ŁL łl ŉ'n \
     ŊN ŋn ŒOE œoe ŦT ŧt ƀb ƁB ƇC ƈc ƉD ƊD ƐE ƑF ƒf ƓG ƗI ƘK ƙk ƚl ƝN ƤP ƥp ƬT ƭt ƲV ƳY ƴy ƵZ ƶz \
     ǤG ǥg ȷj ɓb ɖd ɗd ɛe ɠg ɨi ɲn ʉu ʋv ЁЕ ёе ¡! ¿? ©(C) ®(R) «<< »>> ±+/- ×* ÷/ \u{ad}- ʹ' ʻ' ʼ' \
-    ‐- ‑- ‒- –- —- ―- −- ‖|| ‘' ’' ‚, ‛' “\" ”\" „,, ‟\" ′' ″\" ‹< ›> ⁄/ ₹Rs ₺TL 、, 。.";
+    ‐- ‑- ‒- –- —- ―- −- ‖|| ‘' ’' ‚, ‛' “\" ”\" „,, ‟\" ′' ″\" ‹< ›> ⁄/ ₹Rs ₺TL 、, 。. \
+    ℃°C ℉°F №No ℅c/o ℗(P) ℡TEL";
+const FRACTION_SLASH: char = '\u{2044}';
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("normalize(text, text?) text", |c| Ok(normalized(c)?.into()));
@@ -88,7 +90,8 @@ pub(crate) fn without_accents(text: &str) -> String {
     out
 }
 
-/// Latin and Greek letters lose their accents, and ligatures and full-width forms become ASCII.
+/// Latin and Greek letters lose their accents. Ligatures, fractions and full-width forms become
+/// ASCII.
 fn unaccent(character: char, out: &mut String) {
     use GeneralCategory::{
         LetterNumber, LowercaseLetter, OtherPunctuation, TitlecaseLetter, UppercaseLetter,
@@ -123,6 +126,9 @@ fn unaccent(character: char, out: &mut String) {
         out.push_str(&base);
     } else if has_ascii_form && simplified.is_ascii() && simplified != " " {
         out.push_str(&simplified);
+    } else if let Some((numerator, denominator)) = simplified.split_once(FRACTION_SLASH) {
+        // As in PostgreSQL 15, no space precedes the fraction.
+        out.extend([numerator, "/", denominator]);
     } else {
         out.push(character);
     }
