@@ -22,6 +22,7 @@ from conformance.moving import fill, other_kinds, same
 from durable.witness import wait_loaded
 from judge import resp
 from judge.cases import run_cases
+from judge.process import suspend
 from judge.server import Server, free_port
 
 READ_ONLY = b"-READONLY You can't write against a read only replica.\r\n"
@@ -187,7 +188,7 @@ def case_time(place):
             source.call("SET", f"counted:{index}", index, "PXAT", expiry_ms)
             source.call("SET", f"over:{index}", index, "PXAT", expiry_ms)
         source.call("WAIT", 1, 5000)
-        os.kill(ours.pid, signal.SIGSTOP)
+        suspend(ours.pid)
         for index in range(20):
             source.call("PEXPIRE", f"alive:{index}", 100_000)
             source.call("INCR", f"counted:{index}")
@@ -208,7 +209,7 @@ def case_expiring(place):
         for index, key in enumerate(sets):
             source.pipeline_raw([["SADD", key, index], ["PEXPIREAT", key, first_ms + index]])
         source.call("WAIT", 1, 5000)
-        os.kill(ours.pid, signal.SIGSTOP)
+        suspend(ours.pid)
         counts = source.pipeline_raw([["SUNIONSTORE", f"union:{index}", *sets] for index in range(300)])
         time.sleep(max(0, first_ms / 1000 - time.time()))
         os.kill(ours.pid, signal.SIGCONT)

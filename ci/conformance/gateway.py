@@ -31,6 +31,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from judge import resp
 from judge.cases import run_cases
 from judge.gateway import Gateway, check, until
+from judge.process import suspend
 from judge.server import Server
 from roles import EVERYBODY, METHODS, OUTSIDE, QUERIES, ROLES, ROUTES
 from tls import certificates
@@ -542,7 +543,7 @@ def case_killed(place):
         for _ in range(3):
             pid = at.pid()
             # A stopped gateway is neither replaced nor resumed, so these replies cannot have waited for one.
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             try:
                 for number in range(100):
                     assert client.call("SET", f"k{number}", "v") == b"OK"

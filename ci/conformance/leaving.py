@@ -23,6 +23,7 @@ from conformance.moving import contents, fill, libraries, same, to
 from durable.witness import wait_loaded
 from judge import resp
 from judge.cases import run_cases
+from judge.process import suspend
 from judge.server import Server, free_port
 from judge.threads import CheckedThread
 
@@ -378,7 +379,7 @@ def case_stopped(place):
                 client.pipeline_raw([["SET", f"v:{index % 50}", value] for index in range(50)])
                 client.call("WAIT", 2, 25000)
                 before = ours.rss_bytes()
-                os.kill(stopped.pid, signal.SIGSTOP)
+                suspend(stopped.pid)
                 # A write is acknowledged while the stopped replica is still connected and lacks it.
                 assert client.call("SET", "v:0", value) == b"OK" and client.call("WAIT", 2, 100) < 2
                 assert resp.info(client, "replication")["connected_slaves"] == "2"

@@ -26,6 +26,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from durable.witness import wait_loaded
 from judge.cases import run_cases
 from judge.gateway import until
+from judge.process import suspend
 from judge.server import Server, free_port
 from judge.threads import CheckedThread
 
@@ -251,7 +252,7 @@ def case_resume(place):
             stops = 0
             while True:
                 # The target stops reading for a moment, so that the signal comes in the middle whatever the machine's speed is.
-                os.kill(ours.pid, signal.SIGSTOP)
+                suspend(ours.pid)
                 process = subprocess.Popen([place.program, "import", dump, "--to", to(ours), "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
                 if stops < 3:
                     wait_connected(process)

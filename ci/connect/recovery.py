@@ -4,6 +4,7 @@ import signal
 
 from judge.connectors import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, new_source
 from judge.polling import wait_for
+from judge.process import suspend
 from judge.suite import run_functions, with_fixture
 
 
@@ -111,7 +112,7 @@ def deposed_connector_cannot_write(source: Source) -> None:
         [lease] = call(server, "LEASE.LIST")[-1]
         with Mirror(source, server) as second:
             second.wait_log("standing by")
-            first.process.send_signal(signal.SIGSTOP)
+            suspend(first.process.pid)
             source.sql("UPDATE t SET n = 1")
             [(end,)] = source.sql("SELECT pg_current_wal_lsn()")
             wait_for("the change to be sent", lambda: source.sql("SELECT 1 FROM pg_stat_replication WHERE sent_lsn >= %s", end))
@@ -128,7 +129,7 @@ def standby_replaces_a_frozen_connector(source: Source) -> None:
     with corewheel() as server, Mirror(source, server, lock_ttl=SHORT_LOCK_TTL_S) as first:
         first.wait_log()
         with Mirror(source, server, lock_ttl=3600) as second:
-            first.process.send_signal(signal.SIGSTOP)
+            suspend(first.process.pid)
             for value in (1, 2):
                 source.sql("UPDATE t SET n = %s", value)
                 second.wait_equal(source, server)

@@ -14,6 +14,7 @@ from judge import resp
 from judge.connectors import Source, call, corewheel, crash, new_source
 from judge.errors import Refused
 from judge.polling import wait_for
+from judge.process import suspend
 from judge.program import COREWHEEL
 from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.server import Server
@@ -91,7 +92,7 @@ def competing_connectors(source: Source) -> None:
             with writes([server]):
                 wait_for("a standby", lambda: "standing by" in first.log() + second.log())
                 for sink in (first, second):
-                    sink.process.send_signal(signal.SIGSTOP)
+                    suspend(sink.process.pid)
                     time.sleep(RNG.uniform(2, 5))
                     sink.process.send_signal(signal.SIGCONT)
                 assert first.stop(signal.SIGKILL) == -signal.SIGKILL

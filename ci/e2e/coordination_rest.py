@@ -12,7 +12,7 @@ from typing import Any
 
 from judge.etcd import standalone
 from judge.polling import wait_for
-from judge.process import process
+from judge.process import process, suspend
 from judge.program import COREWHEEL
 from judge.suite import run_classes
 
@@ -121,7 +121,7 @@ class Coordination(unittest.TestCase):
         next_event(stream, "progress")
         (gateway,) = (int(pid) for path in Path(f"/proc/{self.server.pid}/task").glob("*/children") for pid in path.read_text().split())
         wait_for("the poll to block", lambda: b"flags=b" in client.call("CLIENT", "LIST"))
-        os.kill(gateway, signal.SIGSTOP)
+        suspend(gateway)
         try:
             client.call("KV.PUT", "k", "ends the poll")
             self.assertEqual(client.call("NAMESPACE", "DROP", 0), b"OK")

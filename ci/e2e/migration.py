@@ -12,6 +12,7 @@ from typing import Any
 from judge import resp
 from judge.polling import wait_strictly
 from judge.ports import reserve_ports
+from judge.process import suspend
 from judge.program import COREWHEEL, run_tool
 from judge.server import Server
 from judge.suite import run_functions, with_arguments
@@ -308,7 +309,7 @@ def case_chained_replica(ours: Server) -> None:
         with subprocess.Popen([COREWHEEL, *command, "--follow"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as importer:
             try:
                 assert importer.stderr and b"caught up" in importer.stderr.readline()
-                importer.send_signal(signal.SIGSTOP)
+                suspend(importer.pid)
                 run(primary, f"SELECT 3; MULTI; SET k v PX 200; PEXPIREAT k {LATER}; EXEC; PFADD p a; PFCOUNT p; DEL p; SET end 1")
                 time.sleep(0.3)
                 importer.send_signal(signal.SIGCONT)
@@ -330,7 +331,7 @@ def case_lagging_replica(_: Server) -> None:
         await_info(ours, "\nloading:0")
         run(ours, f"REPLICAOF 127.0.0.1 {primary.port}")
         settle(primary, ours)
-        os.kill(ours.pid, signal.SIGSTOP)
+        suspend(ours.pid)
         try:
             for key in ("timed{a}", "timed{b}"):
                 run(primary, f"MULTI; HSETEX h PX 100 FIELDS 2 a 1 b 2; PEXPIRE h 200; RENAME h {key}; PERSIST {key}; "

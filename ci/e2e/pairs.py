@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from e2e.migration import peer, run, settle
 from judge import resp
 from judge.polling import wait_for, wait_strictly
+from judge.process import suspend
 from judge.program import resp_server
 from judge.server import Server
 from judge.suite import run_functions, temporary_directory
@@ -214,7 +215,7 @@ def a_failover_that_cannot_finish_resumes_writes() -> None:
     with ours() as primary, ours() as replica:
         follow(replica, primary)
         wait_level(primary, replica)
-        os.kill(replica.pid, signal.SIGSTOP)
+        suspend(replica.pid)
         try:
             assert run(primary, "SET before 1; FAILOVER TIMEOUT 200; INCR paused") == 1
             run(primary, "FAILOVER")

@@ -1,11 +1,15 @@
 """Runs any program in the background: `with process(["etcd", ...]) as etcd:`."""
 
 import contextlib
+import os
 import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
+
+from .polling import wait_for
 
 
 @contextlib.contextmanager
@@ -22,3 +26,15 @@ def process(command: Sequence[object], stop: signal.Signals = signal.SIGKILL, **
                 raise
             finally:
                 child.send_signal(stop)
+
+
+def suspend(pid: int) -> None:
+    """Stops a process until it gets SIGCONT. One thread receives SIGSTOP, and the others keep serving until that one is scheduled."""
+    os.kill(pid, signal.SIGSTOP)
+
+    def is_stopped() -> bool:
+        # The state follows the thread's name, which may contain spaces and parentheses.
+        states = {stat.read_text().rpartition(")")[2].split()[0] for stat in Path(f"/proc/{pid}/task").glob("*/stat")}
+        return states <= {"T", "t", "Z"}
+
+    wait_for(f"process {pid} to stop", is_stopped, interval_s=0.001)

@@ -17,6 +17,7 @@ from . import resp
 from .errors import Refused
 from .polling import TIMEOUT_S, wait_for  # The exempt scripts of ci/durable import wait_for from this module.
 from .ports import LOOPBACK, reserve_ports
+from .process import suspend
 from .server import wait_unheard
 
 # With the server's default, a busy machine deposes leaders. A node's own flags take precedence.
@@ -95,7 +96,7 @@ class Node:
 
     def pause(self) -> None:
         self.paused = True
-        os.kill(self.pid, signal.SIGSTOP)
+        suspend(self.pid)
 
     def resume(self) -> None:
         os.kill(self.pid, signal.SIGCONT)

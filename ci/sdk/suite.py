@@ -18,7 +18,7 @@ from typing import Any
 
 from judge.polling import wait_for
 from judge.ports import LOOPBACK
-from judge.process import process
+from judge.process import process, suspend
 from judge.program import COREWHEEL
 from judge.replica_set import Node, ReplicaSet
 from judge.resp import encode
@@ -193,7 +193,7 @@ class Sdks(unittest.TestCase):
         workers, total = [start(index) for index in range(4)], 1500
         for killed, paused in (((0, 1), 2), ((1, 2), 3)):
             with busy():
-                workers[paused].send_signal(signal.SIGSTOP)
+                suspend(workers[paused].pid)
                 self.control("kill")
                 for index in killed:
                     workers[index].kill()

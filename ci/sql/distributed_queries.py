@@ -8,6 +8,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from judge.polling import wait_for
+from judge.process import suspend
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, Postgres, outcome, partitioned, sql_process
 from judge.suite import run_classes
@@ -163,7 +164,7 @@ class Queries(ThreeGroups):
 
     def test_a_query_survives_a_stopped_worker(self) -> None:
         expected, process = outcome(self.db, TOTAL), sql_process(self.cluster.live()[2].pid)
-        os.kill(process, signal.SIGSTOP)
+        suspend(process)
         try:
             self.assertEqual(outcome(self.db, TOTAL), expected)
             self.assertRegex(str(explain(self.db, TOTAL, analyze=True)), "Ran Locally.*the leader of group g2")

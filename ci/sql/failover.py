@@ -14,6 +14,7 @@ from typing import Any
 import psycopg
 
 from judge.polling import NO_TIMEOUT, wait_for
+from judge.process import suspend
 from judge.program import COREWHEEL
 from judge.replica_set import ReplicaSet
 from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
@@ -267,7 +268,7 @@ class Slow(unittest.TestCase):
             self.assertEqual(outcome(other, "SET LOCAL lock_timeout = '14s'; UPDATE t SET v = 2"), "55P03")
             self.assertEqual(outcome(holder, "SELECT * FROM t ORDER BY k"), [(1, 1), (2, 0)])
             process = sql_process(cluster.nodes[0].pid)
-            os.kill(process, signal.SIGSTOP)
+            suspend(process)
             try:
                 other.execute("UPDATE t SET v = 2")
             finally:
