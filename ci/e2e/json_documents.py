@@ -1,6 +1,7 @@
 """JSON documents with real processes on two cores: durability, replication, moves, files, access rules, memory limits and HTTP."""
 
 import json
+import math
 from pathlib import Path
 from typing import Any
 
@@ -143,7 +144,10 @@ def memory_limits(root: Path) -> None:
         run_script(server, "NAMESPACE CREATE shop max-memory 2mb eviction noeviction => 1")
         call(tenant, "SELECT", "shop")
         replies = [tenant.call("JSON.SET", f"doc:{number}", "$", LARGE) for number in range(40)]
-        assert replies[0] == b"OK" and "OOM" in replies[-1], replies[-1]
+        assert replies[0] == b"OK" and "OOM" in str(replies[-1]), replies
+        # Each of the two shards can overshoot by a document.
+        documents_max = math.ceil((2 << 20) / call(tenant, "MEMORY", "USAGE", "doc:0")) + 2
+        assert replies.count(b"OK") <= documents_max, replies
         call(tenant, "NAMESPACE", "CONFIG", "shop", "max-memory", "1mb")
         wait_strictly("an OOM error", lambda: "OOM" in str(tenant.call("JSON.ARRAPPEND", "doc:0", "$.users", "1")))
         assert call(tenant, "JSON.DEL", "doc:0", "$.users") == 1

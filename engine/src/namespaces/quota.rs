@@ -1,9 +1,10 @@
 //! Namespace quotas, divided among the workers.
 //!
-//! Workers share nothing on the request path. Ten times per second, and before rejecting a request,
-//! a worker publishes its usage and takes a share of the unused quota, so skewed keys waste none.
-//! With one worker a limit is exact. With several, concurrent writes can exceed the key and memory
-//! limits, and the rate limit can be exceeded for 100 ms after another worker becomes active.
+//! Workers share nothing on the request path. Ten times per second, after growing by a step, and
+//! before rejecting a request, a worker publishes its usage and takes a share of the unused quota,
+//! so skewed keys waste none. With one worker a limit is exact. With several, each can exceed the
+//! key and memory limits by a step and a write, and the rate limit can be exceeded for 100 ms after
+//! another worker becomes active.
 
 use crate::memory::reserve::Reserves;
 use base::slot_map::CoreId;
@@ -12,6 +13,9 @@ use netio::{ConnId, MonotonicNs};
 use shards::{Bound, Db, Full, Shard};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// The workers' unpublished growth adds up to at most this fraction of a limit.
+const UNPUBLISHED_DIVISOR: u64 = 32;
 
 /// One worker's usage of one namespace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,6 +96,8 @@ pub struct Quota {
     shared_ms: u64,
     /// The namespace's memory on this core at that time.
     shared_bytes: u64,
+    /// Its keys on this core at that time.
+    shared_keys: u64,
     /// Keys have moved to or from other cores since then, so the shares are out of date.
     has_moved: bool,
 }
@@ -150,6 +156,7 @@ impl Quotas {
                 run_len: 1,
                 shared_ms: 0,
                 shared_bytes: 0,
+                shared_keys: 0,
                 has_moved: false,
             };
             self.uses.with(namespace.db, self.core_count, |uses| {
@@ -388,7 +395,11 @@ impl Quotas {
         keys_new: usize,
         now_ms: u64,
     ) -> Result<(), Full> {
-        self.refresh_share(shard, db, now_ms, |quota| quota.has_moved);
+        let keys = shard.len(db) as u64;
+        let bytes = shard.bytes_of_db(db) as u64;
+        let core_count = self.core_count;
+        let is_stale = |quota: &Quota| quota.has_moved || quota.has_grown(keys, bytes, core_count);
+        self.refresh_share(shard, db, now_ms, is_stale);
         let full = match shard.make_room_in(db, keys_new, now_ms) {
             Ok(()) => return Ok(()),
             Err(full) => full,
@@ -533,6 +544,18 @@ impl Quota {
         self.meter.due(self.run_len)
     }
 
+    /// Whether this core has grown by more than a step since it published its usage. The shares
+    /// overlap, so cores that each filled theirs unseen would together exceed the limit by far.
+    fn has_grown(&self, keys: u64, bytes: u64, core_count: u16) -> bool {
+        let exceeds_step = |used: u64, published: u64, max: u64| {
+            let step = max / (UNPUBLISHED_DIVISOR * u64::from(core_count));
+            max > 0 && used > published + step
+        };
+        core_count > 1
+            && (exceeds_step(keys, self.shared_keys, self.limits.keys_max)
+                || exceeds_step(bytes, self.shared_bytes, self.limits.bytes_max))
+    }
+
     /// Publishes this core's usage and takes its share of the unused quota.
     fn update_share(
         &mut self,
@@ -561,6 +584,7 @@ impl Quota {
         self.bytes_max = part(self.limits.bytes_max, bytes, all_bytes);
         self.shared_ms = now_ms;
         self.shared_bytes = bytes;
+        self.shared_keys = keys;
         self.has_moved = false;
     }
 }

@@ -243,6 +243,34 @@ fn a_script_exceeds_max_keys_only_by_the_reserve() {
 }
 
 #[test]
+fn a_burst_between_two_ticks_stays_near_the_quota() {
+    const WRITES_IN_QUOTA: usize = 320;
+    const ENTRY_BYTES: usize = 8192;
+    let limits = [
+        format!("1 max-keys={WRITES_IN_QUOTA}"),
+        format!("1 max-memory={}", WRITES_IN_QUOTA * ENTRY_BYTES),
+    ];
+    let value = "x".repeat(ENTRY_BYTES - 64);
+    for limit in limits {
+        for cores in [2, 4, 8] {
+            let mut world = World::new(Recipe::new(14, cores).set("namespaces", &limit));
+            let mut client = world.client();
+            world.ask(&mut client, "SELECT 1");
+            for number in 0..2 * WRITES_IN_QUOTA {
+                world.ask(&mut client, &format!("SET key:{number} {value}"));
+            }
+            let key_count = world.ask(&mut client, "DBSIZE").integer() as usize;
+            // Each core may have a step and a write that the others have not seen.
+            let keys_max = WRITES_IN_QUOTA + WRITES_IN_QUOTA / 32 + 2 * usize::from(cores);
+            assert!(
+                (WRITES_IN_QUOTA * 9 / 10..=keys_max).contains(&key_count),
+                "{key_count} keys; {limit}, {cores} cores"
+            );
+        }
+    }
+}
+
+#[test]
 fn smove_to_a_new_set_needs_quota() {
     for (seed, cores) in [(12, 1), (13, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 max-keys=3"));
