@@ -1,6 +1,7 @@
 //! Seeded fuzzing of the parsers: valid input must round-trip, truncated input must fail, and
 //! corrupt input must not panic. `COREWHEEL_FUZZ_SEED` selects other cases.
 
+use crate::config_file;
 use crate::corewheel::dump::Value;
 use crate::corewheel::resp::Reply;
 use crate::mirror::key;
@@ -79,6 +80,19 @@ fn urls() {
         );
         let _ = Url::parse(&texts.concat(), &["a"], 1);
     });
+}
+
+#[test]
+fn configuration_files() {
+    let valid = "connector = 'mirror'\ndatabase = 'd'\nlock-ttl = 5\n[[table]]\nname = 't'\n";
+    let mut rng = Rng::with_seed(1);
+    assert!(config_file::parse(valid).is_err_and(|error| error.contains("--name")));
+    for _ in 0..1000 {
+        let _ = config_file::parse(&String::from_utf8_lossy(&corrupt(
+            &mut rng,
+            valid.as_bytes(),
+        )));
+    }
 }
 
 #[test]

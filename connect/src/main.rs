@@ -11,6 +11,7 @@ macro_rules! log {
     }};
 }
 
+mod config_file;
 mod corewheel;
 mod error;
 #[cfg(test)]
@@ -24,7 +25,8 @@ mod tls;
 mod url;
 
 use clap::Parser;
-use error::Error;
+use error::{Error, Result};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Connects Corewheel to other databases.
@@ -37,15 +39,43 @@ enum Command {
     Sink(sink::SinkOptions),
     /// Restore keys from a sink's table.
     Load(sink::LoadOptions),
+    /// Run the connector that a TOML file describes.
+    Run {
+        /// The configuration file
+        file: PathBuf,
+        /// Validate the file and those that it names, and exit without connecting
+        #[arg(long)]
+        check: bool,
+    },
+}
+
+impl Command {
+    fn run(self) -> Result<()> {
+        match self {
+            Command::Mirror(options) => mirror::run(&options).map(|never| match never {}),
+            Command::Sink(options) => sink::follow::run(&options),
+            Command::Load(options) => sink::load::run(&options),
+            Command::Run { file, check: false } => config_file::read(&file)?.run(),
+            Command::Run { file, check: true } => {
+                config_file::read(&file)?.check()?;
+                log!("{} is valid", file.display());
+                Ok(())
+            }
+        }
+    }
+
+    fn check(self) -> Result<()> {
+        match self {
+            Command::Mirror(options) => options.resolve().map(drop),
+            Command::Sink(options) => options.check(),
+            Command::Load(options) => options.check(),
+            Command::Run { .. } => unreachable!("a file describes a connector"),
+        }
+    }
 }
 
 fn main() -> ExitCode {
-    let result = match Command::parse() {
-        Command::Mirror(options) => mirror::run(&options).map(|never| match never {}),
-        Command::Sink(options) => sink::follow::run(&options),
-        Command::Load(options) => sink::load::run(&options),
-    };
-    let Err(error) = result else {
+    let Err(error) = Command::parse().run() else {
         return ExitCode::SUCCESS;
     };
     log!("corewheel: {error}");

@@ -31,10 +31,8 @@ use watchdog::Watchdog;
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(options: &Options) -> Result<Infallible> {
-    options.check_prefixes()?;
-    let postgres = Config::parse(&options.url, options.postgres_password_file.as_deref())?;
-    let prefix = format!("{}{}:", options::STATE_PREFIX, options.name);
-    let cluster = Cluster::new(options.server.resolve()?, &prefix);
+    let (postgres, cluster) = options.resolve()?;
+    let prefix = options.state_prefix();
     lock::release_on_signal(cluster.clone())?;
     let mut backoff = Backoff::default();
     loop {

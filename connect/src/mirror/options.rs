@@ -1,8 +1,10 @@
 //! The flags of `corewheel connect mirror`.
 
 use super::row::Format;
+use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::ServerOptions;
 use crate::error::{Error, Result};
+use crate::postgres::config::Config;
 use std::path::PathBuf;
 
 /// The start of the keys and lock names of all mirrors.
@@ -69,13 +71,26 @@ pub(super) struct Mapping {
 }
 
 impl Options {
+    /// Validates the options and reads the files that they name, without connecting.
+    pub(crate) fn resolve(&self) -> Result<(Config, Cluster)> {
+        self.check_prefixes()?;
+        let postgres = Config::parse(&self.url, self.postgres_password_file.as_deref())?;
+        let cluster = Cluster::new(self.server.resolve()?, &self.state_prefix());
+        Ok((postgres, cluster))
+    }
+
+    /// The start of this mirror's own keys and of its lock's name.
+    pub(super) fn state_prefix(&self) -> String {
+        format!("{STATE_PREFIX}{}:", self.name)
+    }
+
     /// The name of the slot and the publication. It needs no quoting.
     pub(super) fn postgres_name(&self) -> String {
         format!("corewheel_{}", self.name)
     }
 
     /// The sweep of one prefix would delete the keys of another that starts with it.
-    pub(super) fn check_prefixes(&self) -> Result<()> {
+    fn check_prefixes(&self) -> Result<()> {
         let mut prefixes: Vec<_> = self
             .tables
             .iter()

@@ -76,6 +76,18 @@ pub(super) struct Endpoints {
     server: ServerOptions,
 }
 
+impl SinkOptions {
+    pub(crate) fn check(&self) -> Result<()> {
+        self.endpoints.resolve(&self.prefix).map(drop)
+    }
+}
+
+impl LoadOptions {
+    pub(crate) fn check(&self) -> Result<()> {
+        self.endpoints.resolve(&self.prefix).map(drop)
+    }
+}
+
 impl Endpoints {
     pub(super) fn resolve(&self, prefix: &str) -> Result<(Location, Cluster)> {
         if prefix.ends_with('*') {
