@@ -2,6 +2,7 @@
 
 mod changes;
 mod gaps;
+mod old_keys;
 
 pub(crate) use gaps::Gap;
 
@@ -9,7 +10,7 @@ use crate::codec::{put_numbers, take_number};
 use crate::limits::SCAN_KEYS_MAX;
 use crate::tree::{Row, Rows, Tree, hash_numbers};
 use crate::{Error, KeyRange, Result};
-use std::cmp::Ordering;
+use old_keys::{Direction, OldKeys};
 use wire::ServerError;
 
 /// The number of a transaction that changed versioned keys. An empty store is at revision 1.
@@ -365,7 +366,7 @@ impl Store {
 
     /// Visits a range at a retained revision in key order, until `visit` returns `false`. Keys that
     /// exist only at other revisions are visited with `None`, so that the caller can bound the
-    /// work.
+    /// work. Those that were deleted before the revision may be left out.
     pub fn scan_at(
         &self,
         range: &KeyRange,
@@ -377,26 +378,8 @@ impl Store {
             visit(key, self.get_at(key, revision)?);
             return Ok(());
         }
-        let seek_history = |key: &[u8], from| {
-            let (found, _) = self
-                .table(Table::History)
-                .iter_from(&history_key(key, from))
-                .next()?;
-            Some(unescape(found)).filter(|key| range.contains(key))
-        };
-        let next_old = |after: Option<&[u8]>| {
-            after.map_or_else(
-                || seek_history(&range.start, 0),
-                |key| seek_history(key, Revision::MAX),
-            )
-        };
-        self.merge_history(
-            self.range(range),
-            next_old,
-            Ordering::Greater,
-            revision,
-            visit,
-        );
+        let current = self.range(range);
+        self.merge_history(current, range, Direction::Ascending, revision, visit);
         Ok(())
     }
 
@@ -408,49 +391,28 @@ impl Store {
         visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
     ) -> Result<()> {
         self.check_revision(revision)?;
-        let next_old = |before: Option<&[u8]>| {
-            let below = KeyRange {
-                start: Vec::new(),
-                end: before
-                    .or(range.end.as_deref())
-                    .map(|key| history_key(key, 0)),
-            };
-            Some(unescape(
-                self.table(Table::History).range(&below).next_back()?.0,
-            ))
-            .filter(|key| range.contains(key))
-        };
-        self.merge_history(
-            self.range(range).rev(),
-            next_old,
-            Ordering::Less,
-            revision,
-            visit,
-        );
+        let current = self.range(range).rev();
+        self.merge_history(current, range, Direction::Descending, revision, visit);
         Ok(())
     }
 
-    /// Merges current keys with those in the history, which `next_old` steps through. `later` is
-    /// the direction of both.
+    /// Merges the current keys of a range with those in the history.
     fn merge_history<'a>(
         &self,
         current: impl Iterator<Item = Entry<'a>>,
-        next_old: impl Fn(Option<&[u8]>) -> Option<Vec<u8>>,
-        later: Ordering,
+        range: &KeyRange,
+        direction: Direction,
         revision: Revision,
         mut visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
     ) {
         let mut current = current.peekable();
-        let mut old_key = if revision < self.revision() {
-            next_old(None)
-        } else {
-            None
-        };
+        let mut old_keys = OldKeys::new(self, range, revision, direction);
+        let mut old_key = old_keys.next(None);
         loop {
             let entry = current.next_if(|entry| {
                 old_key
                     .as_deref()
-                    .is_none_or(|old| entry.key.cmp(old) != later)
+                    .is_none_or(|old| !direction.is_after(entry.key, old))
             });
             let Some(key) = entry.map(|entry| entry.key).or(old_key.as_deref()) else {
                 return;
@@ -468,7 +430,7 @@ impl Store {
                 return;
             }
             if has_history {
-                old_key = next_old(Some(key));
+                old_key = old_keys.next(Some(key));
             }
         }
     }
