@@ -8,6 +8,7 @@ pub(crate) use renewals::Renewals;
 use crate::limits::{
     Headroom, KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use crate::signals::{Signal, Signals};
 use crate::transaction::{Op, Transaction};
 use crate::{Access, Error, FeatureLevel, KeyRange, Result, Retention, Revision, Store};
 use std::any::Any;
@@ -50,9 +51,15 @@ pub enum Wake {
 pub struct Wait {
     /// Counted from the first run. Zero means no timeout.
     pub timeout_ms: u64,
-    pub(crate) wake: Wake,
+    pub(crate) condition: Condition,
     /// The most that [`Context::quiet_through`] may report in the rerun.
     pub(crate) quiet_max: Revision,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Condition {
+    Change(Wake),
+    Signal(Signal),
 }
 
 /// A transaction on one store. It commits if the handler returns `Ok`, and rolls back otherwise.
@@ -71,6 +78,7 @@ pub struct Context<'a> {
     pub(crate) cache_bytes_max: usize,
     pub(crate) headroom: Headroom,
     pub(crate) renewals: &'a mut Renewals,
+    pub(crate) signals: &'a mut Signals,
     /// The encoded operations so far.
     pub(crate) ops: Vec<u8>,
     pub(crate) wait: Option<Wait>,
@@ -224,7 +232,7 @@ impl<'a> Context<'a> {
     pub fn wait(&mut self, timeout_ms: u64, wake: Wake) {
         self.wait = self.can_wait().then_some(Wait {
             timeout_ms,
-            wake,
+            condition: Condition::Change(wake),
             quiet_max: Revision::MAX,
         });
     }
@@ -234,14 +242,35 @@ impl<'a> Context<'a> {
     pub fn wait_before(&mut self, revision: Revision, timeout_ms: u64, wake: Wake) {
         self.wait = self.can_wait().then_some(Wait {
             timeout_ms,
-            wake,
+            condition: Condition::Change(wake),
             quiet_max: revision - 1,
         });
     }
 
-    /// Reruns the commands that wait for [`Wake::AnyChange`], after a change to the
-    /// [`Context::cache`] alone.
+    /// Like [`Context::wait`], until a handler [raises](Context::raise) the signal or the
+    /// [`Context::cache`] is reset. No write wakes it.
+    #[doc(hidden)]
+    pub fn wait_for_signal(&mut self, timeout_ms: u64, signal: Signal) {
+        if self.can_wait() {
+            self.signals.expect(signal);
+            self.wait = Some(Wait {
+                timeout_ms,
+                condition: Condition::Signal(signal),
+                quiet_max: 0,
+            });
+        }
+    }
+
+    /// Reruns the commands that wait for a signal, even if this transaction fails.
+    #[doc(hidden)]
+    pub fn raise(&mut self, signal: Signal) {
+        self.signals.raise(signal);
+    }
+
+    /// Reruns the commands that wait for [`Wake::AnyChange`] or for any signal, after a change to
+    /// the [`Context::cache`] alone.
     pub fn wake_waiters(&mut self) {
+        self.signals.raise_all();
         self.wakes_waiters = true;
     }
 

@@ -20,6 +20,7 @@ pub mod record;
 mod service;
 #[doc(hidden)]
 pub mod share;
+mod signals;
 mod snapshot;
 #[doc(hidden)]
 pub mod spill;
@@ -43,6 +44,8 @@ pub use service::{
     Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read,
     first_key_written,
 };
+#[doc(hidden)]
+pub use signals::Signal;
 pub use snapshot::Snapshot;
 #[doc(hidden)]
 pub use stores::editor::{CHANGE_INDEX_PREFIX, Editor};

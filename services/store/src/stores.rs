@@ -12,6 +12,7 @@ use crate::context::{Cache, Renewals, WalWait};
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
 use crate::service::TrimLimit;
 use crate::share::Limit;
+use crate::signals::Signals;
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
 use crate::{
@@ -66,6 +67,7 @@ struct Slot {
     store: Store,
     cache: Cache,
     renewals: Renewals,
+    signals: Signals,
     needs_resume: bool,
     /// That of its service.
     trim_limit: Option<TrimLimit>,
@@ -467,6 +469,10 @@ impl Stores {
         self.slots.get(id).map(|slot| &slot.store)
     }
 
+    pub(crate) fn signals_of(&self, id: &StoreId) -> Option<&Signals> {
+        self.slots.get(id).map(|slot| &slot.signals)
+    }
+
     fn ids(&self, select: impl Fn(&StoreId) -> bool) -> Vec<StoreId> {
         self.slots.keys().filter(|id| select(id)).cloned().collect()
     }
@@ -547,6 +553,7 @@ impl Stores {
             slot
         });
         let base = slot.store.revision();
+        let signals_end = slot.signals.end();
         let name = id.split().1;
         let transaction = Transaction::begin(&mut slot.store);
         let cache = &mut slot.cache;
@@ -562,6 +569,7 @@ impl Stores {
             cache_bytes_max: allowance.cache_bytes,
             headroom: allowance.headroom,
             renewals: &mut slot.renewals,
+            signals: &mut slot.signals,
             ops: Vec::new(),
             wait: None,
             destroys: false,
@@ -572,7 +580,7 @@ impl Stores {
         self.wal_wait = ctx.wal_wait;
         ctx.renewals.end_transaction(result.is_ok());
         if ctx.ops.is_empty() {
-            if ctx.wakes_waiters {
+            if ctx.wakes_waiters || ctx.signals.end() != signals_end {
                 self.reindex(id, false);
             }
             return result;
@@ -580,6 +588,10 @@ impl Stores {
         if result.is_err() {
             ctx.transaction.roll_back();
             slot.cache = None;
+            slot.signals.raise_all();
+            if slot.signals.end() != signals_end {
+                self.reindex(id, false);
+            }
             return result;
         }
         if let Some(revision) = ctx.revision_to_trim(allowance, trim_limit) {
@@ -637,6 +649,7 @@ impl Stores {
         });
         let is_new = slot.version == 0;
         slot.cache = None;
+        slot.signals.raise_all();
         slot.renewals = Renewals::default();
         slot.needs_resume = true;
         slot.deferred_before = None;

@@ -17,6 +17,7 @@ pub struct Harness {
     blocked: BTreeMap<u64, Blocked>,
     replies: BTreeMap<u64, Result<Value>>,
     requests: u64,
+    reruns: u64,
 }
 
 struct Blocked {
@@ -41,6 +42,7 @@ impl Harness {
             blocked: Default::default(),
             replies: Default::default(),
             requests: 0,
+            reruns: 0,
         }
     }
 
@@ -52,6 +54,12 @@ impl Harness {
     /// The leader's stores.
     pub fn stores(&self) -> &Stores {
         &self.leader
+    }
+
+    /// How often a blocked command has been woken.
+    #[doc(hidden)]
+    pub fn reruns(&self) -> u64 {
+        self.reruns
     }
 
     /// Sets what [`crate::Context::cache_bytes_max`] returns.
@@ -226,6 +234,7 @@ impl Harness {
                 let Some(Blocked { args, until, .. }) = self.blocked.remove(&number) else {
                     continue;
                 };
+                self.reruns += 1;
                 let attempt = Attempt {
                     can_wait: self.now < until,
                     quiet_through: Some(quiet_through),

@@ -3,12 +3,16 @@
 //! Writers do not notify waiters. [`Waiters::poll`] reads each store's new changes once per
 //! event-loop iteration, so it batches wake-ups and treats replicated changes like local ones.
 
+use crate::context::Condition;
 use crate::limits::SCAN_KEYS_MAX;
+use crate::signals::{Signal, Signals};
 use crate::{KeyRange, Revision, Store, StoreId, Stores, Wait, Wake};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Differs from every version, so it forces another poll.
 const UNSEEN: u64 = u64::MAX;
+/// The [`crate::Context::quiet_through`] of a command that waited for a signal, not for keys.
+const NEVER_QUIET: Revision = 0;
 
 /// The blocked commands of one shard. The caller numbers them in arrival order.
 #[derive(Default)]
@@ -30,11 +34,57 @@ struct Group {
     /// The same for [`Wake::RowAvailable`]. They are kept apart so that a poll visits only those
     /// that it wakes.
     consumers: BTreeMap<u64, (Wait, Revision)>,
+    signal_waiters: SignalWaiters,
+}
+
+/// The waiters for signals, indexed so that a poll visits only those that it wakes.
+#[derive(Default)]
+struct SignalWaiters {
+    by_number: BTreeMap<u64, Signal>,
+    by_signal: BTreeSet<(Signal, u64)>,
+    /// [`Signals::end`] at the last poll.
+    position: u64,
+}
+
+impl SignalWaiters {
+    fn insert(&mut self, number: u64, signal: Signal, signals: Option<&Signals>) {
+        if self.by_number.is_empty() {
+            self.position = signals.map_or(0, Signals::end);
+        }
+        self.by_number.insert(number, signal);
+        self.by_signal.insert((signal, number));
+    }
+
+    fn remove(&mut self, number: u64) -> bool {
+        let signal = self.by_number.remove(&number);
+        signal.is_some_and(|signal| self.by_signal.remove(&(signal, number)))
+    }
+
+    /// Removes the waiters whose signals were raised since the last poll.
+    fn take_woken(&mut self, signals: Option<&Signals>) -> Vec<u64> {
+        let raised = signals.and_then(|signals| signals.raised_since(self.position));
+        self.position = signals.map_or(0, Signals::end);
+        let Some(raised) = raised else {
+            self.by_signal.clear();
+            return std::mem::take(&mut self.by_number).into_keys().collect();
+        };
+        let mut woken = Vec::new();
+        for signal in raised {
+            let waiting = (signal, 0)..=(signal, u64::MAX);
+            for (_, number) in self.by_signal.extract_if(waiting, |_| true) {
+                self.by_number.remove(&number);
+                woken.push(number);
+            }
+        }
+        woken
+    }
 }
 
 impl Group {
     fn is_empty(&self) -> bool {
-        self.waiters.is_empty() && self.consumers.is_empty()
+        self.waiters.is_empty()
+            && self.consumers.is_empty()
+            && self.signal_waiters.by_number.is_empty()
     }
 
     fn available_rows(&self, store: Option<&Store>) -> usize {
@@ -42,7 +92,7 @@ impl Group {
             (
                 Some((
                     Wait {
-                        wake: Wake::RowAvailable(range),
+                        condition: Condition::Change(Wake::RowAvailable(range)),
                         ..
                     },
                     _,
@@ -59,16 +109,20 @@ impl Waiters {
     pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
         let version = stores.version_of(&id);
         let revision = stores.revision_of(&id);
+        let signals = stores.signals_of(&id);
         let group = self.groups.entry(id).or_insert_with(|| Group {
             version,
             revision,
             waiters: BTreeMap::new(),
             consumers: BTreeMap::new(),
+            signal_waiters: SignalWaiters::default(),
         });
-        let waiters = if matches!(wait.wake, Wake::RowAvailable(_)) {
-            &mut group.consumers
-        } else {
-            &mut group.waiters
+        let waiters = match wait.condition {
+            Condition::Signal(signal) => {
+                return group.signal_waiters.insert(number, signal, signals);
+            }
+            Condition::Change(Wake::RowAvailable(_)) => &mut group.consumers,
+            Condition::Change(_) => &mut group.waiters,
         };
         waiters.insert(number, (wait, revision));
     }
@@ -85,6 +139,9 @@ impl Waiters {
         self.ready.extend(
             waiter.map(|(wait, since)| (number, since.max(group.revision).min(wait.quiet_max))),
         );
+        if group.signal_waiters.remove(number) {
+            self.ready.insert(number, NEVER_QUIET);
+        }
         if group.is_empty() {
             self.groups.remove(id);
         }
@@ -109,18 +166,24 @@ impl Waiters {
             }
             let store = stores.get(id);
             let seen = std::mem::replace(&mut group.revision, stores.revision_of(id));
-            let changed = store.and_then(|store| changed_keys(store, seen));
-            let woken = group
-                .waiters
-                .extract_if(.., |_, (wait, _)| match (&wait.wake, &changed) {
-                    (Wake::Keys(ranges), Some(keys)) => {
-                        ranges.iter().any(|range| contains_any(range, keys))
-                    }
-                    (Wake::RowDeleted(key), _) => {
-                        store.is_none_or(|store| store.row(key).is_none())
-                    }
-                    _ => true,
-                });
+            for number in group.signal_waiters.take_woken(stores.signals_of(id)) {
+                self.ready.insert(number, NEVER_QUIET);
+            }
+            let changed = store
+                .filter(|_| !group.waiters.is_empty())
+                .and_then(|store| changed_keys(store, seen));
+            let woken =
+                group
+                    .waiters
+                    .extract_if(.., |_, (wait, _)| match (&wait.condition, &changed) {
+                        (Condition::Change(Wake::Keys(ranges)), Some(keys)) => {
+                            ranges.iter().any(|range| contains_any(range, keys))
+                        }
+                        (Condition::Change(Wake::RowDeleted(key)), _) => {
+                            store.is_none_or(|store| store.row(key).is_none())
+                        }
+                        _ => true,
+                    });
             self.ready.extend(
                 woken.map(|(number, (wait, since))| (number, since.max(seen).min(wait.quiet_max))),
             );
