@@ -15,7 +15,7 @@ use crate::timeline::Timestamp;
 use crate::validation::{self, Validation};
 use crate::{apply, home, staging};
 use store::limits::Allocation;
-use store::{Args, Context, FeatureLevel, Result, Value, Wake};
+use store::{Args, Context, FeatureLevel, Result, Value};
 
 /// `BLOCK ms registered staged`.
 const ARGS_BEFORE_OPERATIONS: usize = 4;
@@ -146,7 +146,7 @@ pub(crate) fn sync(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
         if !ctx.can_wait() {
             return Err(request.blocked_by(ctx, request.id));
         }
-        ctx.wait(timeout_ms, Wake::AnyChange);
+        ctx.wait_for_signal(timeout_ms, request.id.signal());
         return Ok(Value::Null);
     }
     request.awaits_wal = true;

@@ -12,7 +12,7 @@ use crate::maintenance::Task;
 use crate::operation::Operation;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use store::{Context, FeatureLevel, KeyRange, Result, Revision, Store, Value, Wake};
+use store::{Context, FeatureLevel, KeyRange, Result, Revision, Store, Value};
 
 /// Further large commits wait, because every request examines all of them.
 pub(crate) const APPLYING_MAX: usize = 16;
@@ -88,7 +88,7 @@ impl LargeCommit {
 
     /// Blocks the request. Returns the reply for its timeout, after which the client repeats it.
     pub(crate) fn wait_until_applied(&self, ctx: &mut Context<'_>, timeout_ms: u64) -> Value {
-        ctx.wait(timeout_ms, Wake::RowDeleted(self.marker_key()));
+        ctx.wait_for_signal(timeout_ms, self.id.signal());
         Value::Null
     }
 

@@ -24,7 +24,7 @@
 //!
 //! Numbers are big-endian. Only a distributed database has `c`, `m`, `n`, `o`, `p` and `t`.
 
-use store::{Args, Context, KeyRange, Result};
+use store::{Args, Context, KeyRange, Result, Signal};
 
 /// The versioned key whose value is the catalog version, or if that is empty, whose revision is.
 pub(crate) const CATALOG: &[u8] = b"";
@@ -62,6 +62,12 @@ impl TransactionId {
             client: args.unsigned("client")?,
             number: args.unsigned("transaction")?,
         })
+    }
+
+    /// Raised when it releases locks, leaves a queue without the lock, or ends its commit. Every
+    /// blocked request waits for the signal of one transaction that is in its way.
+    pub(crate) fn signal(self) -> Signal {
+        Signal((u128::from(self.client) << u64::BITS) | u128::from(self.number))
     }
 
     /// The rows of its staged parts.

@@ -46,6 +46,8 @@ mod two_phase;
 #[cfg(test)]
 mod two_phase_tests;
 mod validation;
+#[cfg(test)]
+mod waiter_tests;
 
 use store::{Command, Scope, Service};
 

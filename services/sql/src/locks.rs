@@ -1,7 +1,7 @@
 //! The commands that take and release locks. Locks are not logged.
 //!
-//! A blocked request runs again from its start whenever the store changes. The locks that it got
-//! before it blocked are still its own then.
+//! A blocked request runs again from its start when the transaction that it waits for
+//! [signals](TransactionId::signal). The locks that it got before it blocked are still its own then.
 //!
 //! After a leader change, commits that are logged but not applied have no locks, and nobody knows
 //! which they had. All lock requests wait for those commits instead.
@@ -9,11 +9,11 @@
 use crate::args::{list, timeout_ms};
 use crate::layout::{TransactionId, key_after};
 use crate::lock_table::{Claim, LockLimits, Mode, Run, TRANSACTIONS_MAX};
-use crate::request::{PENDING_ERROR, Request, View, decline};
+use crate::request::{Request, View, decline};
 use crate::rows::{self, NewestVersion};
-use crate::state::{State, release_locks, state, wake_lock_waiters};
+use crate::state::{State, release_locks, state};
 use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
-use store::{Args, Context, Error, KeyRange, Result, Value, Wake, array};
+use store::{Args, Context, Error, KeyRange, Result, Value, array};
 
 /// What to lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ enum Target {
     Key,
     /// The same, without its value in the reply.
     Guard,
+    /// The same with its value, for a foreign key that refers to it.
+    Referenced,
     /// The row that has the key in the snapshot, wherever it is now. Nothing is locked if it is
     /// gone.
     Row,
@@ -40,13 +42,17 @@ enum OnConflict {
     Skip,
 }
 
-const MODES: [(&str, Mode); 4] = [
+const MODES: [(&str, Mode); 8] = [
     ("KEYSHARE", Mode::KeyShare),
     ("SHARE", Mode::Share),
     ("NOKEYUPDATE", Mode::NoKeyUpdate),
     ("UPDATE", Mode::Update),
+    ("ROWSHARE", Mode::RowShare),
+    ("ROWEXCLUSIVE", Mode::RowExclusive),
+    ("SHAREROWEXCLUSIVE", Mode::ShareRowExclusive),
+    ("EXCLUSIVE", Mode::Exclusive),
 ];
-const POLICIES: [(&str, (Target, OnConflict)); 9] = [
+const POLICIES: [(&str, (Target, OnConflict)); 10] = [
     ("GUARD", (Target::Guard, OnConflict::Wait)),
     ("ROWWAIT", (Target::Row, OnConflict::Wait)),
     ("NEW", (Target::New, OnConflict::Wait)),
@@ -56,6 +62,7 @@ const POLICIES: [(&str, (Target, OnConflict)); 9] = [
     ("ROWNOWAIT", (Target::Row, OnConflict::Fail)),
     ("ROWSKIP", (Target::Row, OnConflict::Skip)),
     ("RUN", (Target::Run, OnConflict::Skip)),
+    ("REFERENCE", (Target::Referenced, OnConflict::Wait)),
 ];
 
 /// One item of a lock request.
@@ -69,8 +76,12 @@ struct Wanted<'a> {
 
 impl<'a> Wanted<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Wanted<'a>> {
-        let mode = choice(args, &MODES)?;
+        let mut mode = choice(args, &MODES)?;
         let (target, on_conflict) = choice(args, &POLICIES)?;
+        // Below feature level 6, this is the only way to send a writer's table lock.
+        if target == Target::Guard && mode == Mode::KeyShare {
+            mode = Mode::RowExclusive;
+        }
         Ok(Wanted {
             mode,
             target,
@@ -96,8 +107,8 @@ enum Outcome {
     Skipped,
     /// A `TRY` request met a conflict.
     Declined,
-    /// The transaction is in the key's queue.
-    Queued,
+    /// The transaction is in the key's queue, and must wait for this other one.
+    Queued(TransactionId),
 }
 
 /// One run of a lock request.
@@ -108,8 +119,6 @@ struct Locker {
     first_snapshot: Option<u64>,
     /// The size of the values in the reply so far.
     reply_bytes: usize,
-    /// Whether some item has ended without the lock that it named.
-    has_abandoned_a_key: bool,
 }
 
 /// `SQL.LOCK` locks keys in order. For as many as fit in a reply, it returns
@@ -138,7 +147,6 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
             bytes_max: ctx.cache_bytes_max(),
         },
         reply_bytes: 0,
-        has_abandoned_a_key: false,
     };
     let mut results = Vec::with_capacity(wanted.len());
     for item in wanted {
@@ -151,8 +159,8 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
             Outcome::Granted(result) => results.push(result),
             Outcome::Skipped => results.push(Value::Null),
             Outcome::Declined => return Ok(decline(ctx)),
-            Outcome::Queued => {
-                ctx.wait(timeout_ms, Wake::AnyChange);
+            Outcome::Queued(blocker) => {
+                ctx.wait_for_signal(timeout_ms, blocker.signal());
                 return Ok(Value::Null);
             }
         }
@@ -161,13 +169,16 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
         }
     }
 
-    // If it leaves a queue without the lock, those behind it would wait for a release that never
-    // comes.
-    let was_waiting = state(ctx).locks.stop_waiting(id);
-    if was_waiting && locker.has_abandoned_a_key {
-        wake_lock_waiters(ctx);
-    }
+    leave_queue(ctx, id);
     locker.request.reply(ctx, results)
+}
+
+fn leave_queue(ctx: &mut Context<'_>, id: TransactionId) {
+    // If it has the lock, those behind it go on waiting for its release.
+    if state(ctx).locks.is_waiting_for_unheld_lock(id) {
+        ctx.raise(id.signal());
+    }
+    state(ctx).locks.stop_waiting(id);
 }
 
 /// Takes the snapshot, unless an unapplied commit is in the way. Then it returns the reply.
@@ -188,15 +199,15 @@ fn wait_for_commits(
     let checked = request
         .take_snapshot(ctx)
         .and_then(|()| check_pending(ctx, request, wanted));
-    match checked {
-        Ok(()) => Ok(None),
-        Err(error) if error.code == PENDING_ERROR && request.is_try => Ok(Some(decline(ctx))),
+    match (checked, request.obstacle.get()) {
+        (Ok(()), _) => Ok(None),
+        (Err(_), Some(_)) if request.is_try => Ok(Some(decline(ctx))),
         // Most commits finish by themselves. The client gets the error only after the timeout.
-        Err(error) if error.code == PENDING_ERROR && ctx.can_wait() => {
-            ctx.wait(timeout_ms, Wake::AnyChange);
+        (Err(_), Some(pending)) if ctx.can_wait() => {
+            ctx.wait_for_signal(timeout_ms, pending.signal());
             Ok(Some(Value::Null))
         }
-        Err(error) => Err(error),
+        (Err(error), _) => Err(error),
     }
 }
 
@@ -248,7 +259,6 @@ impl Locker {
         };
         let exists = newest.value.is_some();
         if item.target == Target::Row && !exists {
-            self.has_abandoned_a_key = true;
             return Ok(self.granted(item, newest));
         }
 
@@ -257,6 +267,7 @@ impl Locker {
             key: newest.moved_to.as_deref().unwrap_or(item.key),
             mode: item.mode,
             now: ctx.now(),
+            is_for_row: matches!(item.target, Target::Row | Target::Referenced | Target::New),
         };
         let locks = &mut state(ctx).locks;
         let may_proceed = if item.target == Target::New && exists {
@@ -267,7 +278,6 @@ impl Locker {
         } else {
             locks.try_acquire(claim, self.limits)?
         };
-        self.has_abandoned_a_key |= claim.mode != item.mode || claim.key != item.key;
         if may_proceed {
             return Ok(self.granted(item, newest));
         }
@@ -279,8 +289,11 @@ impl Locker {
             OnConflict::Fail => Err(Error::new("NOWAIT", "could not obtain lock")),
             OnConflict::Wait => {
                 let row_snapshot = (item.target == Target::Row).then_some(request.snapshot);
-                locks.wait(claim, self.first_snapshot.or(row_snapshot))?;
-                Ok(Outcome::Queued)
+                if !locks.is_queued_for(claim) {
+                    leave_queue(ctx, claim.id);
+                }
+                let snapshot = self.first_snapshot.or(row_snapshot);
+                Ok(Outcome::Queued(state(ctx).locks.wait(claim, snapshot)?))
             }
         }
     }
@@ -327,8 +340,7 @@ impl Locker {
 /// Runs instead of a blocked `SQL.LOCK` whose client has disconnected.
 pub(crate) fn cancel(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
-    state(ctx).locks.stop_waiting(request.id);
-    wake_lock_waiters(ctx);
+    leave_queue(ctx, request.id);
     Ok(Value::Null)
 }
 

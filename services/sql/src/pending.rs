@@ -277,7 +277,6 @@ pub(crate) fn end_transaction(ctx: &mut Context<'_>, id: TransactionId) {
     if let Some(pending) = state(ctx).pending.0.remove(&id) {
         let had_row = ctx.delete_row(&id.with_prefix(PENDING));
         debug_assert_eq!(had_row, pending.phase != Phase::Marked);
-        ctx.wake_waiters();
     }
     release_locks(ctx, id, END_TRANSACTION);
 }

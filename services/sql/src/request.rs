@@ -13,10 +13,11 @@ use crate::pending::{Pending, Phase};
 use crate::state::{load, state};
 use crate::timeline::{Timestamp, Visible, is_timestamp};
 use crate::{BATCH_KEYS_MAX, home};
+use std::cell::Cell;
 use store::{Args, Context, Entry, Error, KeyRange, Result, Revision, Store, Value, array};
 
 /// The code of the error that a [pending](crate::pending) commit is in the way.
-pub(crate) const PENDING_ERROR: &str = "PENDING";
+const PENDING_ERROR: &str = "PENDING";
 /// The low bits of an epoch, which tell apart two leaders whose clocks show the same millisecond.
 const EPOCH_RANDOM_BITS: u32 = 20;
 /// With more changes that may not be durable, a reply waits without examining them.
@@ -61,6 +62,8 @@ pub(crate) struct Request {
     /// Whether the reply is null if it would have to wait, because other requests share its
     /// connection.
     pub(crate) is_try: bool,
+    /// The transaction that the last `PENDING` error has named.
+    pub(crate) obstacle: Cell<Option<TransactionId>>,
 }
 
 impl Request {
@@ -113,6 +116,7 @@ impl Request {
             durable,
             awaits_wal: false,
             is_try: false,
+            obstacle: Cell::default(),
         })
     }
 
@@ -213,6 +217,7 @@ impl Request {
             "{} {} {} {} {age_ms}",
             self.snapshot, id.client, id.number, pending.primary
         );
+        self.obstacle.set(Some(id));
         Error::new(PENDING_ERROR, fields)
     }
 

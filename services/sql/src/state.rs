@@ -60,6 +60,7 @@ pub(crate) fn resume(ctx: &mut Context<'_>) -> Result<()> {
     let state: &mut State = ctx.cache();
     if state.timeline.highest_seen() > 0 {
         *state = State::default();
+        ctx.wake_waiters();
     }
     Ok(())
 }
@@ -68,7 +69,7 @@ pub(crate) fn resume(ctx: &mut Context<'_>) -> Result<()> {
 pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint: u64) {
     // The primary has promised nothing yet. Without the mark, it will refuse to decide.
     if state(ctx).pending.unmark(id) {
-        ctx.wake_waiters();
+        ctx.raise(id.signal());
     }
     // A commit that is logged keeps its locks until it is applied, whatever its client does.
     if state(ctx).pending.contains(id) {
@@ -81,11 +82,5 @@ pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint:
         return;
     }
     state(ctx).locks.release(id, savepoint);
-    wake_lock_waiters(ctx);
-}
-
-pub(crate) fn wake_lock_waiters(ctx: &mut Context<'_>) {
-    if state(ctx).locks.has_waiters() {
-        ctx.wake_waiters();
-    }
+    ctx.raise(id.signal());
 }

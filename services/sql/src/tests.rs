@@ -8,13 +8,13 @@ use store::testing::{Harness, Rng};
 use store::{Attempt, Outcome, Stats, Stores, Value};
 
 /// A request of transaction 1 of the front end on `node`.
-fn line(node: u64, snapshot: u64, request: &str) -> String {
+pub(crate) fn line(node: u64, snapshot: u64, request: &str) -> String {
     let (name, rest) = request.split_once(' ').unwrap();
     format!("sql.{name} db {} 1 0 {snapshot} 0 {rest}", node << 32)
 }
 
 /// The result within a reply, or the error code.
-fn result(reply: &str) -> String {
+pub(crate) fn result(reply: &str) -> String {
     reply
         .strip_suffix(']')
         .map_or_else(
@@ -49,7 +49,7 @@ impl Database {
         self.run(node, 0, &format!("lock BLOCK 0 0 0 {locks}"))
     }
 
-    fn wait_for(&mut self, node: u64, locks: &str) -> u64 {
+    pub(crate) fn wait_for(&mut self, node: u64, locks: &str) -> u64 {
         let waiter = self
             .0
             .start(&line(node, 2, &format!("lock BLOCK 0 0 0 {locks}")));

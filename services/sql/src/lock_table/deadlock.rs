@@ -21,10 +21,20 @@ impl LockTable {
     pub(super) fn closes_cycle(&self, claim: Claim<'_>, edges: Edges) -> bool {
         let mut unvisited = vec![claim];
         let mut seen = BTreeSet::new();
+        // The waiters whose own edges lead nowhere new. Following them would make a search through
+        // a long queue quadratic.
+        let mut covered = BTreeSet::<TransactionId>::new();
         while let Some(waiting) = unvisited.pop() {
-            let holders = self.blockers(waiting.id, waiting.key, waiting.mode);
-            let queued = (edges == Edges::HoldersAndQueues).then(|| self.queued_before(waiting));
-            for other in holders.chain(queued.into_iter().flatten()) {
+            if covered.contains(&waiting.id) {
+                continue;
+            }
+            let mut others = Vec::from_iter(self.blockers(waiting.id, waiting.key, waiting.mode));
+            if edges == Edges::HoldersAndQueues {
+                others.extend(self.queued_before(waiting));
+                let ahead = self.queue_before(waiting).iter();
+                covered.extend(ahead.filter(|id| waiting.mode.covers(self.waiters[id].mode)));
+            }
+            for other in others {
                 if other == claim.id {
                     return true;
                 }

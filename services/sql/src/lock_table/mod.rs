@@ -1,4 +1,4 @@
-//! Key locks with PostgreSQL's four row-lock modes and FIFO queues.
+//! Key locks with PostgreSQL's [modes](Mode) and FIFO queues.
 //!
 //! The locks that a transaction takes between two savepoints form a group. Releasing a group only
 //! removes it from `owners`, so that any number of locks is released at once. Their entries are
@@ -11,9 +11,11 @@
 //! - Only a registered transaction holds locks or waits.
 
 mod deadlock;
+mod mode;
 mod runs;
 
 use self::deadlock::Edges;
+pub(crate) use self::mode::Mode;
 pub(crate) use self::runs::Run;
 use self::runs::Runs;
 use crate::BATCH_KEYS_MAX;
@@ -43,26 +45,6 @@ const SWEPT_KEYS_MAX: usize = BATCH_KEYS_MAX / 2;
 type Key = Arc<[u8]>;
 type GroupId = u64;
 
-/// From weakest to strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mode {
-    KeyShare,
-    Share,
-    NoKeyUpdate,
-    Update,
-}
-
-impl Mode {
-    fn conflicts_with(self, other: Mode) -> bool {
-        match self {
-            Mode::KeyShare => other == Mode::Update,
-            Mode::Share => other >= Mode::NoKeyUpdate,
-            Mode::NoKeyUpdate => other >= Mode::Share,
-            Mode::Update => true,
-        }
-    }
-}
-
 /// A transaction's request for one lock.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim<'a> {
@@ -70,6 +52,9 @@ pub(crate) struct Claim<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) mode: Mode,
     pub(crate) now: u64,
+    /// As in PostgreSQL, a row lock that is compatible with the row's holders joins them at once,
+    /// ahead of any queue. A table or advisory lock does not.
+    pub(crate) is_for_row: bool,
 }
 
 /// The bounds of a request's new locks, in time and in memory.
@@ -99,6 +84,7 @@ struct Group {
 struct Waiter {
     key: Key,
     mode: Mode,
+    is_for_row: bool,
     /// When it last repeated its request.
     seen_ms: u64,
     /// The snapshot in which the row was found.
@@ -146,24 +132,21 @@ impl LockTable {
 
     /// Grants the lock if nothing is in its way. The transaction must be registered.
     pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, limits: LockLimits) -> Result<bool> {
-        let mut held_mode = None;
         let mut is_blocked = false;
+        let mut is_held = false;
+        let mut skips_queue = false;
         for (holder, mode) in self.holders(claim.key) {
-            if holder == claim.id {
-                held_mode = held_mode.max(Some(mode));
-            } else {
-                is_blocked |= mode.conflicts_with(claim.mode);
-            }
+            let is_own = holder == claim.id;
+            is_held |= is_own && mode.covers(claim.mode);
+            is_blocked |= !is_own && mode.conflicts_with(claim.mode);
+            // An upgrade skips the queue, where others may be waiting for its weaker lock.
+            skips_queue |= is_own || claim.is_for_row;
         }
-        if held_mode >= Some(claim.mode) {
+        if is_held {
             debug_assert!(!is_blocked, "two transactions hold conflicting locks");
             return Ok(true);
         }
-        if is_blocked {
-            return Ok(false);
-        }
-        // An upgrade skips the queue, where others may be waiting for its weaker lock.
-        if held_mode.is_none() && self.must_queue(claim) {
+        if is_blocked || (!skips_queue && self.must_queue(claim)) {
             return Ok(false);
         }
 
@@ -278,13 +261,15 @@ impl LockTable {
             .is_some()
     }
 
-    /// Joins the key's queue or stays in it. Fails if the wait could never end.
-    pub(crate) fn wait(&mut self, claim: Claim<'_>, snapshot: Option<u64>) -> Result<()> {
+    /// Joins the key's queue or stays in it. Returns the transaction whose signal to wait for, or
+    /// fails if the wait could never end.
+    pub(crate) fn wait(
+        &mut self,
+        claim: Claim<'_>,
+        snapshot: Option<u64>,
+    ) -> Result<TransactionId> {
         debug_assert!(self.contains(claim.id));
-        let is_repeated = self
-            .waiting_claim(claim.id, claim.now)
-            .is_some_and(|known| known.key == claim.key && known.mode == claim.mode);
-        if !is_repeated {
+        if !self.is_queued_for(claim) {
             self.stop_waiting(claim.id);
             // Only a new wait can close a cycle, so its transaction is the one to fail.
             if self.closes_cycle(claim, Edges::Holders) {
@@ -297,17 +282,44 @@ impl LockTable {
         let waiter = Waiter {
             key: claim.key.into(),
             mode: claim.mode,
+            is_for_row: claim.is_for_row,
             seen_ms: claim.now,
             snapshot,
         };
         self.waiters.insert(claim.id, waiter);
-        Ok(())
+        Ok(self.last_in_the_way(claim))
     }
 
-    /// Returns whether it was waiting.
-    pub(crate) fn stop_waiting(&mut self, id: TransactionId) -> bool {
+    /// Each waiter waits for its predecessor, so that a release wakes only the head of a queue.
+    fn last_in_the_way(&self, claim: Claim<'_>) -> TransactionId {
+        let may_skip_queue = |(holder, mode): (TransactionId, Mode)| {
+            holder == claim.id || (claim.is_for_row && !mode.conflicts_with(claim.mode))
+        };
+        let blocker = self.blockers(claim.id, claim.key, claim.mode).next();
+        let found = if blocker.is_some() && self.holders(claim.key).any(may_skip_queue) {
+            blocker
+        } else {
+            self.queued_before(claim).next_back().or(blocker)
+        };
+        found.expect("a claim waits only for a holder or for its turn")
+    }
+
+    pub(crate) fn is_queued_for(&self, claim: Claim<'_>) -> bool {
+        self.waiting_claim(claim.id, claim.now)
+            .is_some_and(|known| known.key == claim.key && known.mode == claim.mode)
+    }
+
+    /// Whether it is in a queue, and has not been granted that lock.
+    pub(crate) fn is_waiting_for_unheld_lock(&self, id: TransactionId) -> bool {
+        self.waiters.get(&id).is_some_and(|waiter| {
+            let mut holders = self.holders(&waiter.key);
+            !holders.any(|(holder, mode)| holder == id && mode.covers(waiter.mode))
+        })
+    }
+
+    pub(crate) fn stop_waiting(&mut self, id: TransactionId) {
         let Some(waiter) = self.waiters.remove(&id) else {
-            return false;
+            return;
         };
         let queue = self
             .queues
@@ -317,11 +329,6 @@ impl LockTable {
         if queue.is_empty() {
             self.queues.remove(&waiter.key);
         }
-        true
-    }
-
-    pub(crate) fn has_waiters(&self) -> bool {
-        !self.waiters.is_empty()
     }
 
     /// The snapshot that was passed to the transaction's current [`LockTable::wait`].
@@ -340,14 +347,20 @@ impl LockTable {
             key: &waiter.key,
             mode: waiter.mode,
             now,
+            is_for_row: waiter.is_for_row,
         })
     }
 
-    /// The waiters with conflicting claims that are ahead of this one, which need not be queued.
-    fn queued_before(&self, claim: Claim<'_>) -> impl Iterator<Item = TransactionId> {
-        let queue = self.queues.get(claim.key).into_iter().flatten().copied();
-        let earlier = queue.take_while(move |id| *id != claim.id);
-        earlier.filter(move |id| {
+    /// The waiters that are ahead of this claim, which need not be queued.
+    fn queue_before(&self, claim: Claim<'_>) -> &[TransactionId] {
+        let queue = self.queues.get(claim.key).map_or(&[][..], Vec::as_slice);
+        let position = queue.iter().position(|id| *id == claim.id);
+        &queue[..position.unwrap_or(queue.len())]
+    }
+
+    /// Those of them whose claims conflict with it.
+    fn queued_before(&self, claim: Claim<'_>) -> impl DoubleEndedIterator<Item = TransactionId> {
+        self.queue_before(claim).iter().copied().filter(move |id| {
             self.waiting_claim(*id, claim.now)
                 .is_some_and(|other| other.mode.conflicts_with(claim.mode))
         })
