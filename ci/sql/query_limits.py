@@ -165,11 +165,12 @@ def files(connection: Connection) -> None:
 
 
 def row_locks() -> None:
-    """A transaction's locks are limited to a quarter of maxmemory."""
+    """A transaction's locks may exceed their quarter of maxmemory."""
     with SqlServer("--threads", "2", "--maxmemory", "96mb") as server, server.wait_ready() as connection:
         connection.execute("create table locked (k text primary key)")
-        insert = "insert into locked select repeat('x', 1000) || g from generate_series(1, {}) g"
-        assert outcome(connection, insert.format(30_000)) == "54000"
+        insert = "insert into locked select g || repeat('x', 1000) from generate_series(1, {}) g"
+        with connection.transaction(force_rollback=True):
+            assert outcome(connection, insert.format(30_000)) == "INSERT 0 30000"
         assert outcome(connection, insert.format(1000)) == "INSERT 0 1000"
 
 

@@ -276,7 +276,7 @@ impl Locker {
             claim.mode = Mode::KeyShare;
             !locks.is_blocked(claim)
         } else {
-            locks.try_acquire(claim, self.limits)?
+            locks.try_acquire(claim, self.limits)
         };
         if may_proceed {
             return Ok(self.granted(item, newest));
@@ -314,14 +314,14 @@ impl Locker {
             return Ok(Outcome::Skipped);
         }
         let locks = &mut state(ctx).locks;
-        if !locks.try_acquire_run(self.request.id, run, item.mode, self.limits)? {
+        if !locks.try_acquire_run(self.request.id, &run, item.mode, self.limits) {
             return Ok(Outcome::Skipped);
         }
         Ok(Outcome::Granted(array![Value::Null, false]))
     }
 
     /// Whether no key has existed between the run's first and last since the snapshot.
-    fn is_vacant(&mut self, ctx: &Context<'_>, run: &Run) -> Result<bool> {
+    fn is_vacant(&mut self, ctx: &Context<'_>, run: &Run<'_>) -> Result<bool> {
         let span = KeyRange {
             start: run.first().to_vec(),
             end: Some(key_after(run.last())),

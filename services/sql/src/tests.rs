@@ -80,19 +80,19 @@ fn lock_modes_conflict_as_in_postgresql() {
 }
 
 #[test]
-fn a_transaction_that_exhausts_the_lock_memory_does_not_stop_small_ones() {
+fn a_transaction_that_exhausts_the_lock_memory_goes_on_and_does_not_stop_small_ones() {
     let mut db = Database::new();
-    db.0.limit_caches(20 << 20);
-    let mut locks_granted = |node: u64| {
-        let padding = "x".repeat(8000);
-        (0..)
-            .find(|number| {
-                db.lock(node, &format!("UPDATE WAIT {node}:{number}:{padding}")) == "TOOLARGE"
-            })
-            .unwrap()
-    };
-    assert!((2500..2600).contains(&locks_granted(1)));
-    assert_eq!(locks_granted(2), 32);
+    db.0.limit_caches(16 << 20);
+    let padding = "x".repeat(8000);
+    let key = |number: u32| format!("rows{number:05}{padding}");
+    for number in 0..2500 {
+        let reply = db.lock(1, &format!("UPDATE WAIT {}", key(2 * number)));
+        assert_eq!(reply, "[[nil 0]]");
+    }
+    // Only the locks that have been coarsened cover the keys between them.
+    let replies =
+        [100, 101, 4997, 4998].map(|number| db.lock(2, &format!("UPDATE NOWAIT {}", key(number))));
+    assert_eq!(replies, ["NOWAIT", "NOWAIT", "[[nil 0]]", "NOWAIT"]);
     assert_eq!(db.lock(3, "UPDATE WAIT a"), "[[1 0]]");
 }
 
@@ -141,7 +141,7 @@ fn a_run_locks_exactly_its_keys_and_only_in_a_vacant_span() {
         ),
         "[nil [nil 0] nil [nil 0] [nil 0]]"
     );
-    for occupied in ["aa bb", "ee f", "w y"] {
+    for occupied in ["aa bb", "dd f", "w y"] {
         assert_eq!(db.lock(3, &run(occupied)), "[nil]");
     }
     db.write("DEL b");

@@ -4,20 +4,27 @@
 //! removes it from `owners`, so that any number of locks is released at once. Their entries are
 //! swept in slices.
 //!
+//! A transaction's first locks are entries of one shared map. Further ones, and runs, go to its own
+//! [`KeySet`], so the number of locks never fails a request.
+//!
 //! Invariants:
 //!
-//! - No two transactions hold a key in conflicting modes.
+//! - No two transactions hold a key in conflicting modes. A coarsened span does not hold its keys:
+//!   it only keeps others from acquiring them.
 //! - A transaction waits for at most one key, and is then in exactly that key's queue.
 //! - Only a registered transaction holds locks or waits.
 
 mod deadlock;
+mod key_set;
 mod mode;
-mod runs;
+mod run;
+#[cfg(test)]
+mod tests;
 
 use self::deadlock::Edges;
+use self::key_set::KeySet;
 pub(crate) use self::mode::Mode;
-pub(crate) use self::runs::Run;
-use self::runs::Runs;
+pub(crate) use self::run::Run;
 use crate::BATCH_KEYS_MAX;
 use crate::layout::TransactionId;
 use std::collections::BTreeMap;
@@ -29,11 +36,16 @@ use store::{Error, Result};
 pub(crate) const TRANSACTIONS_MAX: usize = 65_536;
 /// The savepoint before all locks. Releasing to it also removes the transaction from the table.
 pub(crate) const END_TRANSACTION: u64 = 0;
+/// Beyond this, the key sets that grow are coarsened.
 const BYTES_MAX: usize = 1 << 30;
 /// A memory limit lowers [`BYTES_MAX`] no further than this.
 const BYTES_MIN: usize = 16 << 20;
-/// What a transaction may lock even when others have reached the limit.
+/// The memory of a transaction's locks in the shared map, which is about a thousand of them. It may
+/// use as much again for a key set, which stays exact even when others have reached the limit.
 const GUARANTEED_BYTES: usize = 256 << 10;
+/// Estimated memory of a group, and how many a transaction may have when the limit is reached.
+const GROUP_BYTES: usize = 128;
+const GUARANTEED_GROUPS: usize = GUARANTEED_BYTES / GROUP_BYTES;
 /// Estimated memory of a lock beside its key.
 const LOCK_BYTES: usize = 192;
 /// A waiter that has not repeated its request for this long is ignored.
@@ -66,8 +78,14 @@ pub(crate) struct LockLimits {
     pub(crate) bytes_max: usize,
 }
 
+impl LockLimits {
+    fn is_reached_by(self, bytes: usize) -> bool {
+        bytes >= self.bytes_max.clamp(BYTES_MIN, BYTES_MAX)
+    }
+}
+
 /// It counts only while its group has an owner.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Grant {
     group: GroupId,
     mode: Mode,
@@ -76,9 +94,21 @@ struct Grant {
 struct Group {
     id: GroupId,
     savepoint: u64,
-    /// Never empty. A run is listed by its first key.
+    /// Those in the shared map.
     keys: Vec<Key>,
-    bytes: usize,
+    /// Their memory, with that of the transaction's earlier groups.
+    total_bytes: usize,
+    /// Whether it or an earlier group has locks in the transaction's key set.
+    uses_key_set: bool,
+}
+
+/// A transaction that has a key locked.
+#[derive(Clone, Copy)]
+struct Holder {
+    id: TransactionId,
+    mode: Mode,
+    /// Otherwise the key only lies in one of its coarsened spans.
+    is_exact: bool,
 }
 
 struct Waiter {
@@ -97,12 +127,13 @@ pub(crate) struct LockTable {
     transactions: BTreeMap<TransactionId, Vec<Group>>,
     owners: BTreeMap<GroupId, TransactionId>,
     grants: BTreeMap<Key, Vec<Grant>>,
-    runs: Runs,
+    key_sets: BTreeMap<TransactionId, KeySet>,
     waiters: BTreeMap<TransactionId, Waiter>,
     /// In the order of arrival. None is empty.
     queues: BTreeMap<Key, Vec<TransactionId>>,
     /// The keys of released groups.
     garbage: Vec<Vec<Key>>,
+    released_sets: Vec<KeySet>,
     last_group: GroupId,
     /// Includes the garbage.
     bytes: usize,
@@ -131,27 +162,39 @@ impl LockTable {
     }
 
     /// Grants the lock if nothing is in its way. The transaction must be registered.
-    pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, limits: LockLimits) -> Result<bool> {
+    pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, limits: LockLimits) -> bool {
         let mut is_blocked = false;
         let mut is_held = false;
         let mut skips_queue = false;
-        for (holder, mode) in self.holders(claim.key) {
-            let is_own = holder == claim.id;
-            is_held |= is_own && mode.covers(claim.mode);
+        for Holder { id, mode, is_exact } in self.holders(claim.key) {
+            let is_own = id == claim.id;
+            is_held |= is_own && is_exact && mode.covers(claim.mode);
             is_blocked |= !is_own && mode.conflicts_with(claim.mode);
             // An upgrade skips the queue, where others may be waiting for its weaker lock.
             skips_queue |= is_own || claim.is_for_row;
         }
         if is_held {
-            debug_assert!(!is_blocked, "two transactions hold conflicting locks");
-            return Ok(true);
+            debug_assert!(
+                !is_blocked || !self.key_sets.is_empty(),
+                "two transactions hold conflicting locks"
+            );
+            return true;
         }
         if is_blocked || (!skips_queue && self.must_queue(claim)) {
-            return Ok(false);
+            return false;
         }
 
+        let group = self.group_for(claim.id, limits);
+        if group.total_bytes >= GUARANTEED_BYTES {
+            self.add_to_key_set(claim.id, &[claim.key], claim.mode, limits);
+            return true;
+        }
         let key = Key::from(claim.key);
-        let group = self.add_to_group(claim.id, &key, 0, limits)?;
+        let bytes = LOCK_BYTES + key.len();
+        group.total_bytes += bytes;
+        group.keys.push(key.clone());
+        let group = group.id;
+        self.bytes += bytes;
         // Most keys have only one holder.
         let grants = self
             .grants
@@ -161,7 +204,7 @@ impl LockTable {
             group,
             mode: claim.mode,
         });
-        Ok(true)
+        true
     }
 
     /// Whether a claim that no holder blocks must still let earlier ones go first. Otherwise a
@@ -176,71 +219,89 @@ impl LockTable {
     pub(crate) fn try_acquire_run(
         &mut self,
         id: TransactionId,
-        run: Run,
+        run: &Run<'_>,
         mode: Mode,
         limits: LockLimits,
-    ) -> Result<bool> {
+    ) -> bool {
         let span = (Bound::Included(run.first()), Bound::Included(run.last()));
         // Released locks that have not been swept count too, which only costs the shortcut.
         if self.grants.range::<[u8], _>(span).next().is_some()
-            || self.runs.overlaps(&run)
+            || self
+                .key_sets
+                .values()
+                .any(|set| set.overlaps(run.first(), run.last()))
             || self.queues.range::<[u8], _>(span).next().is_some()
         {
-            return Ok(false);
+            return false;
         }
-        let group = self.add_to_group(id, &Key::from(run.first()), run.bytes(), limits)?;
-        self.runs.insert(run, Grant { group, mode });
-        Ok(true)
+        self.add_to_key_set(id, run.keys(), mode, limits);
+        true
     }
 
-    /// Charges a new lock to the transaction's group for the savepoint.
-    fn add_to_group(
-        &mut self,
-        id: TransactionId,
-        key: &Key,
-        run_bytes: usize,
-        limits: LockLimits,
-    ) -> Result<GroupId> {
+    /// The transaction's group for new locks.
+    fn group_for(&mut self, id: TransactionId, limits: LockLimits) -> &mut Group {
         let groups = self
             .transactions
             .get_mut(&id)
             .expect("the transaction is registered");
-        let bytes_max = limits.bytes_max.clamp(BYTES_MIN, BYTES_MAX);
-        if self.bytes >= bytes_max {
-            let held_bytes: usize = groups.iter().map(|group| group.bytes).sum();
-            if held_bytes >= GUARANTEED_BYTES {
-                return Err(Error::too_large(format!(
-                    "row locks exceed {} MiB; change fewer rows in one transaction",
-                    bytes_max >> 20
-                )));
-            }
-        }
-
-        if groups
-            .last()
-            .is_none_or(|last| last.savepoint < limits.savepoint)
-        {
+        let last = groups.last();
+        // Adding to an earlier group only keeps a lock for longer than necessary.
+        let is_exhausted = groups.len() >= GUARANTEED_GROUPS && limits.is_reached_by(self.bytes);
+        if last.is_none_or(|last| last.savepoint < limits.savepoint) && !is_exhausted {
             self.last_group += 1;
             self.owners.insert(self.last_group, id);
+            self.bytes += GROUP_BYTES;
             groups.push(Group {
                 id: self.last_group,
                 savepoint: limits.savepoint,
                 keys: Vec::new(),
-                bytes: 0,
+                total_bytes: last.map_or(0, |last| last.total_bytes),
+                uses_key_set: last.is_some_and(|last| last.uses_key_set),
             });
         }
-        let group = groups.last_mut().expect("the transaction has a group");
-        let bytes = LOCK_BYTES + key.len() + run_bytes;
-        self.bytes += bytes;
-        group.bytes += bytes;
-        group.keys.push(key.clone());
-        Ok(group.id)
+        groups.last_mut().expect("the transaction has a group")
     }
 
-    fn holders(&self, key: &[u8]) -> impl Iterator<Item = (TransactionId, Mode)> {
-        let single_locks = self.grants.get(key).into_iter().flatten();
-        let grants = single_locks.chain(self.runs.get(key));
-        grants.filter_map(|grant| Some((*self.owners.get(&grant.group)?, grant.mode)))
+    fn add_to_key_set(
+        &mut self,
+        id: TransactionId,
+        keys: &[&[u8]],
+        mode: Mode,
+        limits: LockLimits,
+    ) {
+        let group = self.group_for(id, limits);
+        group.uses_key_set = true;
+        let grant = Grant {
+            group: group.id,
+            mode,
+        };
+        let set = self.key_sets.entry(id).or_default();
+        let is_held = |group| self.owners.contains_key(&group);
+        let other_bytes = self.bytes - set.bytes();
+        for key in keys {
+            let has_grown = set.insert(key, grant, &is_held);
+            if has_grown
+                && set.bytes() > GUARANTEED_BYTES
+                && limits.is_reached_by(other_bytes + set.bytes())
+            {
+                set.coarsen(&is_held);
+            }
+        }
+        self.bytes = other_bytes + set.bytes();
+    }
+
+    fn holders(&self, key: &[u8]) -> impl Iterator<Item = Holder> {
+        let in_map = self.grants.get(key).into_iter().flatten();
+        let in_map = in_map.map(|grant| (*grant, true));
+        let in_sets = self.key_sets.values().flat_map(move |set| set.get(key));
+        let in_sets = in_sets.map(|found| (found.grant, found.is_exact));
+        in_map.chain(in_sets).filter_map(|(grant, is_exact)| {
+            Some(Holder {
+                id: *self.owners.get(&grant.group)?,
+                mode: grant.mode,
+                is_exact,
+            })
+        })
     }
 
     /// The transactions other than `id` that hold a conflicting lock.
@@ -251,8 +312,8 @@ impl LockTable {
         mode: Mode,
     ) -> impl Iterator<Item = TransactionId> {
         self.holders(key)
-            .filter(move |(holder, held)| *holder != id && held.conflicts_with(mode))
-            .map(|(holder, _)| holder)
+            .filter(move |holder| holder.id != id && holder.mode.conflicts_with(mode))
+            .map(|holder| holder.id)
     }
 
     pub(crate) fn is_blocked(&self, claim: Claim<'_>) -> bool {
@@ -292,8 +353,8 @@ impl LockTable {
 
     /// Each waiter waits for its predecessor, so that a release wakes only the head of a queue.
     fn last_in_the_way(&self, claim: Claim<'_>) -> TransactionId {
-        let may_skip_queue = |(holder, mode): (TransactionId, Mode)| {
-            holder == claim.id || (claim.is_for_row && !mode.conflicts_with(claim.mode))
+        let may_skip_queue = |holder: Holder| {
+            holder.id == claim.id || (claim.is_for_row && !holder.mode.conflicts_with(claim.mode))
         };
         let blocker = self.blockers(claim.id, claim.key, claim.mode).next();
         let found = if blocker.is_some() && self.holders(claim.key).any(may_skip_queue) {
@@ -313,7 +374,8 @@ impl LockTable {
     pub(crate) fn is_waiting_for_unheld_lock(&self, id: TransactionId) -> bool {
         self.waiters.get(&id).is_some_and(|waiter| {
             let mut holders = self.holders(&waiter.key);
-            !holders.any(|(holder, mode)| holder == id && mode.covers(waiter.mode))
+            !holders
+                .any(|holder| holder.id == id && holder.is_exact && holder.mode.covers(waiter.mode))
         })
     }
 
@@ -375,9 +437,14 @@ impl LockTable {
         while let Some(group) = groups.pop_if(|group| group.savepoint >= savepoint) {
             let owner = self.owners.remove(&group.id);
             debug_assert_eq!(owner, Some(id));
+            self.bytes -= GROUP_BYTES;
             // The sweep would stop at an empty list.
-            debug_assert!(!group.keys.is_empty());
-            self.garbage.push(group.keys);
+            if !group.keys.is_empty() {
+                self.garbage.push(group.keys);
+            }
+        }
+        if !groups.last().is_some_and(|last| last.uses_key_set) {
+            self.released_sets.extend(self.key_sets.remove(&id));
         }
         if savepoint == END_TRANSACTION {
             self.transactions.remove(&id);
@@ -395,9 +462,6 @@ impl LockTable {
             self.bytes -= LOCK_BYTES + key.len();
             // Others may have locked the key since, or hold it in a shared mode.
             let is_held = |grant: &Grant| self.owners.contains_key(&grant.group);
-            if let Some(run) = self.runs.remove_unless(&key, is_held) {
-                self.bytes -= run.bytes();
-            }
             if let Entry::Occupied(mut grants) = self.grants.entry(key) {
                 grants.get_mut().retain(is_held);
                 if grants.get().is_empty() {
@@ -405,8 +469,20 @@ impl LockTable {
                 }
             }
         }
-        let is_unused = self.owners.is_empty() && self.garbage.is_empty();
+        for _ in 0..SWEPT_KEYS_MAX {
+            let Some(set) = self.released_sets.last_mut() else {
+                break;
+            };
+            self.bytes -= set.bytes();
+            if set.free_chunk() {
+                self.bytes += set.bytes();
+            } else {
+                self.released_sets.pop();
+            }
+        }
+        let has_garbage = !self.garbage.is_empty() || !self.released_sets.is_empty();
+        let is_unused = self.owners.is_empty() && !has_garbage;
         debug_assert!(!is_unused || self.bytes == 0, "every lock is freed once");
-        !self.garbage.is_empty()
+        has_garbage
     }
 }
