@@ -208,6 +208,12 @@ impl Expr {
                         context,
                     )?
                 }
+                // Measuring the array would make reading one element take linear time.
+                (None, _) if matches!(&self.kind, ExprKind::Call(own) if own.name == "array_subscript") =>
+                {
+                    let operands = args.iter().map(|arg| arg.eval(row, context));
+                    self.apply(&operands.collect::<Result<Vec<_>>>()?, context)?
+                }
                 (None, _) => {
                     let mut operands = Operands::default();
                     args.iter()

@@ -3,8 +3,11 @@
 //! A one-dimensional array that starts at 1 is a [`Datum::Array`], and so is an empty one. Any
 //! other is a [`Datum::ShapedArray`].
 
+mod buffer;
+
 use std::sync::Arc;
 
+pub use self::buffer::ArrayBuffer;
 use crate::error::{ensure, error};
 use crate::internal::{Datum, Env, Error, Result, Type};
 use crate::limits::check_size;

@@ -71,7 +71,7 @@ pub use types::{NO_TYPMOD, Type};
 /// What the SQL server uses. Its values have more variants than the released ones.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::array::{Dimension, ShapedArray};
+    pub use crate::array::{ArrayBuffer, Dimension, ShapedArray};
     pub use crate::cast::{
         CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type,
     };
@@ -88,6 +88,7 @@ pub mod internal {
         type_category,
     };
     pub use crate::json::Json;
+    pub use crate::limits::MAX_VALUE_BYTES;
     pub use crate::locale::{Collation, Letters, Locale};
     pub use crate::memory::{Budget, Memory, MemoryPool, row_size};
     pub use crate::numeric::Numeric;

@@ -5,7 +5,7 @@ use crate::Result;
 use crate::error::ensure;
 
 /// Bytes of memory in one computed value.
-const MAX_VALUE_BYTES: usize = 64 << 20;
+pub const MAX_VALUE_BYTES: usize = 64 << 20;
 /// Nesting of JSON containers and records.
 const MAX_DEPTH: usize = 128;
 /// Bytes in a `name`; longer ones are truncated.

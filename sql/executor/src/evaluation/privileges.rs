@@ -2,7 +2,7 @@
 //! from themselves.
 
 use sql_planner::metadata::{Grants, Oid, Privilege, Schema, Table};
-use sql_planner::objects::Builtin;
+use sql_planner::objects::{Builtin, Object};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result, Type};
 
@@ -73,6 +73,19 @@ impl Context {
             || detailed
                 .any(|entry| entry.covers(privilege, None) && self.inherits(user, &entry.grantee))
             || self.holds_on_all_data(user, oid, privilege)
+    }
+
+    pub(crate) fn require_executable(&self, routine: &Object) -> Result<()> {
+        let Object {
+            oid, owner, grants, ..
+        } = routine;
+        ensure!(
+            self.holds(self.user(), *oid, owner, grants, Privilege::Execute),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for function {}",
+            routine.name
+        );
+        Ok(())
     }
 
     /// What the members of two predefined roles may do with every relation and schema.
@@ -211,6 +224,10 @@ impl Context {
                 AccessKind::Delete => (Privilege::Delete, Some("DELETE")),
             };
             let Some(table) = self.catalog().table(access.relation) else {
+                if let Some(inlined) = self.catalog().objects().get(access.relation) {
+                    self.require_executable(inlined)?;
+                    continue;
+                }
                 ensure!(
                     command.is_none(),
                     INSUFFICIENT_PRIVILEGE,

@@ -8,6 +8,7 @@ use sql_planner::internal::{Expr, ExprKind};
 use sql_planner::objects::{Language, Object, Routine};
 use sql_types::internal::{CastContext, Datum, NO_TYPMOD, Result, Type, TypeArena, can_cast, cast};
 
+use super::value::Value;
 use crate::evaluation::Context;
 use crate::foundation::lock;
 
@@ -19,7 +20,7 @@ pub(super) struct Variable {
     pub(super) declared: (Type, i32),
     /// The type in expressions. That of a `record` is the type of the row that it holds.
     pub(super) ty: Type,
-    pub(super) value: Datum,
+    pub(super) value: Value,
     pub(super) is_constant: bool,
     pub(super) not_null: bool,
     /// The position of the variable for which this is another name.
@@ -110,7 +111,7 @@ impl Frame {
             name,
             declared,
             ty: shape(ty.base(), &value, &self.types),
-            value,
+            value: value.into(),
             is_constant: false,
             not_null: false,
             alias: None,
@@ -130,7 +131,7 @@ impl Frame {
     }
 
     pub(super) fn set_found(&mut self, found: bool) {
-        self.variables[0].value = found.into();
+        self.variables[0].value = Datum::from(found).into();
     }
 
     /// The innermost variable that the first one or two names mean, and how many of them it takes.
@@ -185,7 +186,7 @@ impl Frame {
             path => self.store(
                 context,
                 position,
-                with_field(context, &variable.value, variable.ty, path, value, ty)?,
+                with_field(context, variable.value.get(), variable.ty, path, value, ty)?,
                 variable.ty,
             ),
         }
@@ -209,7 +210,7 @@ impl Frame {
         if variable.declared.0 == Type::Record && ty.is_row() {
             variable.ty = shape(ty, &value, &self.types);
         }
-        variable.value = value;
+        variable.value = value.into();
         Ok(())
     }
 }
@@ -290,7 +291,7 @@ impl Bindings {
     fn reference(&self, position: usize) -> Expr {
         let variable = &self.frame.variables[position];
         let Some(mut used) = self.used.as_ref().map(lock) else {
-            return Expr::literal(variable.value.clone(), variable.ty);
+            return Expr::literal(variable.value.get().clone(), variable.ty);
         };
         let number = used
             .iter()

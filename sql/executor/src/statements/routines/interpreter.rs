@@ -290,12 +290,12 @@ impl<'a> Interpreter<'a> {
             .frame
             .outputs
             .iter()
-            .map(|position| self.frame.variables[*position].value.clone());
+            .map(|position| self.frame.variables[*position].value.get().clone());
         match (expr, &self.frame.outputs[..]) {
             (None, []) if self.result == Type::Void => Ok("".into()),
             (None, []) => bail!(SYNTAX_ERROR, "missing expression in RETURN"),
             (None, [only]) if self.frame.variables[*only].ty == self.result.base() => {
-                Ok(self.frame.variables[*only].value.clone())
+                Ok(self.frame.variables[*only].value.get().clone())
             }
             (None, _) => Ok(self.result.compose(outputs)),
             (Some(expr), []) if self.result != Type::Void => {
@@ -531,9 +531,7 @@ impl<'a> Interpreter<'a> {
                 self.result_rows(&columns, executed.rows.drain(..))
                     .and_then(|values| self.add_results(values))?;
             }
-            Step::Assign(path, expr) => self
-                .evaluate(expr)
-                .and_then(|(value, ty)| self.frame.assign(&self.context, path, value, ty))?,
+            Step::Assign(path, expr) => self.assign(path, expr)?,
             Step::Execute {
                 source,
                 into,

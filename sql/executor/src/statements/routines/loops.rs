@@ -263,6 +263,7 @@ impl Interpreter<'_> {
     pub(super) fn cursor_name(&self, cursor: &Path) -> Result<String> {
         let name = self.frame.variables[self.frame.require(cursor)?.0]
             .value
+            .get()
             .as_str();
         name.map(str::to_owned).ok_or_else(|| {
             error!(

@@ -5,6 +5,7 @@
 //! own statements run.
 
 mod aggregate;
+mod expression;
 mod frame;
 mod interpreter;
 mod lazy_set;
@@ -14,13 +15,14 @@ mod parser;
 mod program;
 mod runner;
 mod trigger;
+mod value;
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use sql_planner::metadata::{Oid, Privilege};
+use sql_planner::metadata::Oid;
 use sql_planner::objects::{Language, Object, Routine, RoutineKind};
 use sql_types::internal::{
     Datum, Error, Function, Resolution, Result, Type, Volatility, resolve_call,
@@ -107,19 +109,7 @@ fn callable<'a>(
     let (object, routine) = context
         .catalog()
         .require_routine(function.routine().unwrap_or(0))?;
-    let may_call = context.holds(
-        context.user(),
-        object.oid,
-        &object.owner,
-        &object.grants,
-        Privilege::Execute,
-    );
-    ensure!(
-        may_call,
-        INSUFFICIENT_PRIVILEGE,
-        "permission denied for function {}",
-        object.name
-    );
+    context.require_executable(object)?;
     ensure!(
         routine.result != Type::Trigger,
         FEATURE_NOT_SUPPORTED,

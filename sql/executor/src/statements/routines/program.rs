@@ -6,6 +6,7 @@ use sql_planner::Budget;
 use sql_syntax::ast::TypeName;
 use sql_types::internal::{Type, TypeArena};
 
+use super::expression::Expression;
 use crate::statements::plan::Plan;
 use crate::syntax::{Direction, Statement};
 
@@ -23,13 +24,15 @@ pub(super) struct Sql {
     pub(super) statement: Statement,
     /// One for each combination of the types of its variables, which differ between the tables of a
     /// trigger.
-    pub(super) plans: Mutex<Vec<CachedPlan>>,
+    pub(super) plans: Mutex<Vec<Arc<CachedPlan>>>,
 }
 
 pub(super) struct CachedPlan {
     pub(super) plan: Arc<Plan>,
     /// For each parameter, the position and type of its variable.
     pub(super) variables: Vec<(usize, Type)>,
+    /// Set if the plan is one value that needs neither a table nor I/O.
+    pub(super) expression: Option<Expression>,
 }
 
 /// Statements with their line numbers.

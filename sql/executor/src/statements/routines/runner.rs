@@ -2,15 +2,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use sql_planner::internal::{AccessKind, ExprKind};
+use sql_planner::internal::AccessKind;
 use sql_planner::objects::Language;
 use sql_storage::Nested;
 use sql_syntax::ast::{Names, Node};
-use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
+use sql_types::internal::{Datum, Error, NO_TYPMOD, Result, Type};
 
+use super::expression::Expression;
 use super::frame::{Bindings, convert};
 use super::interpreter::Interpreter;
-use super::program::{CachedPlan, Source, Sql};
+use super::program::{CachedPlan, Path, Source, Sql};
 use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
 use crate::evaluation::{Context, Rows, Scope};
 use crate::foundation::{Field, Row, lock};
@@ -85,13 +86,10 @@ impl Interpreter<'_> {
         sql: &Sql,
         values: Values,
     ) -> Result<(Arc<Plan>, Vec<Datum>)> {
-        let Statement::Planned(statement, _) = &sql.statement else {
-            bail!(INTERNAL_ERROR, "the statement has no plan")
-        };
         if let Some(values) = values {
             let plan = Plan::new(
                 scope.clone(),
-                statement,
+                planned(sql)?,
                 &values.iter().map(|(_, ty)| Some(*ty)).collect::<Vec<_>>(),
             )?;
             ensure!(
@@ -106,6 +104,14 @@ impl Interpreter<'_> {
                 values.iter().map(|(value, _)| value.clone()).collect(),
             ));
         }
+        let cached = self.cached_plan(scope, sql)?;
+        let positions = cached.variables.iter().map(|(position, _)| *position);
+        let parameters = positions.map(|own| self.frame.variables[own].value.get().clone());
+        Ok((cached.plan.clone(), parameters.collect()))
+    }
+
+    /// The plan of a statement that reads the routine's variables.
+    fn cached_plan(&self, scope: &Scope, sql: &Sql) -> Result<Arc<CachedPlan>> {
         let mut plans = lock(&sql.plans);
         let variables = &self.frame.variables;
         plans.retain(|cached| cached.plan.is_valid(scope));
@@ -126,51 +132,57 @@ impl Interpreter<'_> {
                 bindings: Some(bindings.clone()),
                 ..scope.clone()
             };
-            let plan = Arc::new(Plan::new(scope, statement, &[])?);
+            let plan = Arc::new(Plan::new(scope, planned(sql)?, &[])?);
             let used = bindings.used.iter().flat_map(|used| lock(used).clone());
-            let variables = Vec::from_iter(used.map(|position| (position, variables[position].ty)));
+            let used = Vec::from_iter(used);
+            let expression = plan.as_expression().map(|own| Expression::new(own, &used));
+            let variables = Vec::from_iter(used.iter().map(|own| (*own, variables[*own].ty)));
             plan.types.keep(variables.iter().map(|(_, ty)| *ty));
             plans.truncate(PLANS_PER_STATEMENT_MAX - 1);
-            plans.insert(0, CachedPlan { plan, variables });
+            let cached = CachedPlan {
+                plan,
+                variables,
+                expression,
+            };
+            plans.insert(0, Arc::new(cached));
         }
         let cached = &plans[position.unwrap_or(0)];
         // The result may outlive the plan.
         scope.types.keep_all_of(&cached.plan.types);
-        Ok((
-            cached.plan.clone(),
-            cached
-                .variables
-                .iter()
-                .map(|(position, _)| variables[*position].value.clone())
-                .collect(),
-        ))
+        Ok(cached.clone())
+    }
+
+    /// The expression of a plan, if it can be evaluated without a statement.
+    fn expression<'p>(&self, cached: &'p CachedPlan) -> Option<&'p Expression> {
+        // A stable function must see what this routine has written, which takes a statement of its
+        // own.
+        let expression = cached.expression.as_ref();
+        expression.filter(|own| !(self.can_write && own.calls_stable_routine))
+    }
+
+    pub(super) fn assign(&mut self, target: &Path, source: &Sql) -> Result<()> {
+        let context = self.context();
+        let (value, ty) = if let Ok(cached) = self.cached_plan(&context.scope, source)
+            && let Some(expression) = self.expression(&cached)
+            && let Some((position, taken)) = self.frame.find(target)
+            && taken == target.len()
+        {
+            match expression.evaluate_for(position, &mut self.frame, &context)? {
+                Some(value) => (value, expression.ty),
+                None => return Ok(()),
+            }
+        } else {
+            self.evaluate(source)?
+        };
+        self.frame.assign(&self.context, target, value, ty)
     }
 
     pub(super) fn evaluate(&mut self, sql: &Sql) -> Result<(Datum, Type)> {
         let context = self.context();
-        // A stable function must see what this routine has written, which takes a statement of its
-        // own.
-        let is_stable_call = |expr: &sql_planner::internal::Expr| {
-            matches!(
-                &expr.kind,
-                ExprKind::Call(function)
-                    if function.routine().is_some() && function.volatility == Volatility::Stable
-            )
-        };
-        if let Ok((plan, parameters)) = self.plan(&context.scope, sql, None)
-            && let Some(expr) = plan.as_expression()
-            && !(self.can_write && expr.descendants().any(is_stable_call))
+        if let Ok(cached) = self.cached_plan(&context.scope, sql)
+            && let Some(expression) = self.expression(&cached)
         {
-            return Ok((
-                expr.eval(
-                    &[],
-                    &sql_planner::internal::Context {
-                        env: &*context,
-                        parameters: &parameters,
-                    },
-                )?,
-                expr.ty,
-            ));
+            return Ok((expression.evaluate(&self.frame, &context)?, expression.ty));
         }
         let Executed {
             columns, mut rows, ..
@@ -520,5 +532,12 @@ impl Interpreter<'_> {
                 .assign(&self.context, &path, field.value.clone(), field.ty)?;
         }
         Ok(Executed::default())
+    }
+}
+
+fn planned(sql: &Sql) -> Result<&Planned> {
+    match &sql.statement {
+        Statement::Planned(statement, _) => Ok(statement),
+        _ => bail!(INTERNAL_ERROR, "the statement has no plan"),
     }
 }
