@@ -73,5 +73,28 @@ def work_does_not_grow() -> None:
     print(f"{len(DATA.shapes()) + len(SCHEMA.shapes())} shapes grow no faster than on PostgreSQL")
 
 
+def edits_do_not_copy_their_variable() -> None:
+    """Copying any of the three variables for each edit would move terabytes."""
+    body = """DECLARE a int[]; m int[] := array_fill(1, ARRAY[2, n]); s text := '';
+        BEGIN
+            FOR i IN 1..n / 2 LOOP
+                a := a || i; a[cardinality(a) + 1] := a[i]; m[1][i] := m[2][i] + 1; s := s || repeat('x', 200);
+            END LOOP;
+            RETURN concat_ws(' ', cardinality(a), m[1][n / 2], length(s));
+        END"""
+    with SqlServer() as ours, ours.connect() as connection:
+        connection.execute(f"CREATE FUNCTION edit(n int) RETURNS text LANGUAGE plpgsql AS $${body}$$; SET statement_timeout = '5min'")
+        assert connection.execute("SELECT edit(200000)").fetchall() == [("200000 2 20000000",)]
+
+
+def an_index_on_a_call_is_still_used() -> None:
+    with SqlServer() as ours, ours.connect() as connection:
+        connection.execute("""CREATE FUNCTION after(int) RETURNS int IMMUTABLE RETURN $1 + 1; CREATE TABLE t (a int)""")
+        query = "EXPLAIN SELECT * FROM t WHERE after(a) = 5"
+        assert "(a + 1)" in str(connection.execute(query).fetchall())
+        connection.execute("CREATE INDEX by_call ON t (after(a))")
+        assert "using by_call" in str(connection.execute(query).fetchall())
+
+
 if __name__ == "__main__":
-    run_functions([work_does_not_grow])
+    run_functions([work_does_not_grow, edits_do_not_copy_their_variable, an_index_on_a_call_is_still_used])

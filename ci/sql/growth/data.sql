@@ -29,6 +29,9 @@ page in mixed order: SELECT * FROM jobs ORDER BY priority DESC, id LIMIT 5
 keyset: SELECT * FROM orders WHERE id > 500 ORDER BY id LIMIT 20
 keyset by row: SELECT * FROM orders WHERE (created, id) > ('2020-01-01 05:00', 300) ORDER BY created, id LIMIT 20
 keyset by row backward: SELECT * FROM orders WHERE (created, id) < ('2020-01-01 05:00', 300) ORDER BY created DESC, id DESC LIMIT 20
+inlined condition: CREATE FUNCTION same(int, int) RETURNS bool RETURN $1 = $2; SELECT * FROM orders WHERE same(user_id, 7)
+inlined query: CREATE FUNCTION listed() RETURNS SETOF orders STABLE LANGUAGE sql AS 'TABLE orders'; SELECT * FROM listed() WHERE id = 77
+inlined join: CREATE FUNCTION listed() RETURNS SETOF orders STABLE LANGUAGE sql AS 'TABLE orders'; SELECT * FROM users u LEFT JOIN listed() o ON o.user_id = u.id WHERE u.id = 7
 any row: SELECT 1 FROM orders LIMIT 1
 min: SELECT min(created) FROM orders
 max of one parent: SELECT max(line) FROM items WHERE order_id = 7

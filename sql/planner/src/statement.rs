@@ -20,7 +20,8 @@ pub struct Bound {
     pub parameters: Vec<Type>,
     /// The result columns; empty for DML without `RETURNING`.
     pub columns: Vec<OutputColumn>,
-    /// Every table and view that the statement uses, for privilege checks and view dependencies.
+    /// Every table, view and inlined function that the statement uses, for privilege checks and
+    /// dependencies.
     pub accesses: Vec<Access>,
     /// The data-modifying queries of the `WITH` clause, in order.
     pub modifying_ctes: Vec<ModifyingCte>,
@@ -55,7 +56,7 @@ pub enum BoundStatement {
 /// One use of a relation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Access {
-    /// The OID of the table or view.
+    /// The OID of the table, view or inlined function.
     pub relation: u32,
     /// The privilege needed.
     pub kind: AccessKind,

@@ -5,11 +5,12 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use rpds::HashTrieMapSync;
-use sql_planner::metadata::{Oid, Schema, Table};
-use sql_planner::objects::{Groups, Object, counted};
+use sql_planner::definition;
+use sql_planner::metadata::{IndexValue, Oid, Schema, Table, TableKind};
+use sql_planner::objects::{Definition, Groups, Object, counted};
 
 use super::Catalog;
-use super::stored::{object_references, references, type_reference};
+use super::stored::{object_definitions, object_references, references, type_reference};
 
 /// Something that is true of a schema, relation or other object.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -25,6 +26,9 @@ pub enum Property {
     /// It names this object in a type, expression, query or foreign key, or it is a sequence that
     /// this table owns.
     Uses(Oid),
+    /// The planner matches queries with an expression of it that names this object: an index key
+    /// or predicate, a partition key, or the query of a materialized view.
+    Matches(Oid),
     /// It is declared with this type.
     Type(Oid),
     /// It names this role as its owner, as a grantee or as a member, or in a policy.
@@ -97,6 +101,7 @@ pub(super) fn of_table(table: &Table) -> HashSet<Property> {
     ];
     parts(table)
         .chain(used.map(Property::Uses))
+        .chain(matched_definitions(table).flat_map(matches))
         .chain(types.map(Property::Type))
         .chain(roles.map(Property::Role))
         .chain(own)
@@ -113,6 +118,9 @@ pub(super) fn of_object(object: &Object) -> HashSet<Property> {
     properties.extend(roles.cloned().map(Property::Role));
     properties.extend(object.domain().into_iter().flat_map(parts));
     properties.extend(object_references(object).into_iter().map(Property::Uses));
+    if matches!(object.definition, Definition::Options(_)) {
+        properties.extend(object_definitions(object).into_iter().flat_map(matches));
+    }
     properties.extend(
         object
             .types()
@@ -121,6 +129,25 @@ pub(super) fn of_object(object: &Object) -> HashSet<Property> {
             .map(Property::Type),
     );
     properties
+}
+
+fn matched_definitions(table: &Table) -> impl Iterator<Item = &String> {
+    let keys = table.indexes.iter().flat_map(|index| &index.keys);
+    let expressions = keys.filter_map(|key| match &key.value {
+        IndexValue::Expression(text) => Some(text),
+        IndexValue::Column(_) => None,
+    });
+    let predicates = table.indexes.iter().flat_map(|index| &index.predicate);
+    let query = match &table.kind {
+        TableKind::MaterializedView(_) => table.view().map(|view| &view.query),
+        _ => None,
+    };
+    expressions.chain(predicates).chain(query)
+}
+
+fn matches(stored: &(impl AsRef<str> + ?Sized)) -> Vec<Property> {
+    let objects = definition::references(stored.as_ref()).into_keys();
+    objects.map(Property::Matches).collect()
 }
 
 fn parts(table: &Table) -> impl Iterator<Item = Property> {

@@ -13,11 +13,13 @@ use sql_storage::{Transaction, User};
 use sql_types::internal::{Datum, Function, Result, TypeArena};
 
 use super::Scope;
+use super::continuous::is_continuous;
 use super::explain::Meter;
 use super::query::on_demand::OnDemand;
 use super::session_state::SessionState;
 use super::statement_state::{AfterEvents, Compound};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Property};
+
 use crate::catalog::stored::Relations;
 use crate::foundation::names::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::foundation::settings::Values;
@@ -466,6 +468,17 @@ impl sql_planner::internal::Catalog for Context {
 
     fn check_callable(&self, function: &Function, args: &[Expr]) -> Result<()> {
         self.require_callable(function, args)
+    }
+
+    fn may_inline(&self, function: &Object) -> bool {
+        // Stored definitions keep their calls, so a query must keep them too if it is to match.
+        let catalog = self.catalog();
+        let is_matched = |holder| {
+            let is_view = catalog.table(holder).and_then(|own| own.view()).is_some();
+            !is_view || is_continuous(catalog, holder)
+        };
+        let mut holders = catalog.find(&Property::Matches(function.oid));
+        !holders.any(is_matched) && self.require_executable(function).is_ok()
     }
 
     fn variables(&self) -> Option<&dyn Variables> {

@@ -132,9 +132,9 @@ impl Binder<'_> {
             FunctionKind::Aggregate | FunctionKind::Window => {}
             _ if modified => return wrong_kind("is not an aggregate or window function"),
             kind => {
-                return self
-                    .check_allowed(kind)
-                    .map(|()| Expr::new(ExprKind::Call(resolved.clone()), bound, resolved.ret));
+                self.check_allowed(kind)?;
+                let ty = resolved.ret;
+                return Ok(self.inline_scalar(Expr::new(ExprKind::Call(resolved), bound, ty)));
             }
         }
         let ty = resolved.ret;

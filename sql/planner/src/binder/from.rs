@@ -352,6 +352,7 @@ impl Binder<'_> {
             JoinType::Right => (JoinKind::Left, true),
             JoinType::Full => (JoinKind::Full, false),
         };
+        self.level.has_outer_join |= kind != JoinKind::Inner;
         let left = self.factor(&join.larg)?;
         let right = self.factor(&join.rarg)?;
         let nullable = [

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sql_syntax::ast::Node as Ast;
 use sql_types::internal::{Datum, Error, Result, Type};
 
-use super::{Binder, reject};
+use super::{Binder, Inlining, reject};
 use crate::internal::{
     BoundStatement, ColumnId, Expr, Node, Plan, SetKind, SetOperation, TableScan,
 };
@@ -136,6 +136,7 @@ impl Binder<'_> {
             let mut binder = Binder {
                 parameters: self.parameters.clone(),
                 heir: Some(heir),
+                inlining: Inlining::enabled(),
                 ..Binder::new(self.catalog)
             };
             binder.statement(tree).map(|(statement, _)| statement)

@@ -11,6 +11,7 @@ mod fields;
 mod from;
 mod grouping;
 mod heirs;
+mod inlining;
 mod locks;
 mod merge;
 mod names;
@@ -46,6 +47,7 @@ pub use self::collation::{
     collation_over, depends_on_collation, find_collation, require_collatable, result_collations,
     sort_key, split_sort_key,
 };
+use self::inlining::Inlining;
 pub use self::names::column_name;
 pub(crate) use self::names::value_function;
 use self::notes::Notes;
@@ -150,6 +152,11 @@ pub trait Catalog {
         Ok(())
     }
 
+    /// Whether a statement may contain the body of this SQL function in place of a call.
+    fn may_inline(&self, _function: &Object) -> bool {
+        false
+    }
+
     /// The variables of the routine to which the statement belongs.
     fn variables(&self) -> Option<&dyn Variables> {
         None
@@ -206,6 +213,7 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
     let mut binder = Binder {
         parameters,
         at_top_level: true,
+        inlining: Inlining::enabled(),
         ..Binder::new(catalog)
     };
     let mut merge = None;
@@ -232,6 +240,7 @@ pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -
         }
         _ => binder.statement(statement)?,
     };
+    binder.accesses.extend(binder.inlining.accesses());
     Ok(Program {
         heirs: binder.bind_heirs(tree, &statement)?,
         checks: std::mem::take(&mut binder.checks),
@@ -455,6 +464,7 @@ struct Binder<'a> {
     notes: Option<Box<Notes>>,
     /// Set until the `WITH` clause of the outermost statement is bound. No other may modify data.
     at_top_level: bool,
+    inlining: Inlining,
     depth: usize,
     steps: u8,
     operators: usize,
@@ -482,9 +492,10 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn variables(&self) -> Option<&'a dyn Variables> {
-        self.catalog
-            .variables()
+    fn variables(&self) -> Option<&dyn Variables> {
+        let arguments = self.inlining.arguments();
+        arguments
+            .or(self.catalog.variables())
             .filter(|_| !self.is_stored && self.notes.is_none())
     }
 

@@ -113,6 +113,7 @@ impl Binder<'_> {
 
     fn body(&mut self, query: &ast::SelectStmt) -> Result<Selection> {
         self.count_operator()?;
+        self.inlining.locks_rows |= !query.locking_clause.is_empty();
         if let Some(into) = &query.into_clause {
             return Err(into
                 .rel

@@ -328,7 +328,7 @@ impl<'a> Binder<'a> {
             ..
         } = self.routine_call(&candidate, operands, element)?;
         let ty = bound.ret;
-        Ok(Expr::new(ExprKind::Call(bound), args, ty))
+        Ok(self.inline_scalar(Expr::new(ExprKind::Call(bound), args, ty)))
     }
 
     pub(super) fn is_volatile_sql_routine(&self, function: &Function) -> bool {

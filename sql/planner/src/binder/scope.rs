@@ -139,6 +139,8 @@ pub(super) struct Level {
     pub(super) named_windows: Vec<ast::WindowDef>,
     /// The names that may stand for the whole row of an outer-joined relation.
     pub(super) row_names: std::collections::HashSet<String>,
+    /// Set before the inputs of an outer join are bound.
+    pub(super) has_outer_join: bool,
 }
 
 impl Level {

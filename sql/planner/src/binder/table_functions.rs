@@ -9,6 +9,8 @@ use super::scope::{Clause, Item, RelationKind, Scope};
 use super::{Binder, column_name, reject};
 use crate::internal::{ColumnId, Expr, ExprKind, Node, Plan};
 
+pub(super) const FUNCTION_CLAUSE: Clause = Clause::Sets("functions in FROM");
+
 impl Binder<'_> {
     pub(super) fn table_functions(&mut self, from: &ast::RangeFunction) -> Result<(Plan, Scope)> {
         let mut calls = Vec::new();
@@ -34,6 +36,12 @@ impl Binder<'_> {
         {
             own.clone_from(&alias.aliasname);
         }
+        if let ([(own, call)], false) = (&calls[..], from.ordinality) {
+            let column_name = self.output_name(call).unwrap_or(own.clone());
+            if let Some(inlined) = self.inline_table_function(call, &name, &column_name) {
+                return Ok(inlined);
+            }
+        }
         self.expand(calls, name, from.ordinality)
     }
 
@@ -44,7 +52,7 @@ impl Binder<'_> {
 
     /// `unnest` of several arrays stands for one call on each.
     fn table_function(&mut self, expr: &Ast) -> Result<Vec<Expr>> {
-        let calls = self.in_clause(Clause::Sets("functions in FROM"), |binder| match expr {
+        let calls = self.in_clause(FUNCTION_CLAUSE, |binder| match expr {
             Ast::FuncCall(call) if call.funcname.name() == "unnest" && call.args.len() > 1 => {
                 binder
                     .exprs(&call.args)?
