@@ -43,7 +43,8 @@ pub(crate) fn write(
             | Operation::Move(..)
             | Operation::Tracked
             | Operation::At(_)
-            | Operation::Counted => {}
+            | Operation::Counted
+            | Operation::Serial(_) => {}
         }
     }
     Task::Compact.schedule(ctx)
@@ -82,6 +83,13 @@ pub(crate) fn commit_at(
 ) -> Result<()> {
     record_moves(ctx, operations);
     write_at(ctx, timestamp, operations)?;
+    let state = state(ctx);
+    if state.locks.contains(id) {
+        state.footprints.note_commit_timestamp(timestamp);
+        state.footprints.note_end(id, timestamp);
+    } else {
+        state.footprints.note_unknown_commit(timestamp);
+    }
     if !operations.contains(&Operation::Tracked) {
         forget_moves(ctx);
     }
@@ -152,6 +160,9 @@ fn apply_part_of_large_commit(ctx: &mut Context<'_>, commit: LargeCommit) -> Res
     }
     assert_eq!(ctx.revision(), revision);
     commit.delete_marker(ctx);
+    if !state(ctx).locks.contains(commit.id) {
+        state(ctx).footprints.note_unknown_commit(revision);
+    }
     release_locks(ctx, commit.id, END_TRANSACTION);
     state(ctx).applied.push(commit, revision);
     Ok(())

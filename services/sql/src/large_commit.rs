@@ -10,6 +10,7 @@
 use crate::layout::{APPLYING, CATALOG, TransactionId, pack, unpack};
 use crate::maintenance::Task;
 use crate::operation::Operation;
+use crate::validation::Ranges;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use store::{Context, FeatureLevel, KeyRange, Result, Revision, Store, Value};
@@ -146,7 +147,11 @@ impl LargeCommit {
         first_ending_after(ranges, key).is_some_and(|range| *range.start <= *key)
     }
 
-    pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+    pub(crate) fn overlaps_any(&self, ranges: &Ranges) -> bool {
+        ranges.iter().any(|(start, end)| self.overlaps(start, end))
+    }
+
+    fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let Some(ranges) = &self.ranges else {
             return true;
         };
@@ -167,7 +172,8 @@ impl LargeCommit {
             | Operation::Move(..)
             | Operation::Tracked
             | Operation::At(_)
-            | Operation::Counted => false,
+            | Operation::Counted
+            | Operation::Serial(_) => false,
         })
     }
 

@@ -6,6 +6,7 @@
 use crate::args::{timestamp, too_many_items};
 use crate::layout::take_packed;
 use crate::timeline::Timestamp;
+use crate::validation::Serial;
 use store::limits::{Allocation, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use store::{Args, Error, FeatureLevel, Result};
 
@@ -23,7 +24,7 @@ pub(crate) enum Operation<'a> {
     DropSequence(&'a [u8]),
     /// Raises the catalog version.
     ChangeCatalog,
-    /// A range that must be unchanged since the snapshot. A request's ranges are sorted and
+    /// A range that a serializable transaction has read. A request's ranges are sorted and
     /// disjoint.
     Read(&'a [u8], &'a [u8]),
     /// A range that a large commit changes or depends on, likewise sorted and disjoint. Without
@@ -40,12 +41,21 @@ pub(crate) enum Operation<'a> {
     /// this from feature level 6. The store does not check that, because its group may learn the
     /// level a moment later, and must not fail commits meanwhile.
     Counted,
+    /// How a serializable transaction is validated. It is never stored.
+    Serial(Serial),
 }
 
 impl<'a> Operation<'a> {
     pub(crate) fn as_put(&self) -> Option<(&'a [u8], &'a [u8])> {
         match *self {
             Operation::Put(key, value) => Some((key, value)),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn as_timestamp(&self) -> Option<Timestamp> {
+        match *self {
+            Operation::At(timestamp) => Some(timestamp),
             _ => None,
         }
     }
@@ -67,6 +77,7 @@ impl<'a> Operation<'a> {
                 | Operation::Tracked
                 | Operation::At(_)
                 | Operation::Counted
+                | Operation::Serial(_)
         )
     }
 }
@@ -105,6 +116,7 @@ pub(crate) fn parse_for_level<'a>(
             b"MOVE" => Operation::Move(key(args)?, key(args)?),
             b"TRACKED" => Operation::Tracked,
             b"COUNTED" => Operation::Counted,
+            b"SERIAL" => Operation::Serial(Serial::parse(args)?),
             b"AT" => Operation::At(timestamp(args)?),
             _ => return Err(Error::syntax("unknown operation")),
         };

@@ -6,11 +6,12 @@
 //! Invariant: a transaction has a pending row exactly if it is in the table and not
 //! [`Phase::Marked`]. A new leader loads the table from those rows.
 
-use crate::layout::{CATALOG, PENDING, TransactionId, key_after, number, pack, pack_args, unpack};
+use crate::layout::{PENDING, TransactionId, number, pack, pack_args, unpack};
 use crate::lock_table::END_TRANSACTION;
 use crate::operation::{self, Operation};
 use crate::state::{release_locks, state};
 use crate::timeline::Timestamp;
+use crate::validation::Ranges;
 use std::collections::BTreeMap;
 use std::ops::Index;
 use store::{Args, Context, Error, KeyRange, Result, Store};
@@ -45,14 +46,7 @@ pub(crate) struct Pending {
     pub(crate) after: Timestamp,
     /// Zero if it was prepared under an earlier leader, which makes it look old enough to resolve.
     pub(crate) prepared_ms: u64,
-    /// What it writes, sorted and disjoint.
-    writes: Vec<WrittenRange>,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct WrittenRange {
-    start: Vec<u8>,
-    end: Vec<u8>,
+    pub(crate) writes: Ranges,
 }
 
 impl Pending {
@@ -67,60 +61,17 @@ impl Pending {
                 Phase::Marked | Phase::Logged => 0,
             },
             prepared_ms: 0,
-            writes: written_ranges(operations),
+            writes: Ranges::written_by(operations),
         }
     }
 
     pub(crate) fn writes_key(&self, key: &[u8]) -> bool {
-        self.first_write_ending_after(key)
-            .is_some_and(|write| *write.start <= *key)
-    }
-
-    pub(crate) fn writes_between(&self, start: &[u8], end: &[u8]) -> bool {
-        self.first_write_ending_after(start)
-            .is_some_and(|write| *write.start < *end)
+        self.writes.contains(key)
     }
 
     pub(crate) fn writes_within(&self, range: &KeyRange) -> bool {
-        match &range.end {
-            Some(end) => self.writes_between(&range.start, end),
-            None => self.first_write_ending_after(&range.start).is_some(),
-        }
+        self.writes.overlaps_range(range)
     }
-
-    fn first_write_ending_after(&self, key: &[u8]) -> Option<&WrittenRange> {
-        let position = self.writes.partition_point(|write| *write.end <= *key);
-        self.writes.get(position)
-    }
-}
-
-fn written_ranges(operations: &[Operation<'_>]) -> Vec<WrittenRange> {
-    let single_key = |key: &[u8]| WrittenRange {
-        start: key.to_vec(),
-        end: key_after(key),
-    };
-    let mut ranges = Vec::new();
-    for operation in operations {
-        match *operation {
-            Operation::Put(key, _) | Operation::Delete(key) => ranges.push(single_key(key)),
-            Operation::ChangeCatalog => ranges.push(single_key(CATALOG)),
-            // These stand for the staged parts.
-            Operation::Hold(start, end) => ranges.push(WrittenRange {
-                start: start.to_vec(),
-                end: end.to_vec(),
-            }),
-            _ => {}
-        }
-    }
-    ranges.sort_unstable();
-    ranges.dedup_by(|next, previous| {
-        let can_merge = next.start <= previous.end;
-        if can_merge && next.end > previous.end {
-            previous.end = std::mem::take(&mut next.end);
-        }
-        can_merge
-    });
-    ranges
 }
 
 #[derive(Default)]

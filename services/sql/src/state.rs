@@ -8,11 +8,12 @@ use crate::home::{self, Clock};
 use crate::large_commit::{self, AppliedCommits};
 use crate::layout::{HIGHEST_TIMESTAMP, TransactionId, number};
 use crate::leases::Leases;
-use crate::lock_table::LockTable;
+use crate::lock_table::{END_TRANSACTION, LockTable};
 use crate::moves::Moves;
 use crate::pending::PendingTable;
 use crate::recovery::AbortedTransactions;
 use crate::timeline::Timeline;
+use crate::validation::Footprints;
 use store::{Context, Result};
 
 #[derive(Default)]
@@ -25,6 +26,7 @@ pub(crate) struct State {
     pub(crate) applied: AppliedCommits,
     pub(crate) timeline: Timeline,
     pub(crate) pending: PendingTable,
+    pub(crate) footprints: Footprints,
     pub(crate) aborted: AbortedTransactions,
     /// Only the home store of a distributed database has one.
     pub(crate) clock: Option<Clock>,
@@ -57,7 +59,10 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> Result<()> {
 /// Runs when this node starts to lead again. Another leader may have served reads at timestamps
 /// that this state has not seen, without logging anything.
 pub(crate) fn resume(ctx: &mut Context<'_>) -> Result<()> {
+    let revision = ctx.revision();
     let state: &mut State = ctx.cache();
+    // It may also have validated read-only transactions.
+    state.footprints.note_unknown_readers(revision);
     if state.timeline.highest_seen() > 0 {
         *state = State::default();
         ctx.wake_waiters();
@@ -80,6 +85,10 @@ pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint:
         .any(|large| large.id == id)
     {
         return;
+    }
+    if savepoint == END_TRANSACTION {
+        let now = ctx.revision().max(state(ctx).timeline.highest_seen());
+        state(ctx).footprints.note_end(id, now);
     }
     state(ctx).locks.release(id, savepoint);
     ctx.raise(id.signal());

@@ -97,6 +97,19 @@ impl Timeline {
         }
     }
 
+    /// The lowest timestamp that can still be read.
+    pub(crate) fn oldest_snapshot(&self) -> Timestamp {
+        self.floor
+    }
+
+    /// `None` for a revision that no commit with a timestamp has made.
+    pub(crate) fn timestamp_of(&self, revision: Revision) -> Option<Timestamp> {
+        let position = self
+            .commits
+            .binary_search_by_key(&revision, |commit| commit.revision);
+        Some(self.commits[position.ok()?].timestamp)
+    }
+
     pub(crate) fn observe(&mut self, timestamp: Timestamp) {
         self.seen = self.seen.max(timestamp);
     }

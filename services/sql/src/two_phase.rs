@@ -10,6 +10,7 @@
 //! | | `PREPARE LOG` | S | The same, and the writes are logged. S can no longer abort by itself |
 //! | 2 | `CLOCK NEXT` | Home store | Issues the commit timestamp |
 //! | 3 | `VALIDATE` | Stores that it only locked, or read serializably | Confirms locks and reads |
+//! | | `VALIDATE` | P and S, if a read was overwritten | Checks it as a [pivot](validation) |
 //! | 4 | `PREPARE DECIDE` | P | Logs P's writes and the decision. **This commits** |
 //! | 5 | `FINISH` | P and S | Applies the writes, and releases locks and readers |
 //! | 6 | `SWEEP` | P | Deletes the decision |
@@ -170,18 +171,28 @@ pub(crate) fn prepare_allocation(args: &mut Args<'_>) -> Result<Allocation> {
 }
 
 /// `SQL.VALIDATE` is step 3. It checks that the transaction still has its locks, and that its reads
-/// are valid at its commit timestamp. It returns a [`validation::Validation`].
+/// are valid at its commit timestamp. It returns a [`validation::Validation`]. A transaction
+/// without writes, in any database, sends it with the timestamp 0.
 pub(crate) fn validate(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
     request.parse_try(args);
     if flag(args, "registered")? && !state(ctx).locks.contains(request.id) {
         return Err(lost_locks());
     }
+    let timestamp = optional_timestamp(args)?;
     // Later commits here get higher timestamps, so they cannot invalidate the reads.
-    state(ctx).timeline.observe(timestamp(args)?);
+    state(ctx).timeline.observe(timestamp.unwrap_or(0));
     let reads = operation::parse(*args)?;
-    let validation = validation::validate(ctx, &request, &reads)?;
+    let validation = validation::validate_at(ctx, &request, &reads, timestamp)?;
     request.reply(ctx, validation)
+}
+
+fn optional_timestamp(args: &mut Args<'_>) -> Result<Option<Timestamp>> {
+    if args.keyword("0") {
+        Ok(None)
+    } else {
+        timestamp(args).map(Some)
+    }
 }
 
 /// `SQL.FINISH` is step 5. It commits a prepared transaction at a timestamp, or with 0 aborts it.
@@ -189,11 +200,7 @@ pub(crate) fn validate(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Val
 pub(crate) fn finish(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse(ctx, args)?;
     let id = request.id;
-    let committed_at = if args.keyword("0") {
-        None
-    } else {
-        Some(timestamp(args)?)
-    };
+    let committed_at = optional_timestamp(args)?;
     match (state(ctx).pending.phase_of(id), committed_at) {
         (Some(Phase::Logged), Some(timestamp)) => commit_logged(ctx, id, timestamp)?,
         (Some(Phase::Marked | Phase::Logged), None) => {
