@@ -1,13 +1,15 @@
 //! Builds a client from an `s3://`, `gs://` or `az://` address and environment variables.
 
+use super::google::{ExternalAccount, Federation, Http};
 use super::transport::Connector;
-use super::{Bucket, Inner, RETRY_FOR, StoreError};
+use super::{Bucket, Inner, RETRY_FOR, Store, StoreError};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Builder;
@@ -22,7 +24,7 @@ const RETRIES: usize = 8;
 const RETRY_FIRST: Duration = Duration::from_millis(300);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 
-type Environment = BTreeMap<String, String>;
+pub(super) type Environment = BTreeMap<String, String>;
 
 /// A kind of object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +70,23 @@ impl Provider {
 }
 
 pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, StoreError> {
+    let retry = RetryConfig {
+        backoff: BackoffConfig {
+            init_backoff: RETRY_FIRST,
+            max_backoff: RETRY_LAST,
+            base: 3.0,
+        },
+        max_retries: RETRIES,
+        retry_timeout: RETRY_FOR,
+    };
+    open_with_retry(address, environment, retry)
+}
+
+pub(super) fn open_with_retry(
+    address: &str,
+    environment: &Environment,
+    retry: RetryConfig,
+) -> Result<Bucket, StoreError> {
     let (provider, bucket, prefix) = parse(address)?;
     // This fails only if the provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -78,69 +97,34 @@ pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, S
     let connector = Connector {
         read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT),
     };
-    let allow_http = environment
-        .get(&variable("ALLOW_HTTP"))
-        .or(environment.get("ALLOW_HTTP"));
-    let allow_http = allow_http.is_some_and(|value| {
-        matches!(
-            value.to_ascii_lowercase().as_str(),
-            "1" | "true" | "yes" | "on"
-        )
-    });
-    let retry = RetryConfig {
-        backoff: BackoffConfig {
-            init_backoff: RETRY_FIRST,
-            max_backoff: RETRY_LAST,
-            base: 3.0,
-        },
-        max_retries: RETRIES,
-        retry_timeout: RETRY_FOR,
-    };
-    // Applies the environment on top of our defaults. The builders' `from_env` allows only the
-    // opposite order.
+    let options = client_options(provider, environment);
+    let retry_for = retry.retry_timeout;
+    let cannot_open = |error| StoreError::of("open", address, &bucket, &error);
+    // The builders have no common trait. `options` replaces the client options that they parsed.
     macro_rules! build {
-        ($builder:expr, $key:ident, $with_bucket:ident) => {{
-            let mut builder = $builder.with_client_options(
-                ClientOptions::new()
-                    .with_connect_timeout(CONNECT_TIMEOUT)
-                    .with_timeout_disabled(),
-            );
-            for (name, value) in environment
-                .iter()
-                .filter(|(name, _)| name.starts_with(&variable("")))
-            {
-                match name.to_ascii_lowercase().parse() {
-                    Ok($key::Client(_)) if value.is_empty() => {}
-                    Ok(key) => builder = builder.with_config(key, value),
-                    Err(_) => {}
-                }
-            }
-            let builder = builder.with_config(
-                $key::Client(ClientConfigKey::AllowHttp),
-                allow_http.to_string(),
-            );
-            let store = builder
+        ($builder:expr) => {{
+            let builder = $builder
+                .with_client_options(options)
                 .with_http_connector(connector)
-                .with_retry(retry)
-                .$with_bucket(&bucket)
-                .build();
-            store.map(|store| Box::new(store) as Box<dyn ObjectStore>)
+                .with_retry(retry);
+            Arc::new(builder.build().map_err(cannot_open)?)
         }};
     }
-    let store = match provider {
-        Provider::S3 => build!(AmazonS3Builder::new(), AmazonS3ConfigKey, with_bucket_name),
-        Provider::Google => build!(
-            GoogleCloudStorageBuilder::new(),
-            GoogleConfigKey,
-            with_bucket_name
-        ),
-        Provider::Azure => build!(
-            MicrosoftAzureBuilder::new(),
-            AzureConfigKey,
-            with_container_name
-        ),
+    let store: Arc<dyn Store> = match provider {
+        Provider::S3 => build!(s3_builder(environment).with_bucket_name(&bucket)),
+        Provider::Azure => build!(azure_builder(environment).with_container_name(&bucket)),
+        Provider::Google => {
+            let mut builder = google_builder(environment).with_bucket_name(&bucket);
+            let account = ExternalAccount::find(environment)
+                .map_err(|error| StoreError::new(format!("cannot open {address}: {error}")))?;
+            if let Some(account) = account {
+                let http = Http::new(&connector, &options, retry.clone()).map_err(cannot_open)?;
+                let federation = Federation::new(account, environment, http);
+                builder = builder.with_credentials(Arc::new(federation));
+            }
+            build!(builder)
+        }
     };
-    let store = store.map_err(|error| StoreError::of("open", address, &bucket, &error))?;
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("objects")
@@ -155,12 +139,87 @@ pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, S
     Ok(Bucket {
         inner: Arc::new(Inner {
             store,
+            retry_for,
             provider,
             bucket,
             prefix,
             runtime,
         }),
     })
+}
+
+/// Applies the environment on top of our defaults. The builders' `from_env` allows only the
+/// opposite order.
+fn client_options(provider: Provider, environment: &Environment) -> ClientOptions {
+    let prefix = format!("{}_", provider.prefix());
+    let mut options = ClientOptions::new()
+        .with_connect_timeout(CONNECT_TIMEOUT)
+        .with_timeout_disabled();
+    for (name, value) in environment {
+        if let Some(name) = name.strip_prefix(&prefix)
+            && let Ok(key) = name.to_ascii_lowercase().parse()
+            && !value.is_empty()
+        {
+            options = options.with_config(key, value);
+        }
+    }
+    let allow_http = environment
+        .get(&format!("{prefix}ALLOW_HTTP"))
+        .or(environment.get("ALLOW_HTTP"));
+    options.with_allow_http(allow_http.is_some_and(|value| {
+        matches!(
+            value.to_ascii_lowercase().as_str(),
+            "1" | "true" | "yes" | "on"
+        )
+    }))
+}
+
+pub(super) fn s3_builder(environment: &Environment) -> AmazonS3Builder {
+    let mut builder = AmazonS3Builder::new();
+    // The name that AWS's SDKs use. `AWS_METADATA_ENDPOINT` overrides it.
+    if let Some(url) = environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT")
+        && !url.is_empty()
+    {
+        builder = builder.with_metadata_endpoint(url.trim_end_matches('/'));
+    }
+    settings::<AmazonS3ConfigKey>(Provider::S3, environment)
+        .fold(builder, |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
+}
+
+pub(super) fn azure_builder(environment: &Environment) -> MicrosoftAzureBuilder {
+    let mut builder = MicrosoftAzureBuilder::new();
+    // App Service and Container Apps set this, and `IDENTITY_HEADER`, which `object_store` reads
+    // itself. `AZURE_MSI_ENDPOINT` overrides it.
+    if let Some(url) = environment.get("IDENTITY_ENDPOINT")
+        && !url.is_empty()
+    {
+        builder = builder.with_msi_endpoint(url);
+    }
+    settings::<AzureConfigKey>(Provider::Azure, environment)
+        .fold(builder, |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
+}
+
+fn google_builder(environment: &Environment) -> GoogleCloudStorageBuilder {
+    settings::<GoogleConfigKey>(Provider::Google, environment)
+        .fold(GoogleCloudStorageBuilder::new(), |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
+}
+
+/// The provider's variables that `object_store` knows.
+fn settings<Key: FromStr>(
+    provider: Provider,
+    environment: &Environment,
+) -> impl Iterator<Item = (Key, &String)> {
+    let prefix = format!("{}_", provider.prefix());
+    environment
+        .iter()
+        .filter(move |(name, _)| name.starts_with(&prefix))
+        .filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value)))
 }
 
 fn duration(environment: &Environment, name: &str) -> Result<Option<Duration>, StoreError> {

@@ -1,6 +1,7 @@
 //! Turns object store errors into actionable messages.
 
 use crate::config::Provider;
+use crate::google::IdentityError;
 use std::error::Error;
 use std::fmt;
 
@@ -24,6 +25,7 @@ const SECRETS: &[&str] = &[
     "GOOGLE_BEARER_TOKEN",
     "GOOGLE_PROXY_URL",
     "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "IDENTITY_HEADER",
 ];
 
 impl StoreError {
@@ -56,6 +58,9 @@ impl StoreError {
         bucket: &str,
         error: &object_store::Error,
     ) -> StoreError {
+        if let Some(cause) = causes(error).find(|cause| cause.is::<IdentityError>()) {
+            return StoreError::new(format!("cannot {what} {place}: {cause}"));
+        }
         let text = chain(error);
         let response = answer(&text);
         let provider = Provider::of(place).unwrap_or(Provider::S3);
@@ -150,7 +155,7 @@ fn chain(error: &(dyn Error + 'static)) -> String {
 }
 
 /// The root cause.
-fn reason(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn reason(error: &(dyn Error + 'static)) -> String {
     causes(error)
         .last()
         .map(ToString::to_string)

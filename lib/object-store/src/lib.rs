@@ -9,8 +9,12 @@
 
 mod compat;
 mod config;
+mod download;
 mod error;
+mod google;
 mod lock;
+#[cfg(test)]
+mod tests;
 mod transport;
 mod upload;
 
@@ -19,12 +23,12 @@ pub use compat::*;
 pub use error::StoreError;
 pub use lock::Lease;
 
-use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::TryStreamExt;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::runtime::Runtime;
@@ -38,8 +42,14 @@ pub struct Bucket {
     inner: Arc<Inner>,
 }
 
+trait Store: ObjectStore + MultipartStore {}
+
+impl<T: ObjectStore + MultipartStore> Store for T {}
+
 struct Inner {
-    store: Box<dyn ObjectStore>,
+    store: Arc<dyn Store>,
+    /// How long `store` retries a request.
+    retry_for: Duration,
     provider: config::Provider,
     bucket: String,
     prefix: Path,
@@ -114,27 +124,18 @@ impl Bucket {
         Ok(objects)
     }
 
-    /// Opens an object for streaming.
+    /// Opens an object for streaming. A download that is cut resumes, as long as it makes progress.
     ///
     /// # Errors
     /// As [`Bucket::list`], and if the object does not exist. The reader wraps later errors in
-    /// [`io::Error`].
+    /// [`std::io::Error`].
     pub fn read(&self, name: &str) -> Result<impl Read + use<>, StoreError> {
-        let Inner { store, runtime, .. } = &*self.inner;
-        let got = runtime
-            .block_on(store.get(&self.path(name)))
-            .map_err(|error| self.error("read", name, &error))?;
-        Ok(Download {
-            bucket: self.clone(),
-            name: name.to_owned(),
-            chunks: got.into_stream(),
-            chunk: Bytes::new(),
-        })
+        download::Download::start(self, name)
     }
 
     /// Creates an object from what `fill` writes, which must not exceed `bytes_max`. The object
-    /// becomes visible and durable only on success. Buffers one part: 8 MiB, or a thousandth of
-    /// `bytes_max` if that is more.
+    /// becomes visible and durable only on success. Buffers up to five parts, each of 8 MiB, or a
+    /// thousandth of `bytes_max` if that is more.
     ///
     /// # Errors
     /// The error of `fill`, or as [`Bucket::list`].
@@ -208,31 +209,4 @@ impl fmt::Display for Bucket {
 fn is_absent(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. })
         && !error::is_bucket_missing(&error.to_string())
-}
-
-/// A streaming download.
-struct Download {
-    bucket: Bucket,
-    name: String,
-    chunks: futures_util::stream::BoxStream<'static, object_store::Result<Bytes>>,
-    chunk: Bytes,
-}
-
-impl Read for Download {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            match self.bucket.inner.runtime.block_on(self.chunks.next()) {
-                None => return Ok(0),
-                Some(Ok(chunk)) => self.chunk = chunk,
-                Some(Err(error)) => {
-                    return Err(io::Error::other(
-                        self.bucket.error("read", &self.name, &error),
-                    ));
-                }
-            }
-        }
-        let count = buffer.len().min(self.chunk.len());
-        buffer[..count].copy_from_slice(&self.chunk.split_to(count));
-        Ok(count)
-    }
 }

@@ -5,6 +5,7 @@
 //! being sent, so a fixed value would fail large uploads on slow links. The timeout is a property
 //! of the client, so there is one client per power-of-two body size.
 
+use crate::upload::{PART_BYTES_MIN, PARTS_IN_FLIGHT_MAX};
 use async_trait::async_trait;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -48,9 +49,14 @@ struct Transport {
 
 impl Transport {
     fn client(&self, body_bytes: usize) -> Result<HttpClient> {
-        let upload_time = Duration::from_secs(
-            (body_bytes.next_power_of_two() / UPLOAD_BYTES_PER_SECOND_MIN) as u64,
-        );
+        // A part shares the link with the others of its object.
+        let sharers = if body_bytes >= PART_BYTES_MIN {
+            PARTS_IN_FLIGHT_MAX
+        } else {
+            1
+        };
+        let link_bytes = body_bytes.next_power_of_two() * sharers;
+        let upload_time = Duration::from_secs((link_bytes / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
         match self
             .clients
             .lock()

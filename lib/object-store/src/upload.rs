@@ -1,11 +1,23 @@
-//! Uploads: a single PUT for a small object, multipart upload for a large one.
+//! Uploads: a single PUT for a small object, and parallel parts for a large one.
 
-use super::{Bucket, StoreError};
-use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
+use super::{Bucket, Store, StoreError};
+use object_store::multipart::PartId;
+use object_store::path::Path;
+use object_store::{MultipartId, ObjectStoreExt, PutPayload};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
 
 /// S3 requires at least 5 MiB.
-const PART_BYTES_MIN: usize = 8 << 20;
+pub(super) const PART_BYTES_MIN: usize = 8 << 20;
+
+/// One connection rarely fills a link, but each part in flight stays in memory.
+pub(super) const PARTS_IN_FLIGHT_MAX: usize = 4;
+
+/// How often a body is sent if it keeps failing after the store's retry time has passed.
+const SLOW_ATTEMPTS_MAX: usize = 3;
 
 /// S3 allows at most 10,000.
 const PARTS_MAX: u64 = 1000;
@@ -21,7 +33,9 @@ pub(super) fn write<T, E: From<StoreError>>(
         name,
         part_bytes: part_bytes(bytes_max),
         part: Vec::new(),
-        parts: None,
+        multipart_id: None,
+        in_flight: JoinSet::new(),
+        stored: BTreeMap::new(),
         failed: None,
     };
     let filled = fill(&mut upload);
@@ -52,7 +66,10 @@ struct Upload<'a> {
     /// Bytes not yet sent.
     part: Vec<u8>,
     /// Set once the object exceeds one part.
-    parts: Option<Box<dyn MultipartUpload>>,
+    multipart_id: Option<MultipartId>,
+    in_flight: JoinSet<object_store::Result<(usize, PartId)>>,
+    /// By index, since parts finish in any order.
+    stored: BTreeMap<usize, PartId>,
     failed: Option<StoreError>,
 }
 
@@ -61,55 +78,124 @@ impl Upload<'_> {
         self.bucket.error("write", self.name, error)
     }
 
+    /// Starts sending the buffered part, once fewer than the maximum are in flight.
     fn send_part(&mut self) -> Result<(), StoreError> {
         let inner = &self.bucket.inner;
-        if self.parts.is_none() {
-            let begun = inner
-                .runtime
-                .block_on(inner.store.put_multipart(&self.bucket.path(self.name)));
-            self.parts = Some(begun.map_err(|error| self.error(&error))?);
+        let path = self.bucket.path(self.name);
+        let id = match &self.multipart_id {
+            Some(id) => id.clone(),
+            None => {
+                let created = inner.runtime.block_on(inner.store.create_multipart(&path));
+                let id = created.map_err(|error| self.error(&error))?;
+                self.multipart_id.insert(id).clone()
+            }
+        };
+        self.wait_until_in_flight(PARTS_IN_FLIGHT_MAX - 1)?;
+        let part = Part {
+            path,
+            id,
+            index: self.stored.len() + self.in_flight.len(),
+            payload: std::mem::take(&mut self.part).into(),
+        };
+        // The task must not own the bucket: a runtime cannot be dropped on its own thread.
+        let task = part.send(inner.store.clone(), inner.retry_for);
+        self.in_flight.spawn_on(task, inner.runtime.handle());
+        Ok(())
+    }
+
+    fn wait_until_in_flight(&mut self, parts_max: usize) -> Result<(), StoreError> {
+        while self.in_flight.len() > parts_max {
+            let runtime = &self.bucket.inner.runtime;
+            let joined = runtime.block_on(self.in_flight.join_next());
+            let sent = joined
+                .expect("a part is in flight")
+                .expect("a part's task neither panics nor is cancelled");
+            let (index, part) = sent.map_err(|error| self.error(&error))?;
+            self.stored.insert(index, part);
         }
-        let payload = PutPayload::from(std::mem::take(&mut self.part));
-        let sent = inner
-            .runtime
-            .block_on(self.parts.as_mut().expect("just begun").put_part(payload));
-        sent.map_err(|error| self.error(&error))
+        Ok(())
     }
 
     fn finish(&mut self) -> Result<(), StoreError> {
         let inner = &self.bucket.inner;
-        if self.parts.is_none() {
+        let path = self.bucket.path(self.name);
+        let Some(id) = self.multipart_id.clone() else {
             let payload = PutPayload::from(std::mem::take(&mut self.part));
-            let put = inner
-                .runtime
-                .block_on(inner.store.put(&self.bucket.path(self.name), payload));
+            let put = retry_slow(inner.retry_for, || inner.store.put(&path, payload.clone()));
+            let put = inner.runtime.block_on(put);
             return put.map(drop).map_err(|error| self.error(&error));
-        }
+        };
         if !self.part.is_empty() {
             self.send_part()?;
         }
-        let whole = inner
-            .runtime
-            .block_on(self.parts.as_mut().expect("seen above").complete());
-        whole.map(drop).map_err(|error| self.error(&error))
+        self.wait_until_in_flight(0)?;
+        assert!(
+            self.stored.keys().copied().eq(0..self.stored.len()),
+            "an object has no gaps"
+        );
+        let parts = std::mem::take(&mut self.stored).into_values().collect();
+        let complete = inner.store.complete_multipart(&path, &id, parts);
+        let completed = inner.runtime.block_on(complete);
+        completed.map(drop).map_err(|error| self.error(&error))
     }
 
     /// Aborts the upload, since orphaned parts use storage. If that fails, they are left to the
     /// bucket's lifecycle rule.
     fn abandon(&mut self) {
-        if let Some(mut parts) = self.parts.take() {
-            let _ = self.bucket.inner.runtime.block_on(parts.abort());
+        let inner = &self.bucket.inner;
+        // A part that arrived after the abort would be orphaned too.
+        inner.runtime.block_on(self.in_flight.shutdown());
+        if let Some(id) = self.multipart_id.take() {
+            let path = self.bucket.path(self.name);
+            let _ = inner
+                .runtime
+                .block_on(inner.store.abort_multipart(&path, &id));
         }
     }
 }
 
+struct Part {
+    path: Path,
+    id: MultipartId,
+    index: usize,
+    payload: PutPayload,
+}
+
+impl Part {
+    async fn send(
+        self,
+        store: Arc<dyn Store>,
+        retry_for: Duration,
+    ) -> object_store::Result<(usize, PartId)> {
+        let put = || store.put_part(&self.path, &self.id, self.index, self.payload.clone());
+        Ok((self.index, retry_slow(retry_for, put).await?))
+    }
+}
+
+/// `object_store` counts its retry time from the start of a request, so it never retries one whose
+/// body took longer than that to send.
+async fn retry_slow<T, F: Future<Output = object_store::Result<T>>>(
+    retry_for: Duration,
+    request: impl Fn() -> F,
+) -> object_store::Result<T> {
+    for _ in 1..SLOW_ATTEMPTS_MAX {
+        let started = Instant::now();
+        match request().await {
+            // The other variants are definite answers, such as a denial.
+            Err(object_store::Error::Generic { .. }) if started.elapsed() > retry_for => {}
+            result => return result,
+        }
+    }
+    request().await
+}
+
 impl Write for Upload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.part.len() == self.part_bytes
-            && let Err(error) = self.send_part()
-        {
-            self.failed.get_or_insert(error.clone());
-            return Err(io::Error::other(error));
+        if self.failed.is_none() && self.part.len() == self.part_bytes {
+            self.failed = self.send_part().err();
+        }
+        if let Some(error) = &self.failed {
+            return Err(io::Error::other(error.clone()));
         }
         let count = bytes.len().min(self.part_bytes - self.part.len());
         self.part.extend_from_slice(&bytes[..count]);
