@@ -1,7 +1,7 @@
 //! Compresses files into store objects and back, verifying the sizes and checksums in the catalog.
 
 use super::catalog::{StoredFile, linked_segment};
-use super::store::Store;
+use super::store::{Store, is_bucket_failure};
 use super::wal_reader::read_full;
 use crate::ToolError;
 use crate::progress::Progress;
@@ -69,6 +69,27 @@ pub(crate) fn pack(
     Ok(())
 }
 
+/// Why an object could not be unpacked.
+#[derive(Debug)]
+pub(crate) enum UnpackError {
+    /// The object store did not deliver it, so the object may be intact.
+    Unavailable(ToolError),
+    Other(ToolError),
+}
+
+impl From<ToolError> for UnpackError {
+    fn from(error: ToolError) -> UnpackError {
+        UnpackError::Other(error)
+    }
+}
+
+impl From<UnpackError> for ToolError {
+    fn from(error: UnpackError) -> ToolError {
+        let (UnpackError::Unavailable(error) | UnpackError::Other(error)) = error;
+        error
+    }
+}
+
 /// Decompresses an object to `into` and verifies its sizes and checksums. `target` names the
 /// destination in errors.
 pub(crate) fn unpack(
@@ -78,18 +99,29 @@ pub(crate) fn unpack(
     into: &mut dyn Write,
     target: &Path,
     bar: &mut Progress,
-) -> Result<(), ToolError> {
+) -> Result<(), UnpackError> {
     let place = store.place(name);
-    let refused = |why: &str| ToolError::new(format!("{} is damaged: {why}", place));
+    let refused =
+        |why: &str| UnpackError::Other(ToolError::new(format!("{place} is damaged: {why}")));
+    let to_error = |error: io::Error| {
+        if is_bucket_failure(&error) {
+            UnpackError::Unavailable(ToolError::new(error.to_string()))
+        } else {
+            refused(&format!("it cannot be read ({error})"))
+        }
+    };
     let (object, has_grown) = match store.read(name) {
         Ok(object) => (object, false),
-        Err(error) => (read_grown(store, name, entry).ok_or(error)?, true),
+        Err(error) => match read_grown(store, name, entry) {
+            Some(object) => (object, true),
+            None if store.objects().is_err() => return Err(UnpackError::Unavailable(error)),
+            None => return Err(error.into()),
+        },
     };
     let mut stored = Measured::new(object);
     let mut crc = 0;
     let mut bytes = 0;
-    let mut decode = || -> Result<(), ToolError> {
-        let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
+    let mut decode = || -> Result<(), UnpackError> {
         let mut decoder = zstd::Decoder::new(&mut stored)
             .map_err(to_error)?
             .take(if has_grown { entry.bytes } else { u64::MAX });
@@ -113,8 +145,7 @@ pub(crate) fn unpack(
         }
     };
     decode()?;
-    io::copy(&mut stored, &mut io::sink())
-        .map_err(ToolError::step(format!("cannot read {}", place)))?;
+    io::copy(&mut stored, &mut io::sink()).map_err(to_error)?;
     if !has_grown && (stored.bytes, stored.crc) != (entry.stored_bytes, entry.stored_crc32c) {
         return Err(refused("checksum mismatch"));
     }
@@ -281,6 +312,7 @@ mod tests {
                 Path::new("memory"),
                 &mut bar,
             )
+            .map_err(ToolError::from)
         };
         let mut whole = Vec::new();
         unpacked(&mut whole).unwrap();

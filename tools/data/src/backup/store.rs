@@ -83,6 +83,19 @@ impl From<objects::StoreError> for ToolError {
     }
 }
 
+/// Whether an error from the reader of [`Store::read`] is a failed download.
+#[cfg(feature = "s3")]
+pub(super) fn is_bucket_failure(error: &std::io::Error) -> bool {
+    error
+        .get_ref()
+        .is_some_and(|cause| cause.is::<objects::StoreError>())
+}
+
+#[cfg(not(feature = "s3"))]
+pub(super) fn is_bucket_failure(_: &std::io::Error) -> bool {
+    false
+}
+
 impl Store {
     /// Opens an existing store. For a bucket, no request is sent yet.
     pub(crate) fn open(address: &str) -> Result<Store, ToolError> {

@@ -3,7 +3,7 @@
 use super::catalog::{Catalog, StoredFile, catalog_names};
 use super::cluster::{self, Manifest};
 use super::list::{Parts, Summary};
-use super::object::unpack;
+use super::object::{UnpackError, unpack};
 use super::replay;
 use super::restore::TrialError;
 use super::store::Store;
@@ -132,16 +132,21 @@ fn check(
     let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
     let mut damaged = BTreeSet::new();
     for ((name, ..), file) in &objects {
-        if let Err(error) = unpack(
+        let unpacked = unpack(
             store,
             name,
             file,
             &mut io::sink(),
             Path::new("nowhere"),
             &mut bar,
-        ) {
-            damaged.insert(name.clone());
-            errors.push(error);
+        );
+        match unpacked {
+            Ok(()) => {}
+            Err(UnpackError::Unavailable(error)) => return Err(error),
+            Err(UnpackError::Other(error)) => {
+                damaged.insert(name.clone());
+                errors.push(error);
+            }
         }
     }
     drop(bar);
