@@ -230,7 +230,9 @@ def deployment(server: Job) -> list[Job]:
         Job("deployment/chart", "python3 ci/package/chart_features.py", needs),
         Job("deployment/templates", "bash ci/package/templates", needs),
         Job("deployment/metrics", f"python3 ci/conformance/observed.py {SERVER} --sql", needs),
+        Job("deployment/otlp", "python3 ci/conformance/otlp.py", (server, tools.python("otlp", "opentelemetry-proto==1.46.2"))),
         Job("deployment/clouds", "python3 ci/durable/clouds.py", (server, azurite, tools.S3)),
+        Job("deployment/downloads", "python3 ci/durable/cut_downloads.py", (server, tools.S3)),
         Job("kubernetes/operator", "bash ci/kubernetes/run", (*needs, operator)),
     ]
 

@@ -1,9 +1,12 @@
-//! Sends traces and metrics to an OpenTelemetry collector, using OTLP/HTTP with JSON. What the
-//! collector does not accept is dropped.
+//! Sends traces and metrics to an OpenTelemetry collector, using OTLP/HTTP with JSON or protobuf.
+//! What the collector does not accept is dropped.
+
+mod protobuf;
 
 use crate::config::Collector;
 use crate::pool::Pool;
 use percent_encoding::percent_decode_str;
+use reqwest::StatusCode;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -13,12 +16,21 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a refusal is logged.
 const REASON_BYTES_MAX: usize = 300;
 
+#[derive(Clone, Copy, PartialEq)]
+enum Encoding {
+    Json,
+    Protobuf,
+}
+
 /// The connection for one signal.
 pub(crate) struct Exporter {
     /// `traces` or `metrics`.
     signal: &'static str,
     client: reqwest::Client,
     url: String,
+    encoding: Encoding,
+    /// Whether the environment leaves the encoding open.
+    may_switch_encoding: bool,
     is_failing: bool,
 }
 
@@ -37,22 +49,30 @@ impl Exporter {
         let client = builder.build().inspect_err(
             |error| tracing::error!(%error, "cannot export {signal}: cannot create the HTTP client")
         );
+        let configured = configured_encoding(signal);
         Some(Exporter {
             signal,
             client: client.ok()?,
             url,
+            encoding: configured.unwrap_or(Encoding::Json),
+            may_switch_encoding: configured.is_none(),
             is_failing: false,
         })
     }
 
     pub(crate) async fn send(&mut self, request: &Json) {
-        let sent = self
-            .client
-            .post(&self.url)
-            .header(CONTENT_TYPE, "application/json")
-            .body(request.to_string())
-            .send()
-            .await;
+        let mut sent = self.post(request).await;
+        let rejects_encoding = sent
+            .as_ref()
+            .is_ok_and(|response| response.status() == StatusCode::UNSUPPORTED_MEDIA_TYPE);
+        if rejects_encoding && std::mem::take(&mut self.may_switch_encoding) {
+            tracing::info!(
+                "the collector rejects JSON; sending {} as protobuf",
+                self.signal
+            );
+            self.encoding = Encoding::Protobuf;
+            sent = self.post(request).await;
+        }
         let error = match sent {
             Ok(response) if response.status().is_success() => None,
             Ok(mut response) => {
@@ -63,8 +83,7 @@ impl Exporter {
                     body[..body.len().min(REASON_BYTES_MAX)].escape_ascii()
                 ))
             }
-            // The address may have a password in it.
-            Err(error) => Some(error.without_url().to_string()),
+            Err(error) => Some(error),
         };
         if let Some(error) = error.as_ref().filter(|_| !self.is_failing) {
             tracing::warn!(
@@ -74,6 +93,38 @@ impl Exporter {
             );
         }
         self.is_failing = error.is_some();
+    }
+
+    async fn post(&self, request: &Json) -> Result<reqwest::Response, String> {
+        let (content_type, body) = match self.encoding {
+            Encoding::Json => ("application/json", request.to_string().into_bytes()),
+            Encoding::Protobuf => (
+                "application/x-protobuf",
+                protobuf::encode(request).map_err(|error| format!("cannot encode: {error}"))?,
+            ),
+        };
+        let post = self
+            .client
+            .post(&self.url)
+            .header(CONTENT_TYPE, content_type);
+        let sent = post.body(body).send().await;
+        // The address may have a password in it.
+        sent.map_err(|error| error.without_url().to_string())
+    }
+}
+
+fn configured_encoding(signal: &str) -> Option<Encoding> {
+    let protocol = signal_variable(signal, "PROTOCOL")?;
+    match protocol.to_ascii_lowercase().as_str() {
+        "http/json" => Some(Encoding::Json),
+        "http/protobuf" => Some(Encoding::Protobuf),
+        _ => {
+            tracing::warn!(
+                "ignoring the OTLP protocol {protocol} for {signal}: expected http/protobuf or \
+                 http/json"
+            );
+            None
+        }
     }
 }
 
@@ -107,6 +158,11 @@ fn variable(name: &str) -> Option<String> {
         .filter(|value| !value.is_empty())
 }
 
+/// A signal's own variable takes precedence.
+fn signal_variable(signal: &str, name: &str) -> Option<String> {
+    variable(&format!("{}_{name}", signal.to_uppercase())).or_else(|| variable(name))
+}
+
 /// Parses a percent-encoded `name=value` list.
 fn pairs(list: &str) -> impl Iterator<Item = (&str, String)> {
     list.split(',').filter_map(|pair| {
@@ -122,9 +178,7 @@ fn pairs(list: &str) -> impl Iterator<Item = (&str, String)> {
 }
 
 fn headers(signal: &str) -> HeaderMap {
-    let list = variable(&format!("{}_HEADERS", signal.to_uppercase()))
-        .or_else(|| variable("HEADERS"))
-        .unwrap_or_default();
+    let list = signal_variable(signal, "HEADERS").unwrap_or_default();
     let header = |(name, value): (&str, String)| {
         let mut value = HeaderValue::from_str(&value).ok()?;
         value.set_sensitive(true);
