@@ -5,7 +5,7 @@ Parameters:
   Image: {Type: "AWS::EC2::Image::Id", Description: An image built with cloud-init.yaml.}
   KeyName: {Type: "AWS::EC2::KeyPair::KeyName"}
   Vpc: {Type: "AWS::EC2::VPC::Id"}
-  # In different zones. They must reach Secrets Manager.
+  # In different zones. They must reach Secrets Manager and S3.
   Subnet1: {Type: "AWS::EC2::Subnet::Id"}
   Subnet2: {Type: "AWS::EC2::Subnet::Id"}
   Subnet3: {Type: "AWS::EC2::Subnet::Id"}
@@ -21,6 +21,15 @@ Parameters:
     ConstraintDescription: must be an IPv4 network with a prefix length from 8 to 32
   InstanceType: {Type: String, Default: r7i.large}
   DiskGiB: {Type: Number, Default: 100, MinValue: 32, MaxValue: 2048}
+  BackupBucket:
+    Type: String
+    Default: ""
+    Description: An existing bucket in this region. If empty, the stack creates one.
+    AllowedPattern: '^([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])?$'
+    ConstraintDescription: must be the name of a bucket, without s3://
+
+Conditions:
+  CreatesBucket: !Equals [!Ref BackupBucket, ""]
 
 Resources:
   # The disks outlive the stack, and accept only this password.
@@ -34,6 +43,15 @@ Resources:
     Type: AWS::SecretsManager::Secret
     Properties:
       GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
+  Bucket:
+    Type: AWS::S3::Bucket
+    Condition: CreatesBucket
+    DeletionPolicy: Retain
+    UpdateReplacePolicy: Retain
+    Properties:
+      PublicAccessBlockConfiguration: {BlockPublicAcls: true, BlockPublicPolicy: true, IgnorePublicAcls: true, RestrictPublicBuckets: true}
+      LifecycleConfiguration:
+        Rules: [{Status: Enabled, AbortIncompleteMultipartUpload: {DaysAfterInitiation: 1}}]
   Role:
     Type: AWS::IAM::Role
     Properties:
@@ -45,6 +63,21 @@ Resources:
           PolicyDocument:
             Version: "2012-10-17"
             Statement: [{Effect: Allow, Action: "secretsmanager:GetSecretValue", Resource: [!Ref Password, !Ref PeerSecret]}]
+        - PolicyName: backups
+          PolicyDocument:
+            Version: "2012-10-17"
+            Statement:
+              # Not limited to the prefix, or S3 would report a missing object as denied.
+              - Effect: Allow
+                Action: "s3:ListBucket"
+                Resource: !Sub
+                  - "arn:${AWS::Partition}:s3:::${Name}"
+                  - {Name: !If [CreatesBucket, !Ref Bucket, !Ref BackupBucket]}
+              - Effect: Allow
+                Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+                Resource: !Sub
+                  - "arn:${AWS::Partition}:s3:::${Name}/${AWS::StackName}/*"
+                  - {Name: !If [CreatesBucket, !Ref Bucket, !Ref BackupBucket]}
   Profile:
     Type: AWS::IAM::InstanceProfile
     Properties: {Roles: [!Ref Role]}
@@ -77,13 +110,17 @@ Resources:
           - DeviceName: /dev/xvda
             Ebs: {VolumeType: gp3, VolumeSize: !Ref DiskGiB, Encrypted: true, DeleteOnTermination: false}
         UserData:
-          Fn::Base64: !Sub |
-            #!/bin/bash
-            set -euo pipefail
-            secret() { aws secretsmanager get-secret-value --region ${AWS::Region} --secret-id "$1" --query SecretString --output text; }
-            PASSWORD=$(secret ${Password}) PEER_SECRET=$(secret ${PeerSecret}) \
-                corewheel-configure-node "$(hostname -I | cut -d ' ' -f 1)" ${Addresses}
-            systemctl enable --now --no-block corewheel
+          Fn::Base64: !Sub
+            - |
+              #!/bin/bash
+              set -euo pipefail
+              secret() { aws secretsmanager get-secret-value --region ${AWS::Region} --secret-id "$1" --query SecretString --output text; }
+              PASSWORD=$(secret ${Password}) PEER_SECRET=$(secret ${PeerSecret}) \
+                  corewheel-configure-node "$(hostname -I | cut -d ' ' -f 1)" ${Addresses}
+              echo 'backup-to = "s3://${Name}/${AWS::StackName}"' >>/etc/corewheel/corewheel.toml
+              (umask 077; echo AWS_REGION=${AWS::Region} >>/etc/default/corewheel)
+              systemctl enable --now --no-block corewheel
+            - {Name: !If [CreatesBucket, !Ref Bucket, !Ref BackupBucket]}
   Node1:
     Type: AWS::EC2::Instance
     Properties:
@@ -105,3 +142,7 @@ Resources:
 
 Outputs:
   PasswordSecret: {Value: !Ref Password}
+  BackupStore:
+    Value: !Sub
+      - "s3://${Name}/${AWS::StackName}"
+      - {Name: !If [CreatesBucket, !Ref Bucket, !Ref BackupBucket]}
