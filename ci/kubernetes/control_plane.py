@@ -30,6 +30,14 @@ def issue_certificate(folder: Path, name: str) -> None:
     subprocess.run(f"{request} {leaf} -keyout tls.key -out tls.crt".split(), cwd=folder, check=True, capture_output=True)
 
 
+def expire_certificate(folder: Path) -> None:
+    """Signs tls.crt again, so that it expires within a second."""
+    request = "openssl x509 -x509toreq -in tls.crt -key tls.key -copy_extensions copy -out request"
+    sign = "openssl x509 -req -in request -copy_extensions copy -CA ca.crt -CAkey ca.key -days 0 -out tls.crt"
+    for command in (request, sign):
+        subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
+
+
 class ControlPlane:
     def __init__(self, root: Path, stack: contextlib.ExitStack) -> None:
         self.root, self._stack, self._lock = root, stack, threading.Lock()

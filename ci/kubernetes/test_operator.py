@@ -2,13 +2,16 @@
 
 import re
 import shutil
+import socket
 from typing import Any
 
-from kubernetes.control_plane import ApiError, issue_certificate
+from kubernetes.case import TIMEOUT_S
+from kubernetes.control_plane import ApiError, expire_certificate, issue_certificate
 from kubernetes.operator_case import OperatorCase
 from kubernetes.pod import Pod
 
 BATCH = "apis/batch/v1"
+POLICY = "apis/policy/v1"
 RETIRED = "persistentvolumeclaims?labelSelector=corewheel.io/retired"
 BACKUP_VOLUME: dict[str, Any] = {
     "pod": {"volumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}]},
@@ -134,10 +137,12 @@ class Killed(OperatorCase):
         self.wait("the members to refuse", lambda: all("no peer belongs to a replica set yet" in pod.output for pod in self.members()))
         self.wait("the outage to be reported", lambda: self.condition("Available")["status"] == "False")
 
-    def certificate(self) -> dict[str, str]:
+    def certificate(self, is_expired: bool = False) -> dict[str, str]:
         folder = self.plane.root / self.namespace
         folder.mkdir(exist_ok=True)
         issue_certificate(folder, f"DNS:db.{self.namespace}.svc")
+        if is_expired:
+            expire_certificate(folder)
         return {name: (folder / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")}
 
     def test_tls_and_ports(self) -> None:
@@ -152,6 +157,78 @@ class Killed(OperatorCase):
         self.api("PATCH", "secrets/tls", {"stringData": self.certificate()})
         self.wait("a restart with the renewed certificate", lambda: not old & self.uids())
         self.change()
+
+    def test_expired_certificate(self) -> None:
+        self.create_secret("tls", self.certificate())
+        self.create(tlsSecret="tls")
+        old = self.uids()
+        self.api("PATCH", "secrets/tls", {"stringData": self.certificate(is_expired=True)})
+        self.wait_reason("PodFailed", "spec.tlsSecret: certificate expired")
+        self.assertEqual(len(old & self.uids()), 2)
+
+        # As if the certificate had expired while all members were using it.
+        for pod in self.members():
+            if pod.uid in old:
+                self.api("DELETE", f"pods/{pod.name}")
+        self.wait("new members", lambda: sum(pod.is_ready and pod.uid not in old for pod in self.members()) == 3)
+        self.wait("the operator to reach none", lambda: self.condition("Available")["status"] == "False")
+        others_ready = []
+
+        def record(pod: Pod) -> None:
+            others_ready.append([other.request("GET", "/readyz")[0] for other in self.members() if other is not pod])
+
+        self.kubelet.on_termination = record
+        # A renewal may also bring a new authority.
+        (self.plane.root / self.namespace / "ca.crt").unlink()
+        self.api("PATCH", "secrets/tls", {"stringData": self.certificate()})
+        self.change()
+        self.assertEqual(others_ready, [[200, 200]] * 3)
+
+    def selected_leader(self) -> Pod | None:
+        """The pod that the leader's Service selects, if it leads."""
+        selector = self.api("GET", "services/db-leader")["spec"]["selector"]
+        names = self.names("pods?labelSelector=" + ",".join(f"{name}={value}" for name, value in selector.items()))
+        return next((pod for pod in self.members() if [pod.name] == names and pod.request("GET", "/leaderz")[0] == 200), None)
+
+    def test_leader_service(self) -> None:
+        self.create()
+        former = self.wait("the Service to select the leader", self.selected_leader)
+        self.wait("the move to end", lambda: "corewheel.io/last-move" not in str(self.api("GET", "services/db-leader")))
+        self.patch(paused=True)
+        self.wait_reason("Paused")
+        self.command("kubectl scale statefulset/corewheel-operator --replicas 0")
+        self.wait("the operator to stop", lambda: "corewheel-operator-0" not in self.kubelet.pods)
+        successor = next(pod for pod in self.members() if pod is not former)
+        self.admin("/transfer-leader", {"member": f"{successor.name}.db-nodes.{self.namespace}.svc:7379"})
+        self.wait("the transfer", lambda: successor.request("GET", "/leaderz")[0] == 200)
+
+        # This client has reconnected before the Service has moved.
+        client = self.enterContext(socket.create_connection((former.address, 6379), timeout=TIMEOUT_S))
+        replies = self.enterContext(client.makefile("rb"))
+        client.sendall(f"AUTH {self.workload.password}\r\nSET key value\r\n".encode())
+        self.assertEqual([replies.readline().split()[0] for _ in range(2)], [b"+OK", b"-READONLY"])
+        self.command("kubectl scale statefulset/corewheel-operator --replicas 1")
+        self.assertEqual(replies.readline(), b"")
+        self.assertIs(self.selected_leader(), successor)
+        self.change(paused=False)
+
+    def test_budgets_and_pod_options(self) -> None:
+        def budgets() -> dict[str, int]:
+            items = self.api("GET", "poddisruptionbudgets", group=POLICY)["items"]
+            return {item["metadata"]["name"]: item["status"]["expectedPods"] for item in items}
+
+        # A Service of the user's may already have the name of the leader's.
+        self.api("POST", "services", {"metadata": {"name": "db-leader"}, "spec": {"ports": [{"port": 1}]}})
+        self.create(groups=2, replicas=1)
+        self.wait("a budget for each group", lambda: budgets() == {"db": 1, "db.g1": 1})
+        options = {"podLabels": {"team": "shop"}, "spread": {"zones": "required"}, "probes": {"liveness": {"failureThreshold": 30}}}
+        self.assertEqual(self.change(**options), ["Restart"] * 2)
+        self.assertEqual(self.names("pods?labelSelector=team=shop"), ["db-g1-0", "db-main-0"])
+        self.assertEqual({pod.main["livenessProbe"]["failureThreshold"] for pod in self.members()}, {30})
+        self.assertRaisesRegex(ApiError, "set by the operator", self.patch, podLabels={"corewheel.io/group": "main"})
+        self.change(groups=1)
+        self.wait("the budget to go with its group", lambda: budgets() == {"db": 1})
+        self.assertNotIn("selector", self.api("GET", "services/db-leader")["spec"])
 
     def create_with_backups(self, **spec: Any) -> None:
         claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}

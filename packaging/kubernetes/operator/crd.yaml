@@ -133,6 +133,31 @@ spec:
                         'peers', 'join', 'group', 'learner', 'peer-listen', 'peer-advertise', 'peer-secret-file',
                         'replication', 'witness'].exists(name, name in self)
                       message: addresses, ports, dir, credentials, membership, replication and backup-to are set by the operator
+                spread:
+                  type: object
+                  description: How the members of each group are kept apart. Both are preferred unless set.
+                  properties:
+                    nodes: &policy {type: string, enum: [none, preferred, required]}
+                    zones: *policy
+                probes:
+                  type: object
+                  properties:
+                    startup: &timing
+                      type: object
+                      properties:
+                        periodSeconds: &count {type: integer, minimum: 1, maximum: 100000}
+                        timeoutSeconds: *count
+                        failureThreshold: *count
+                    liveness: *timing
+                    readiness: *timing
+                podLabels:
+                  type: object
+                  maxProperties: 100
+                  additionalProperties: {type: string, maxLength: 63}
+                  x-kubernetes-validations:
+                    - rule: "self.all(name, name != 'app.kubernetes.io/name' && !name.startsWith('corewheel.io/'))"
+                      message: app.kubernetes.io/name and the labels under corewheel.io are set by the operator
+                podAnnotations: {type: object, maxProperties: 100, additionalProperties: {type: string}}
                 pod:
                   type: object
                   description: Added to the pods' spec.

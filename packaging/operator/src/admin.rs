@@ -1,4 +1,4 @@
-//! A client for the routes under `/v1/cluster` of one member.
+//! A client for the HTTP API of one member. Routes are relative to `/v1/cluster`.
 
 use anyhow::{Context, Result, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -6,17 +6,17 @@ use http_body_util::{BodyExt, Limited};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use std::fmt;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore, crypto};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the server's own limit for administration.
@@ -35,6 +35,19 @@ impl fmt::Display for WrongPassword {
     }
 }
 
+#[derive(Debug)]
+pub(crate) struct InvalidCertificate(CertificateError);
+
+impl fmt::Display for InvalidCertificate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "it needs a valid certificate from spec.tlsSecret: {}",
+            self.0
+        )
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
@@ -46,23 +59,32 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T> {
+        let path = format!("/v1/cluster{route}");
         Ok(serde_json::from_value(
-            timeout(READ_TIMEOUT, self.send("GET", route, String::new()))
+            timeout(READ_TIMEOUT, self.send("GET", &path, String::new()))
                 .await
                 .context("no response")??,
         )?)
     }
 
     pub(crate) async fn post(&self, route: &str, body: Value) -> Result<Value> {
-        timeout(CHANGE_TIMEOUT, self.send("POST", route, body.to_string()))
+        let path = format!("/v1/cluster{route}");
+        timeout(CHANGE_TIMEOUT, self.send("POST", &path, body.to_string()))
             .await
             .context("no response")?
     }
 
-    async fn send(&self, method: &str, route: &str, body: String) -> Result<Value> {
+    pub(crate) async fn run(&self, command: &[&str]) -> Result<Value> {
+        let body = json!({ "command": command }).to_string();
+        timeout(READ_TIMEOUT, self.send("POST", "/v1/commands", body))
+            .await
+            .context("no response")?
+    }
+
+    async fn send(&self, method: &str, path: &str, body: String) -> Result<Value> {
         let request = Request::builder()
             .method(method)
-            .uri(format!("/v1/cluster{route}"))
+            .uri(path)
             .header("host", &self.host)
             .header(
                 "authorization",
@@ -88,13 +110,17 @@ impl Endpoint {
         let connector = TlsConnector::from(Arc::new(
             builder.with_root_certificates(roots).with_no_client_auth(),
         ));
-        exchange(
-            connector
-                .connect(self.host.clone().try_into()?, stream)
-                .await?,
-            request,
-        )
-        .await
+        let handshake = connector.connect(self.host.clone().try_into()?, stream);
+        exchange(handshake.await.map_err(handshake_error)?, request).await
+    }
+}
+
+fn handshake_error(error: io::Error) -> anyhow::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(cause)) => {
+            anyhow!(InvalidCertificate(cause.clone()))
+        }
+        _ => error.into(),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use crate::admin::Endpoint;
 use crate::kubernetes::Kubernetes;
-use crate::manifests;
 use crate::resource::{Cluster, RETIRED_LABEL, group_name};
 use crate::state::State;
 use crate::step::{Decision, Step};
+use crate::{leader_service, manifests};
 use anyhow::{Context, Result, ensure};
 use hyper::StatusCode;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Secret};
@@ -64,6 +64,12 @@ async fn send(kube: &Kubernetes, cluster: &Cluster, state: &State, step: &Step) 
             pod,
             resource_version,
         } => delete_if_unchanged(kube, pod, resource_version).await,
+        Step::SelectLeader { pod, record } => {
+            leader_service::select(kube, cluster, pod, record).await
+        }
+        Step::DisconnectClients(pods) => {
+            leader_service::disconnect_clients(kube, cluster, state, pods).await
+        }
         Step::Retire { claim } => retire(kube, claim).await,
         Step::Expand { claim } => expand(kube, claim, &cluster.spec.storage.size).await,
         Step::RemoveGroup(group) => {

@@ -11,6 +11,7 @@ mod digest;
 mod environment;
 mod execute;
 mod kubernetes;
+mod leader_service;
 mod manifests;
 mod observe;
 mod plan;

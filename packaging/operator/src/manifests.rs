@@ -4,8 +4,8 @@
 use crate::additions::Additions;
 use crate::kubernetes::{Manifest, Namespaced, ObjectId};
 use crate::resource::{Backup, Cluster, group_name};
-use crate::state::State;
-use crate::{digest, pod, witness};
+use crate::state::{self, State};
+use crate::{digest, leader_service, pod, witness};
 use anyhow::{Result, anyhow};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
@@ -15,8 +15,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::Resource;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,9 +36,20 @@ pub(crate) fn all(cluster: &Cluster, state: &State) -> Vec<Manifest> {
     let mut all = vec![
         client_service(cluster),
         headless_service(cluster),
-        disruption_budget(cluster),
         discovery(cluster, state),
     ];
+    all.extend(leader_service::manifest(cluster, state));
+    // The first group's budget covered all groups in earlier operators, so it is narrowed last.
+    for group in &state.groups[1..] {
+        if let Some(set) = &group.stateful_set {
+            all.push(later_group_budget(cluster, group.index, set));
+        }
+    }
+    all.push(disruption_budget(
+        cluster,
+        0,
+        owned(cluster, cluster.name.clone()),
+    ));
     if let Some(backup) = &cluster.spec.backup {
         all.push(cron_job(cluster, state, backup));
     }
@@ -86,7 +98,7 @@ fn headless_service(cluster: &Cluster) -> Manifest {
     })
 }
 
-fn service_spec(cluster: &Cluster) -> ServiceSpec {
+pub(crate) fn service_spec(cluster: &Cluster) -> ServiceSpec {
     let ports = cluster.ports().map(|(name, port)| ServicePort {
         name: Some(name.to_owned()),
         port: port.into(),
@@ -100,14 +112,32 @@ fn service_spec(cluster: &Cluster) -> ServiceSpec {
     }
 }
 
-fn disruption_budget(cluster: &Cluster) -> Manifest {
+/// The group's StatefulSet owns it, so that it goes when the group is removed.
+fn later_group_budget(cluster: &Cluster, group: usize, set: &state::StatefulSet) -> Manifest {
+    let owner = OwnerReference {
+        api_version: StatefulSet::api_version(&()).into_owned(),
+        kind: StatefulSet::kind(&()).into_owned(),
+        name: stateful_set_id(cluster, group).name,
+        uid: set.uid.clone(),
+        ..OwnerReference::default()
+    };
+    // A cluster's name has no dot, so this is never the name of another cluster's first budget.
+    let name = format!("{}.{}", cluster.name, group_name(group));
+    let metadata = ObjectMeta {
+        owner_references: Some(vec![owner]),
+        ..labelled(cluster, name)
+    };
+    disruption_budget(cluster, group, metadata)
+}
+
+fn disruption_budget(cluster: &Cluster, group: usize, metadata: ObjectMeta) -> Manifest {
     let spec = PodDisruptionBudgetSpec {
-        selector: Some(pod::selector(cluster, None)),
+        selector: Some(pod::selector(cluster, Some(group))),
         max_unavailable: Some(IntOrString::Int(1)),
         ..PodDisruptionBudgetSpec::default()
     };
     finish(PodDisruptionBudget {
-        metadata: owned(cluster, cluster.name.clone()),
+        metadata,
         spec: Some(spec),
         status: None,
     })
@@ -258,7 +288,7 @@ pub(crate) fn check_pod(cluster: &Cluster, state: &State) -> Manifest {
         .into(),
     );
     let check = Pod {
-        metadata,
+        metadata: pod::with_user_metadata(cluster, metadata),
         spec: Some(pod::check(cluster)),
         status: None,
     };
@@ -324,14 +354,14 @@ fn labelled(cluster: &Cluster, name: String) -> ObjectMeta {
     }
 }
 
-fn owned(cluster: &Cluster, name: String) -> ObjectMeta {
+pub(crate) fn owned(cluster: &Cluster, name: String) -> ObjectMeta {
     ObjectMeta {
         owner_references: Some(vec![cluster.owner_reference()]),
         ..labelled(cluster, name)
     }
 }
 
-fn finish<K: Namespaced + Serialize>(object: K) -> Manifest {
+pub(crate) fn finish<K: Namespaced + Serialize>(object: K) -> Manifest {
     serialize(object, |object| json!(object))
 }
 

@@ -1,14 +1,14 @@
 //! Reads the [`State`] of a cluster from Kubernetes and from its members, without a cache.
 
 use crate::additions::variable_secrets;
-use crate::admin::{Endpoint, WrongPassword};
+use crate::admin::{Endpoint, InvalidCertificate, WrongPassword};
 use crate::kubernetes::{Kubernetes, Namespaced, annotation, label};
 use crate::pod::{DATA_VOLUME, SERVER_CONTAINER, TLS_VOLUME};
 use crate::resource::{
     CLUSTER_LABEL, Cluster, GROUPS_MAX, REPLICAS_MAX, RETIRED_LABEL, gibibytes, group_name,
 };
 use crate::state::{self, Claim, Group, Member, PartitionMap, Report, State};
-use crate::{digest, pod_status};
+use crate::{digest, leader_service, pod_status};
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret};
@@ -46,6 +46,7 @@ pub(crate) async fn observe(kube: &Kubernetes, cluster: &Cluster) -> Result<Stat
         .is_some_and(|data| data.contains_key("join"));
     let mut state = State {
         is_founded,
+        leader_service: leader_service::observe(kube, cluster).await?,
         ..State::default()
     };
 
@@ -158,6 +159,7 @@ fn group(cluster: &Cluster, state: &State, objects: &Objects, index: usize) -> R
     }
     let claim_template = spec.volume_claim_templates.iter().flatten().next();
     group.stateful_set = Some(state::StatefulSet {
+        uid: stateful_set.and_then(ResourceExt::uid).unwrap_or_default(),
         claim_size: claim_template
             .and_then(requested_size)
             .unwrap_or_default()
@@ -305,7 +307,9 @@ async fn read_reports(state: &mut State) -> Result<()> {
             Ok(report) => member.report = Some(report),
             Err(error) => {
                 member.error = format!("{error:#}");
-                member.has_failed = error.is::<WrongPassword>();
+                member.has_invalid_certificate = error.is::<InvalidCertificate>();
+                let needs_renewal = member.has_invalid_certificate && !member.is_outdated();
+                member.has_failed = needs_renewal || error.is::<WrongPassword>();
             }
         }
     }

@@ -11,7 +11,14 @@ use crate::step::{Decision, Step};
 mod tests;
 
 pub(crate) fn decide(cluster: &Cluster, state: &State) -> Decision {
-    let procedures = [remove_group, replace, shrink, grow, restart];
+    let procedures = [
+        remove_group,
+        replace,
+        shrink,
+        grow,
+        restart,
+        renew_certificate,
+    ];
     let step = procedures.iter().find_map(|procedure| {
         state
             .groups
@@ -183,10 +190,7 @@ fn restart(cluster: &Cluster, state: &State, group: &Group) -> Option<Step> {
             .leader()
             .is_some_and(|(leader, _)| leader.name == member.name)
     };
-    let outdated = group
-        .members
-        .iter()
-        .filter(|member| member.pod.as_ref().is_some_and(|pod| pod.is_outdated));
+    let outdated = group.members.iter().filter(|member| member.is_outdated());
     let target = outdated.min_by_key(|member| (group.problem(member).is_none(), leads(member)))?;
     let is_healthy = group.problem(target).is_none();
     let mut peers = group
@@ -236,6 +240,36 @@ fn restart(cluster: &Cluster, state: &State, group: &Group) -> Option<Step> {
             },
         },
     )
+}
+
+/// Restarts one member whose certificate is invalid. [`restart`] would wait forever, because the
+/// others have that certificate too, and the operator does not send them its password.
+///
+/// The readiness probe stands in for their reports: it passes only on a voter that has caught up. A
+/// member that has restarted must report, so a new certificate that is also invalid stops the
+/// rollout.
+fn renew_certificate(_: &Cluster, state: &State, group: &Group) -> Option<Step> {
+    let is_ready = |member: &Member| member.pod.as_ref().is_some_and(|pod| pod.is_ready);
+    let waiting = group
+        .members
+        .iter()
+        .filter(|member| member.awaits_certificate());
+    let target = waiting.min_by_key(|member| is_ready(member))?;
+    let can_spare_target = |member: &Member| {
+        let report = member.report.as_ref();
+        let reports_ready = report.is_some_and(|report| report.not_ready.is_none());
+        is_ready(member) && (reports_ready || member.awaits_certificate())
+    };
+    let mut others = state
+        .members()
+        .filter(|(_, member)| member.name != target.name);
+    let mut claims = group.claims.range(..group.members.len());
+    let is_safe = others.all(|(_, member)| can_spare_target(member))
+        && claims.all(|(_, claim)| !claim.is_deleted);
+    is_safe.then_some(Step::Restart {
+        pod: target.name.clone(),
+        uid: target.pod.as_ref()?.uid.clone(),
+    })
 }
 
 /// Only the groups that receive partitions must be healthy.

@@ -6,7 +6,9 @@
 use crate::additions::{Additions, variable_secrets};
 use crate::digest;
 use crate::environment::{self, DRAIN_SECONDS, discovered, pod_name, variable};
-use crate::resource::{Backup, Cluster, PEER_PORT, ROLE_LABEL, Restore, group_name};
+use crate::resource::{
+    Backup, Cluster, PEER_PORT, ProbeTiming, ROLE_LABEL, Restore, SpreadPolicy, group_name,
+};
 use crate::state::State;
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction,
@@ -29,6 +31,8 @@ const USER_ID: i64 = 999;
 /// How long a member may take to stop after it has drained.
 const SHUTDOWN_SECONDS: i64 = 60;
 const PROBE_TIMEOUT_SECONDS: i32 = 5;
+/// With fewer nodes or zones, one of them would hold a majority.
+const DOMAINS_MIN: i32 = 3;
 
 struct ProbePolicy {
     path: &'static str,
@@ -79,6 +83,21 @@ pub(crate) fn selector(cluster: &Cluster, group: Option<usize>) -> LabelSelector
     }
 }
 
+/// Adds the user's labels and annotations. Ours take precedence.
+pub(crate) fn with_user_metadata(cluster: &Cluster, mut metadata: ObjectMeta) -> ObjectMeta {
+    let pairs = [
+        (&mut metadata.labels, &cluster.spec.pod_labels),
+        (&mut metadata.annotations, &cluster.spec.pod_annotations),
+    ];
+    for (ours, theirs) in pairs {
+        for (name, value) in theirs {
+            let entry = ours.get_or_insert_default().entry(name.clone());
+            entry.or_insert_with(|| value.clone());
+        }
+    }
+    metadata
+}
+
 pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> PodTemplateSpec {
     let metadata = ObjectMeta {
         labels: Some(copy_labels(cluster, Some(group))),
@@ -92,7 +111,7 @@ pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> PodTempl
         ..ObjectMeta::default()
     };
     PodTemplateSpec {
-        metadata: Some(metadata),
+        metadata: Some(with_user_metadata(cluster, metadata)),
         spec: Some(member_spec(cluster, group)),
     }
 }
@@ -112,22 +131,38 @@ pub(crate) fn member_digest(cluster: &Cluster, state: &State, group: usize) -> S
     let variables: Vec<_> = variable_secrets(&cluster.spec)
         .map(|secret| (state.secrets.get(&secret.name), salt))
         .collect();
-    digest::compute(&json!([spec, certificate, variables]))
+    let mut inputs = vec![spec, json!(certificate), json!(variables)];
+    // Admission webhooks read these only when a pod is created. Without any, the digest must stay
+    // that of earlier operators.
+    let user_metadata = with_user_metadata(cluster, ObjectMeta::default());
+    if user_metadata != ObjectMeta::default() {
+        inputs.push(json!(user_metadata));
+    }
+    digest::compute(&json!(inputs))
 }
 
 fn member_spec(cluster: &Cluster, group: usize) -> PodSpec {
-    let spread = |topology_key: &str| TopologySpreadConstraint {
-        topology_key: topology_key.to_owned(),
-        max_skew: 1,
-        when_unsatisfiable: "ScheduleAnyway".to_owned(),
-        label_selector: Some(selector(cluster, Some(group))),
-        ..TopologySpreadConstraint::default()
+    let spread = |topology_key: &str, policy| {
+        let (when_unsatisfiable, min_domains) = match policy {
+            SpreadPolicy::None => return None,
+            SpreadPolicy::Preferred => ("ScheduleAnyway", None),
+            SpreadPolicy::Required => ("DoNotSchedule", Some(DOMAINS_MIN)),
+        };
+        Some(TopologySpreadConstraint {
+            topology_key: topology_key.to_owned(),
+            max_skew: 1,
+            min_domains,
+            when_unsatisfiable: when_unsatisfiable.to_owned(),
+            label_selector: Some(selector(cluster, Some(group))),
+            ..TopologySpreadConstraint::default()
+        })
     };
+    let constraints = [
+        spread("kubernetes.io/hostname", cluster.spec.spread.nodes),
+        spread("topology.kubernetes.io/zone", cluster.spec.spread.zones),
+    ];
     PodSpec {
-        topology_spread_constraints: Some(vec![
-            spread("kubernetes.io/hostname"),
-            spread("topology.kubernetes.io/zone"),
-        ]),
+        topology_spread_constraints: Some(constraints.into_iter().flatten().collect()),
         init_containers: cluster
             .spec
             .restore
@@ -146,18 +181,19 @@ fn server(cluster: &Cluster, group: usize) -> Container {
             container_port: port.into(),
             ..ContainerPort::default()
         });
+    let probes = &cluster.spec.probes;
     Container {
         args: Some(strings(["server"])),
         env: Some(environment::of_member(cluster, group)),
         ports: Some(ports.collect()),
-        startup_probe: Some(probe(cluster, &STARTUP)),
-        liveness_probe: Some(probe(cluster, &LIVENESS)),
-        readiness_probe: Some(probe(cluster, &READINESS)),
+        startup_probe: Some(probe(cluster, &STARTUP, &probes.startup)),
+        liveness_probe: Some(probe(cluster, &LIVENESS, &probes.liveness)),
+        readiness_probe: Some(probe(cluster, &READINESS, &probes.readiness)),
         ..container(cluster, SERVER_CONTAINER)
     }
 }
 
-fn probe(cluster: &Cluster, policy: &ProbePolicy) -> Probe {
+fn probe(cluster: &Cluster, policy: &ProbePolicy, timing: &ProbeTiming) -> Probe {
     let scheme = if cluster.spec.tls_secret.is_some() {
         "HTTPS"
     } else {
@@ -171,9 +207,9 @@ fn probe(cluster: &Cluster, policy: &ProbePolicy) -> Probe {
     };
     Probe {
         http_get: Some(request),
-        period_seconds: Some(policy.period_seconds),
-        timeout_seconds: Some(PROBE_TIMEOUT_SECONDS),
-        failure_threshold: Some(policy.failures_max),
+        period_seconds: timing.period_seconds.or(Some(policy.period_seconds)),
+        timeout_seconds: timing.timeout_seconds.or(Some(PROBE_TIMEOUT_SECONDS)),
+        failure_threshold: timing.failure_threshold.or(Some(policy.failures_max)),
         ..Probe::default()
     }
 }
@@ -234,7 +270,7 @@ pub(crate) fn backup(
         ..ObjectMeta::default()
     };
     PodTemplateSpec {
-        metadata: Some(metadata),
+        metadata: Some(with_user_metadata(cluster, metadata)),
         spec: Some(job_spec(cluster, main)),
     }
 }

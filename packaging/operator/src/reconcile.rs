@@ -4,8 +4,9 @@ use crate::kubernetes::{Kubernetes, describe};
 use crate::resource::Cluster;
 use crate::state::State;
 use crate::step::Decision;
-use crate::{execute, observe, plan, prepare, status};
+use crate::{execute, leader_service, observe, plan, prepare, status};
 use anyhow::Result;
+use k8s_openapi::jiff::Timestamp;
 use std::time::Duration;
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +39,6 @@ async fn pass(kube: &Kubernetes, cluster: &Cluster) -> Result<Decision> {
     let state = observe::observe(kube, cluster).await;
     let failed = |error: &anyhow::Error| Decision::Stalled("RequestFailed", describe(error));
     let decision = match &state {
-        Ok(_) if cluster.spec.paused => Decision::Paused,
         Ok(state) => advance(kube, cluster, state)
             .await
             .unwrap_or_else(|error| failed(&error)),
@@ -49,10 +49,16 @@ async fn pass(kube: &Kubernetes, cluster: &Cluster) -> Result<Decision> {
 }
 
 async fn advance(kube: &Kubernetes, cluster: &Cluster, state: &State) -> Result<Decision> {
-    match prepare::decide(kube, cluster, state)
-        .await?
-        .unwrap_or_else(|| plan::decide(cluster, state))
-    {
+    // Clients need the leader even while the cluster is paused or its spec is invalid.
+    let decision = if let Some(step) = leader_service::follow_leader(state, Timestamp::now()) {
+        Decision::Run(step)
+    } else if cluster.spec.paused {
+        Decision::Paused
+    } else {
+        let preparation = prepare::decide(kube, cluster, state).await?;
+        preparation.unwrap_or_else(|| plan::decide(cluster, state))
+    };
+    match decision {
         Decision::Run(step) => execute::execute(kube, cluster, state, step).await,
         other => Ok(other),
     }

@@ -50,6 +50,10 @@ pub(crate) struct Spec {
     pub(crate) backup: Option<Backup>,
     pub(crate) restore: Option<Restore>,
     pub(crate) settings: BTreeMap<String, Value>,
+    pub(crate) spread: Spread,
+    pub(crate) probes: Probes,
+    pub(crate) pod_labels: BTreeMap<String, String>,
+    pub(crate) pod_annotations: BTreeMap<String, String>,
     /// The [additions](crate::additions) to each pod and to its containers.
     pub(crate) pod: Map<String, Value>,
     pub(crate) container: Map<String, Value>,
@@ -61,6 +65,40 @@ pub(crate) enum Replication {
     #[default]
     Sync,
     Async,
+}
+
+/// How the members of each group are kept apart.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Spread {
+    pub(crate) nodes: SpreadPolicy,
+    pub(crate) zones: SpreadPolicy,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum SpreadPolicy {
+    None,
+    #[default]
+    Preferred,
+    Required,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Probes {
+    pub(crate) startup: ProbeTiming,
+    pub(crate) liveness: ProbeTiming,
+    pub(crate) readiness: ProbeTiming,
+}
+
+/// Overrides the operator's defaults.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ProbeTiming {
+    pub(crate) period_seconds: Option<i32>,
+    pub(crate) timeout_seconds: Option<i32>,
+    pub(crate) failure_threshold: Option<i32>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -1,6 +1,7 @@
 //! What one pass observes of a cluster.
 
 use crate::admin::Endpoint;
+use crate::leader_service::LeaderService;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ pub(crate) struct State {
     /// Whether members with an empty volume may now only join, not found a cluster or restore a
     /// backup.
     pub(crate) is_founded: bool,
+    pub(crate) leader_service: LeaderService,
     /// The Secrets in use that exist, by name and key.
     pub(crate) secrets: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -32,6 +34,7 @@ pub(crate) struct Group {
 
 #[derive(Default)]
 pub(crate) struct StatefulSet {
+    pub(crate) uid: String,
     /// The size in its claim template, which is immutable.
     pub(crate) claim_size: String,
     pub(crate) template_digest: String,
@@ -59,6 +62,8 @@ pub(crate) struct Member {
     pub(crate) error: String,
     /// The error is unlikely to pass by itself.
     pub(crate) has_failed: bool,
+    /// The error is that its certificate has expired, or fails verification for another reason.
+    pub(crate) has_invalid_certificate: bool,
 }
 
 #[derive(Default)]
@@ -180,6 +185,17 @@ impl Group {
             }
             _ => (!pod.is_ready).then_some("its readiness probe has not passed"),
         })
+    }
+}
+
+impl Member {
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.is_outdated)
+    }
+
+    /// Whether a restart would replace the certificate that keeps the operator from asking it.
+    pub(crate) fn awaits_certificate(&self) -> bool {
+        self.has_invalid_certificate && self.is_outdated()
     }
 }
 

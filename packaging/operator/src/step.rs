@@ -1,7 +1,9 @@
 //! The outcome of a pass, and the changes that the operator can make.
 
 use crate::kubernetes::{Manifest, ObjectId};
+use crate::leader_service::Move;
 use crate::resource::group_name;
+use std::collections::BTreeSet;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Decision {
@@ -13,7 +15,7 @@ pub(crate) enum Decision {
     Ready,
 }
 
-/// Each step is one request. None deletes a volume or forces a recovery.
+/// Each step is one request, or safe to repeat. None deletes a volume or forces a recovery.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
     CreateSecret {
@@ -41,6 +43,13 @@ pub(crate) enum Step {
         group: usize,
         to: String,
     },
+    /// Points the leader's Service at a pod.
+    SelectLeader {
+        pod: String,
+        record: Move,
+    },
+    /// Closes the connections that the leader's Service routed to these pods.
+    DisconnectClients(BTreeSet<String>),
     Retire {
         claim: String,
     },
@@ -72,6 +81,13 @@ impl Step {
             Step::Replace { pod, .. } => ("Replace", format!("replacing {pod}")),
             Step::TransferLeader { to, .. } => {
                 ("TransferLeader", format!("moved leadership to {to}"))
+            }
+            Step::DisconnectClients(_) => (
+                "Apply",
+                "disconnected the clients of the former leader".to_owned(),
+            ),
+            Step::SelectLeader { pod, .. } => {
+                ("Apply", format!("routed the leader's Service to {pod}"))
             }
             Step::Retire { claim } => ("Retire", format!("retired claim {claim}")),
             Step::Expand { claim } => ("Expand", format!("expanding claim {claim}")),

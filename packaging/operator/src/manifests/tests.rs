@@ -1,6 +1,7 @@
 //! What an operator upgrade must not change, and how the fields of the user reach a manifest.
 
 use super::*;
+use crate::leader_service::LeaderService;
 use crate::state::{Group, Member, StatefulSet};
 
 /// Two groups of one member, with every option that reaches a pod.
@@ -131,4 +132,91 @@ fn a_witness_takes_neither_the_size_nor_the_data_of_the_copies() {
     let variables = server["env"].to_string();
     assert!(variables.contains("COREWHEEL_WITNESS") && variables.contains("COREWHEEL_DATABASES"));
     assert!(!variables.contains("COREWHEEL_MAXMEMORY"));
+}
+
+fn of_kind(cluster: &Cluster, state: &State, kind: &str) -> Vec<Value> {
+    let objects = all(cluster, state)
+        .into_iter()
+        .map(|manifest| manifest.json);
+    objects.filter(|object| object["kind"] == kind).collect()
+}
+
+#[test]
+fn each_group_has_a_budget_and_the_first_keeps_its_name() {
+    let (cluster, state) = configured();
+    let budgets = of_kind(&cluster, &state, "PodDisruptionBudget");
+    let summary = budgets.iter().map(|budget| {
+        let group = &budget["spec"]["selector"]["matchLabels"]["corewheel.io/group"];
+        json!([budget["metadata"]["name"], group])
+    });
+    assert_eq!(
+        summary.collect::<Value>(),
+        json!([["db.g1", "g1"], ["db", "main"]])
+    );
+}
+
+#[test]
+fn the_leader_service_keeps_its_pod_and_yields_to_a_foreign_one() {
+    let (cluster, mut state) = configured();
+    let created = leader_service::manifest(&cluster, &state).unwrap();
+    state.leader_service = LeaderService::Selects {
+        pod: "db-main-2".to_owned(),
+        last_move: None,
+    };
+    let updated = leader_service::manifest(&cluster, &state).unwrap();
+    assert_eq!(created.digest, updated.digest);
+    let selector = &updated.json["spec"]["selector"];
+    assert_eq!(selector["statefulset.kubernetes.io/pod-name"], "db-main-2");
+
+    assert_eq!(of_kind(&cluster, &state, "Service").len(), 3);
+    state.leader_service = LeaderService::Foreign;
+    assert_eq!(of_kind(&cluster, &state, "Service").len(), 2);
+}
+
+#[test]
+fn labels_reach_every_pod_but_no_selector() {
+    let (mut cluster, state) = configured();
+    cluster.spec.witness = true;
+    let before = stateful_set(&cluster, &state, 0, 3).json;
+    let digest_before = pod::member_digest(&cluster, &state, 0);
+    let labels = json!({ "team": "shop", "corewheel.io/cluster": "other" });
+    cluster.spec.pod_labels = serde_json::from_value(labels).unwrap();
+    cluster.spec.pod_annotations = [("note".to_owned(), "text".to_owned())].into();
+    assert_ne!(pod::member_digest(&cluster, &state, 0), digest_before);
+
+    let after = stateful_set(&cluster, &state, 0, 3).json;
+    for immutable in ["selector", "volumeClaimTemplates"] {
+        assert_eq!(before["spec"][immutable], after["spec"][immutable]);
+    }
+    let pods = [
+        &after["spec"]["template"],
+        &witness_set(&cluster, &state, 0).json["spec"]["template"],
+        &check_pod(&cluster, &state).json,
+        &of_kind(&cluster, &state, "CronJob")[0]["spec"]["jobTemplate"]["spec"]["template"],
+    ];
+    for metadata in pods.map(|pod| &pod["metadata"]) {
+        assert_eq!(metadata["labels"]["team"], "shop");
+        assert_eq!(metadata["labels"]["corewheel.io/cluster"], "db");
+        assert_eq!(metadata["annotations"]["note"], "text");
+    }
+}
+
+#[test]
+fn spreading_and_probes_follow_the_spec() {
+    let (mut cluster, state) = configured();
+    let spread = json!({ "nodes": "none", "zones": "required" });
+    cluster.spec.spread = serde_json::from_value(spread).unwrap();
+    cluster.spec.probes.liveness.failure_threshold = Some(30);
+    let pod = &stateful_set(&cluster, &state, 1, 3).json["spec"]["template"]["spec"];
+    let expected = json!([{
+        "topologyKey": "topology.kubernetes.io/zone",
+        "whenUnsatisfiable": "DoNotSchedule",
+        "maxSkew": 1,
+        "minDomains": 3,
+        "labelSelector": pod::selector(&cluster, Some(1)),
+    }]);
+    assert_eq!(pod["topologySpreadConstraints"], expected);
+    let liveness = &pod["containers"][0]["livenessProbe"];
+    assert_eq!(liveness["failureThreshold"], 30);
+    assert_eq!(liveness["periodSeconds"], 10);
 }

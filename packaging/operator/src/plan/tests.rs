@@ -246,3 +246,52 @@ fn only_the_named_version_is_finalized() {
     cluster.spec.version = "2".to_owned();
     assert_eq!(next(&cluster, &state), "raised the feature level");
 }
+
+/// The Secret was renewed only after the certificate of all members had expired.
+fn expired() -> (Cluster, State) {
+    let (cluster, mut state) = healthy();
+    state.map = None;
+    for member in state.groups.iter_mut().flat_map(|group| &mut group.members) {
+        member.report = None;
+        member.has_invalid_certificate = true;
+        member.pod.as_mut().unwrap().is_outdated = true;
+    }
+    (cluster, state)
+}
+
+#[test]
+fn a_renewed_certificate_reaches_every_member() {
+    let (cluster, mut state) = expired();
+    let (_, renewed) = healthy();
+    state.map = renewed.map;
+    for group in renewed.groups {
+        for (ordinal, member) in group.members.into_iter().enumerate() {
+            assert_eq!(
+                next(&cluster, &state),
+                format!("restarting {}", member.name)
+            );
+            state.groups[group.index].members[ordinal] = member;
+        }
+    }
+    assert_eq!(next(&cluster, &state), "Ready");
+}
+
+#[test]
+fn a_renewal_waits_for_every_other_member() {
+    let faults: [fn(&mut State); 4] = [
+        |state| state.groups[0].members[0].pod = None,
+        // It has the new certificate, which is invalid too.
+        |state| pod(state, 0).is_outdated = false,
+        // It does not answer for another reason.
+        |state| state.groups[1].members[2].has_invalid_certificate = false,
+        |state| (1..3).for_each(|ordinal| pod(state, ordinal).is_ready = false),
+    ];
+    for (index, fault) in faults.iter().enumerate() {
+        let (cluster, mut state) = expired();
+        fault(&mut state);
+        assert_eq!(next(&cluster, &state), "wait", "fault {index}");
+    }
+    let (cluster, mut state) = expired();
+    pod(&mut state, 2).is_ready = false;
+    assert_eq!(next(&cluster, &state), "restarting db-main-2");
+}
