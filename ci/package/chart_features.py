@@ -1,7 +1,9 @@
 """Renders the Helm chart with every port and extension, and with values that it must reject."""
 
+import base64
 import importlib
 import json
+import tomllib
 from typing import Any
 
 from package import chart
@@ -17,6 +19,14 @@ VALUES: dict[str, Any] = {
     "extraVolumeMounts": [{"name": "acl", "mountPath": "/acl"}],
 }
 ASYNC: dict[str, Any] = {"enabled": True, "replication": "async", "witness": {"enabled": True}}
+MIRROR: dict[str, Any] = {
+    "connector": "mirror",
+    "database": "postgres://mirror@db/shop?sslmode=require&application_name=a",
+    "checkpoint-ms": 1_000_000,
+    "replace": True,
+    "table": [{"name": "users"}, {"name": 'sales."Orders"', "prefix": "order:"}],
+}
+SINK: dict[str, Any] = {"connector": "sink", "database": "sqlite:///data/carts.db", "table": "carts", "prefix": "cart:"}
 REJECTED: list[tuple[dict[str, Any], str, str]] = [
     ({"settings": {"sql-port": 70000}}, "settings.sql-port", "below 65536"),
     ({"settings": {"sql-port": 2379, "etcd-port": "2379"}}, "settings.sql-port", "already used for settings.etcd-port"),
@@ -30,6 +40,13 @@ REJECTED: list[tuple[dict[str, Any], str, str]] = [
     ({"replicaSet": ASYNC, "settings": {"sql-port": 5433}}, "settings.sql-port", "requires replicaSet.replication=sync"),
     ({"settings": {"replication": "async"}}, "settings.replication", "use the value replicaSet.replication"),
     ({"serviceAccount": {"annotations": {"a": "b"}}}, "serviceAccount.annotations", "requires serviceAccount.create"),
+    ({"podLabels": {"app.kubernetes.io/name": "other"}}, "podLabels", "the chart sets the label"),
+    ({"podLabels": {"azure.workload.identity/use": True}}, "podLabels", "want string"),
+    ({"spread": {"zones": "always"}}, "spread/zones", "must be one of"),
+    ({"probes": {"liveness": {"periodSeconds": 0}}}, "probes/liveness/periodSeconds", "minimum"),
+    ({"connectors": {"a": {"config": SINK | {"connector": "load"}}}}, "connectors/a/config/connector", "must be one of"),
+    ({"connectors": {"a": {"config": MIRROR | {"table": ["users"]}}}}, "connectors/a/config/table/0", "want object"),
+    ({"connectors": {"a": {"config": SINK, "volumes": [{"name": "config"}]}}}, "connectors.a.volumes", "already used"),
 ]
 
 
@@ -79,6 +96,66 @@ def check_witnesses() -> None:
     assert "corewheel-1." in proxy and "corewheel-2." not in proxy and "witness" not in proxy
 
 
+def validated(values: dict[str, Any]) -> dict[tuple[str, str], Any]:
+    """The objects by kind and name."""
+    documents = chart.documents(render(values))
+    for document in documents:
+        importlib.import_module("kubernetes_validate").validate(document, chart.VERSIONS[0], strict=True)
+    return {(document["kind"], document["metadata"]["name"]): document for document in documents}
+
+
+def selects(selector: dict[str, str], workload: Any) -> bool:
+    return bool(selector.items() <= workload["spec"]["template"]["metadata"]["labels"].items())
+
+
+def check_groups() -> None:
+    values = {
+        "replicaSet": ASYNC | {"groups": 2},
+        "podLabels": {"azure.workload.identity/use": "true"},
+        "probes": {"liveness": {"failureThreshold": 30}},
+        "spread": {"zones": "required"},
+    }
+    found = validated(values)
+    sets = {name: document for (kind, name), document in found.items() if kind == "StatefulSet"}
+    budgets = {name: document["spec"]["selector"] for (kind, name), document in found.items() if kind == "PodDisruptionBudget"}
+    covered = {budget: [name for name in sets if selects(selector["matchLabels"], sets[name])] for budget, selector in budgets.items()}
+    assert covered == {"corewheel": ["corewheel", "corewheel-witness"], "corewheel-g1": ["corewheel-g1", "corewheel-g1-witness"]}
+    for name, document in sets.items():
+        assert selects({"azure.workload.identity/use": "true"}, document)
+        assert "azure" not in json.dumps(document["spec"]["selector"])
+        pod = document["spec"]["template"]["spec"]
+        nodes, zones = pod["topologySpreadConstraints"]
+        assert (nodes["whenUnsatisfiable"], zones["whenUnsatisfiable"]) == ("ScheduleAnyway", "DoNotSchedule")
+        assert zones["labelSelector"] == budgets[name.removesuffix("-witness")]
+        assert pod["containers"][0]["livenessProbe"].items() >= {"failureThreshold": 30, "periodSeconds": 10}.items()
+
+    # `--reuse-values` passes the values of an older release, which lack these keys.
+    absent = {"spread": None, "podLabels": None, "connectors": None, "probes": {"readiness": None, "liveness": None}}
+    assert render({"replicaSet": ASYNC} | absent) == render({"replicaSet": ASYNC})
+
+
+def check_connectors() -> None:
+    elsewhere = SINK | {"url": "redis://cache.example"}
+    connectors = {"my-shop": {"config": MIRROR, "replicas": 2}, "carts": {"config": elsewhere, "envFrom": VALUES["extraEnvFrom"]}}
+    clients = [{"podSelector": {"matchLabels": {"app": "web"}}}]
+    found = validated({"connectors": connectors, "replicaSet": {"enabled": True}, "networkPolicy": {"clients": clients}})
+
+    def settings(name: str) -> dict[str, Any]:
+        return tomllib.loads(base64.b64decode(found["Secret", f"corewheel-connect-{name}"]["data"]["connector.toml"]).decode())
+
+    defaults = {"name": "my_shop", "host": "corewheel.default.svc", "password-file": "/run/secrets/corewheel/password"}
+    assert settings("my-shop") == MIRROR | defaults and isinstance(settings("my-shop")["checkpoint-ms"], int)
+    assert settings("carts") == elsewhere | {"name": "carts"}
+    mirror, sink = (found["Deployment", f"corewheel-connect-{name}"] for name in connectors)
+    assert (mirror["spec"]["replicas"], sink["spec"]["replicas"], sink["spec"]["strategy"]) == (2, 1, {"type": "Recreate"})
+    assert "/run/secrets/corewheel" in json.dumps(mirror) and "/run/secrets/corewheel" not in json.dumps(sink)
+    assert not selects(mirror["spec"]["selector"]["matchLabels"], sink)
+    assert not any(selects(document["spec"]["selector"], mirror) for (kind, _), document in found.items() if kind == "Service")
+    for policy in ("corewheel", "corewheel-proxy"):
+        web, added = found["NetworkPolicy", policy]["spec"]["ingress"][0]["from"]
+        assert [web] == clients and all(selects(added["podSelector"]["matchLabels"], each) for each in (mirror, sink))
+
+
 def check_names_stay_text() -> None:
     secret = {"existingSecret": "12345"}
     values = {"auth": secret | {"key": "12345"}, "replicaSet": secret | {"enabled": True}, "tls": {"secret": "12345"}}
@@ -101,6 +178,8 @@ if __name__ == "__main__":
     check_features(replicated=False)
     check_features(replicated=True)
     check_witnesses()
+    check_groups()
+    check_connectors()
     check_names_stay_text()
     check_rejections()
     print(f"chart: every port and extension is rendered, and {len(REJECTED)} bad values are rejected")

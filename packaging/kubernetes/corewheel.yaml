@@ -141,9 +141,9 @@ spec:
             periodSeconds: 5
           livenessProbe:
             httpGet: {path: /livez, port: http}
+            failureThreshold: 6
             periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

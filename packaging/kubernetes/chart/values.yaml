@@ -93,10 +93,14 @@ seccomp:
 probes:
   # Time allowed for loading data before the pod is restarted.
   startupSeconds: 3600
+  # Each takes periodSeconds, timeoutSeconds and failureThreshold. The defaults are 5, 1 and 3; and 10, 5 and 6.
+  readiness: {}
+  liveness: {}
 
 # How long a terminating pod keeps serving while it reports not ready, so that load balancers can stop routing to it.
 drainSeconds: 5
 
+# One budget for each group.
 podDisruptionBudget:
   enabled: true
   # 0 blocks node drains.
@@ -115,6 +119,23 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# How the members of each group are kept apart: none, preferred or required. With required, pods stay pending unless they can spread
+# evenly over at least three nodes or zones.
+spread:
+  nodes: preferred
+  zones: preferred
+
+# Mirrors and sinks, by name. Each is a Deployment. Example:
+#   shop:
+#     # The file of `corewheel connect run`. By default, it has this name, and logs in to this release with its password.
+#     config: {connector: mirror, database: "postgres://mirror@db/shop", table: [{name: users}]}
+#     env: [{name: PGPASSWORD, valueFrom: {secretKeyRef: {name: postgres, key: password}}}]
+# Further keys: replicas (one is active), resources, envFrom, volumes, volumeMounts, podLabels, podAnnotations, serviceAccountName,
+# nodeSelector, tolerations and affinity.
+connectors: {}
+
+# For the server's pods. Azure's workload identity needs the label azure.workload.identity/use: "true".
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

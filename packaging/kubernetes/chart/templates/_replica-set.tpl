@@ -44,15 +44,6 @@ app.kubernetes.io/name: {{ .Chart.Name }}-proxy
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end -}}
 
-{{/* Prefers different machines for the pods that have these labels. */}}
-{{- define "corewheel.spread" -}}
-- maxSkew: 1
-  topologyKey: kubernetes.io/hostname
-  whenUnsatisfiable: ScheduleAnyway
-  labelSelector:
-    matchLabels: {{- . | nindent 6 }}
-{{- end -}}
-
 {{- define "corewheel.haproxy" -}}
 global
     maxconn 8000

@@ -18,8 +18,8 @@ spec:
         - {port: {{ $api }}}
         {{- end }}
         - {port: 6479, endPort: 6734} # per core, for Redis Cluster clients
-      {{- with .Values.networkPolicy.clients }}
-      from: {{- toYaml . | nindent 8 }}
+      {{- if .Values.networkPolicy.clients }}
+      from: {{- include "corewheel.clients" . | nindent 8 }}
       {{- end }}
     # Health, metrics and the key API, which uses the same password.
     - ports:

@@ -32,7 +32,8 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       securityContext: {runAsNonRoot: true, runAsUser: 99, seccompProfile: {type: RuntimeDefault}}
-      topologySpreadConstraints: {{- include "corewheel.spread" (include "corewheel.proxySelector" .) | nindent 8 }}
+      topologySpreadConstraints: {{- include "corewheel.spread" (list (include "corewheel.proxySelector" .) dict) | nindent 8 }}
+      affinity: {{- include "corewheel.apart" (include "corewheel.proxySelector" .) | nindent 8 }}
       containers:
         - name: haproxy
           image: {{ .Values.replicaSet.proxy.image | quote }}
@@ -68,7 +69,7 @@ spec:
     matchLabels: {{- include "corewheel.proxySelector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - from: {{- toYaml .Values.networkPolicy.clients | nindent 8 }}
+    - from: {{- include "corewheel.clients" . | nindent 8 }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -59,6 +59,9 @@ spec:
   template:
     metadata:
       labels: {{- print (include "corewheel.labels" .) $groupLabel $roleLabel | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- include "corewheel.podLabels" (list "podLabels" .) | nindent 8 }}
+        {{- end }}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
@@ -162,12 +165,11 @@ spec:
             failureThreshold: {{ div (add .Values.probes.startupSeconds 4) 5 }}
           readinessProbe:
             httpGet: {path: /readyz, port: http}
-            periodSeconds: 5
+            {{- include "corewheel.probeTiming" (list .Values.probes.readiness (dict "periodSeconds" 5)) | nindent 12 }}
           livenessProbe:
             httpGet: {path: /livez, port: http}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
+            {{- $liveness := dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6 }}
+            {{- include "corewheel.probeTiming" (list .Values.probes.liveness $liveness) | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -187,7 +189,7 @@ spec:
             {{- end }}
             {{- if .Values.replicaSet.enabled }}
             - {name: peers, mountPath: /run/secrets/peers, readOnly: true}
-      topologySpreadConstraints: {{- include "corewheel.spread" $selector | nindent 8 }}
+      topologySpreadConstraints: {{- include "corewheel.spread" (list $selector .Values.spread) | nindent 8 }}
             {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
@@ -195,7 +197,12 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- $affinity := .Values.affinity | default dict | deepCopy }}
+      {{- $prefersNodes := eq ((.Values.spread).nodes | default "preferred") "preferred" }}
+      {{- if and .Values.replicaSet.enabled $prefersNodes (not (hasKey $affinity "podAntiAffinity")) }}
+      {{- $affinity = merge $affinity (include "corewheel.apart" $selector | fromYaml) }}
+      {{- end }}
+      {{- with $affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       volumes:
