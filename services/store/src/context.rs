@@ -159,14 +159,15 @@ impl<'a> Context<'a> {
     }
 
     /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in
-    /// ascending order.
-    /// The handler must pass an error on.
+    /// ascending order. From feature level 6, a new key that ends with its value joins a posting
+    /// list. The handler must pass an error on.
     #[doc(hidden)]
     pub fn put_all<'p>(&mut self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
         let mut ops = Vec::with_capacity(pairs.size_hint().1.unwrap_or(0));
         for (key, value) in pairs {
             self.check_size(key, KEY_BYTES_MAX, value)?;
-            ops.push(self.log(Op::Put { key, value, tag: 0 }));
+            let posting = Op::post(key, value).filter(|_| self.level >= FeatureLevel::V6);
+            ops.push(self.log(posting.unwrap_or(Op::Put { key, value, tag: 0 })));
         }
         self.transaction.apply_all(&ops);
         Ok(())

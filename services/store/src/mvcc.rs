@@ -298,6 +298,20 @@ impl Store {
             .map(Entry::of)
     }
 
+    /// An estimate of the bytes that the current keys in a range and their values take, from a
+    /// sample. A posting counts with its share of its block.
+    #[doc(hidden)]
+    pub fn stored_bytes(&self, range: &KeyRange) -> u64 {
+        const SAMPLE_KEYS: usize = 32;
+        let tree = self.table(Table::Current);
+        let first = tree.rank(&range.start);
+        let count = self.count(range);
+        let sampled = count.min(SAMPLE_KEYS);
+        let ranks = (0..sampled).map(|number| first + number * count / sampled);
+        let bytes: f64 = ranks.map(|rank| tree.stored_bytes_at(rank)).sum();
+        (bytes * count as f64 / sampled.max(1) as f64) as u64
+    }
+
     /// Fails with `COMPACTED` or `FUTUREREV` unless `revision` can be read.
     pub fn check_revision(&self, revision: Revision) -> Result<()> {
         if revision > self.revision() {

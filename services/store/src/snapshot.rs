@@ -2,12 +2,12 @@
 //!
 //! A chunk starts with a table number and holds that table's rows. A store's last chunk starts with
 //! [`TRAILER`] and holds its header and digest. In an incremental snapshot, a chunk that comes with
-//! a location holds a table number and a [`LeafSummary`].
+//! a location holds a table number and a [`LeafSummary`]. A block of postings is saved as one row.
 
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::mvcc::{Gap, Header, Table};
 use crate::spill::{Contents, Location, Spill};
-use crate::tree::{LeafSummary, Leaves, Row, SpillEntry, Tree};
+use crate::tree::{LeafSummary, Leaves, Row, SpillEntry, Tree, is_block, is_valid_block};
 use crate::{Change, Corrupt, Entry, Retention, Store, StoreId};
 use std::fmt;
 use std::sync::Arc;
@@ -147,8 +147,16 @@ pub(crate) fn load(store: &mut Store, mut chunk: &[u8]) -> Result<(), Corrupt> {
         .ok_or(Corrupt::Malformed)?;
     let rows = std::iter::from_fn(|| (!chunk.is_empty()).then(|| take_row(&mut chunk, table)));
     let rows = rows.collect::<Option<Vec<_>>>().ok_or(Corrupt::Malformed)?;
-    store.tables[table as usize].load_rows(&rows);
-    Ok(())
+    load_rows(store, table, &rows).ok_or(Corrupt::Malformed)
+}
+
+fn load_rows(store: &mut Store, table: Table, rows: &[Row<'_>]) -> Option<()> {
+    let tree = &mut store.tables[table as usize];
+    if matches!(table, Table::Current) && rows.iter().copied().any(is_block) {
+        return tree.load_with_blocks(rows);
+    }
+    tree.load_rows(rows);
+    Some(())
 }
 
 /// Like [`load`], for a chunk that stands for a cold leaf. `None` if it is malformed.
@@ -164,8 +172,11 @@ pub(crate) fn load_cold(
             LeafSummary::decode(rest)?,
         ))
     });
-    let decoded = decoded
-        .filter(|(table, _)| !matches!(table, Table::Deadlines | Table::Schedule | Table::Gaps));
+    let decoded = decoded.filter(|(table, summary)| match table {
+        Table::Current => true,
+        Table::History | Table::Changes | Table::Rows => !summary.has_blocks(),
+        Table::Deadlines | Table::Schedule | Table::Gaps => false,
+    });
     match contents {
         Contents::Entry(id) => {
             let entry = SpillEntry::new(log?, id);
@@ -177,7 +188,7 @@ pub(crate) fn load_cold(
             let rows = summary.rows(stored)?;
             rows.iter()
                 .all(|row| is_valid(*row, table))
-                .then(|| store.tables[table as usize].load_rows(&rows))
+                .then(|| load_rows(store, table, &rows))?
         }
     }
 }
@@ -211,6 +222,7 @@ fn take_row<'a>(input: &mut &'a [u8], table: Table) -> Option<Row<'a>> {
 
 fn is_valid(row: Row<'_>, table: Table) -> bool {
     match table {
+        Table::Current if is_block(row) => is_valid_block(row),
         Table::Current | Table::History => Entry::decode(row).is_some(),
         Table::Changes => Change::decode(row).is_some(),
         Table::Rows => true,

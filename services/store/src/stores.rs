@@ -580,6 +580,7 @@ impl Stores {
         self.wal_wait = ctx.wal_wait;
         ctx.renewals.end_transaction(result.is_ok());
         if ctx.ops.is_empty() {
+            ctx.transaction.end_reads();
             if ctx.wakes_waiters || ctx.signals.end() != signals_end {
                 self.reindex(id, false);
             }

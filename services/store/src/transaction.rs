@@ -8,7 +8,7 @@ use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::mvcc::{Gap, Header, Table, change_position, history_key};
 use crate::spill::Prefetch;
-use crate::tree::RemovedRows;
+use crate::tree::{POSTING_KEY_BYTES_MAX, RemovedRows};
 use crate::{Change, ChangeKind, Entry, Retention, Revision, Store};
 use write_set::WriteSet;
 
@@ -54,9 +54,25 @@ pub(crate) enum Op<'a> {
     /// Notes the revisions that the transaction's base revision skips. Needs
     /// [`crate::FeatureLevel::V6`].
     Gap(Gap),
+    /// A put without a tag, whose value is the last `value_len` bytes of its key. A new key is
+    /// stored as a posting. Needs [`crate::FeatureLevel::V6`].
+    Post {
+        key: &'a [u8],
+        value_len: usize,
+    },
 }
 
 impl<'a> Op<'a> {
+    /// The [`Op::Post`] for a put, if it has that form.
+    pub(crate) fn post(key: &'a [u8], value: &[u8]) -> Option<Op<'a>> {
+        let is_posting =
+            !value.is_empty() && key.len() <= POSTING_KEY_BYTES_MAX && key.ends_with(value);
+        is_posting.then_some(Op::Post {
+            key,
+            value_len: value.len(),
+        })
+    }
+
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         let mut put = |code: u8, strings: &[&[u8]], numbers: &[u64]| {
             out.push(code);
@@ -101,6 +117,7 @@ impl<'a> Op<'a> {
                 last,
                 floor,
             }) => put(37, &[], &[complete, last, floor]),
+            Op::Post { key, value_len } => put(39, &[key], &[value_len as u64]),
         }
     }
 
@@ -159,6 +176,11 @@ impl<'a> Op<'a> {
                 }
                 .validated()?,
             ),
+            39 => {
+                let key = take_bytes(input, POSTING_KEY_BYTES_MAX)?;
+                let value_len = usize::try_from(take_number(input)?).ok()?;
+                Op::post(key, &key[key.len().checked_sub(value_len)?..])?
+            }
             _ => return None,
         })
     }
@@ -198,6 +220,7 @@ pub(crate) fn prefetch(mut effects: &[u8], prefetch: &mut Prefetch<'_>) {
     while let Some(op) = Op::decode(&mut effects) {
         match op {
             Op::Put { key, .. } | Op::Delete(key) | Op::DeleteAt { key, .. } => prefetch.key(key),
+            Op::Post { key, .. } => prefetch.key(key),
             Op::Load(Entry { key, .. }) | Op::Unload(key) => prefetch.key(key),
             Op::PutRow(key, _) | Op::DeleteRow(key) | Op::DeleteRows(key, _) => prefetch.row(key),
             _ => {}
@@ -248,6 +271,7 @@ impl<'a> Transaction<'a> {
         while let Some(op) = ops.split_off_first() {
             match *op {
                 Op::Put { key, value, tag } => ops = &ops[self.put(key, value, tag, ops)..],
+                Op::Post { key, value_len } => ops = &ops[self.post(key, value_len, ops)..],
                 other => self.apply(other),
             }
         }
@@ -256,6 +280,7 @@ impl<'a> Transaction<'a> {
     pub(crate) fn apply(&mut self, op: Op<'_>) {
         match op {
             Op::Put { key, value, tag } => _ = self.put(key, value, tag, &[]),
+            Op::Post { key, value_len } => _ = self.post(key, value_len, &[]),
             Op::Delete(key) => self.write_version(key, None),
             Op::DeleteAt { key, revision, now } => self.delete_at(key, revision, now),
             Op::StartAt(revision) => {
@@ -332,6 +357,36 @@ impl<'a> Transaction<'a> {
             .insert_adjacent(&mut rows.clone().peekable());
         rows.take(count)
             .for_each(|(key, _)| self.written.push(key, false, true));
+        self.store.header.revision = revision;
+        count - 1
+    }
+
+    /// Like [`Transaction::put`].
+    fn post(&mut self, key: &[u8], value_len: usize, next: &[Op<'_>]) -> usize {
+        let revision = self.next_revision();
+        // After a key that is out of order, any of the next ones may have been written already.
+        let next = if self.written.precedes(key) {
+            next
+        } else {
+            &[]
+        };
+        let next = next.iter().map_while(|op| match *op {
+            Op::Post { key, value_len } => Some((key, value_len)),
+            _ => None,
+        });
+        let postings = std::iter::once((key, value_len)).chain(next);
+        let count = match self.written.get(key) {
+            Some(_) => 0,
+            None => self.store.tables[Table::Current as usize]
+                .insert_postings(&mut postings.clone().peekable(), revision),
+        };
+        // A later version of a key has numbers that a posting cannot hold.
+        if count == 0 {
+            return self.put(key, &key[key.len() - value_len..], 0, &[]);
+        }
+        for (key, _) in postings.take(count) {
+            self.written.push(key, false, true);
+        }
         self.store.header.revision = revision;
         count - 1
     }
@@ -441,7 +496,14 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    pub(crate) fn commit(self, now: u64) {
+    /// Frees what reads have borrowed. Committing and rolling back do so too.
+    #[inline]
+    pub(crate) fn end_reads(&mut self) {
+        self.store.tables[Table::Current as usize].free_decoded();
+    }
+
+    pub(crate) fn commit(mut self, now: u64) {
+        self.end_reads();
         let time_ms = self.base.time_ms.max(now);
         for (revision, written) in
             (self.base.revision + 1..).zip(self.ended.iter().chain([&self.written]))
@@ -474,6 +536,7 @@ impl<'a> Transaction<'a> {
     }
 
     pub(crate) fn roll_back(mut self) {
+        self.end_reads();
         self.ended.push(self.written);
         let tables = &mut self.store.tables;
         // The history is the undo log of versioned keys.

@@ -2,14 +2,20 @@
 //!
 //! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so
 //! ranges are counted and skipped in O(log n). Cloning is O(1); a write then copies only its own
-//! path. Only a root leaf is ever empty. A leaf may be [on disk](cold).
+//! path. Only a root leaf is ever empty. A leaf may be [on disk](cold), and may hold many
+//! [postings] in one row.
 
+mod block;
 mod bulk;
 mod cold;
 #[cfg(test)]
 mod cold_tests;
 mod linked;
+mod postings;
+#[cfg(test)]
+mod postings_tests;
 
+pub(crate) use block::{POSTING_KEY_BYTES_MAX, is_block, is_valid_block};
 pub(crate) use bulk::RemovedRows;
 pub(crate) use cold::Entry as SpillEntry;
 pub(crate) use cold::Span;
@@ -18,10 +24,11 @@ pub(crate) use linked::LeafSummary;
 
 use crate::KeyRange;
 use cold::{ColdLeaf, LeafLoader, Loaded, Residency};
+use postings::Decoded;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A leaf above this size has exactly one row.
+/// An insert splits a leaf above this size, unless it has only one row.
 const LEAF_BYTES_MAX: usize = if cfg!(test) { 96 } else { 4096 };
 const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 64 };
 /// Leaves grow by this much rather than by doubling, so a half-full leaf wastes little.
@@ -37,6 +44,7 @@ pub(crate) struct Tree {
     root: Arc<Node>,
     totals: Totals,
     loaded: Loaded,
+    decoded: Decoded,
     saved_bytes: usize,
 }
 
@@ -87,6 +95,8 @@ struct Separator {
 struct Leaf {
     bytes: Vec<u8>,
     offsets: Vec<u32>,
+    /// Set if some rows are blocks: how many more keys than rows the leaf has.
+    hidden: Option<u32>,
     residency: Residency,
 }
 
@@ -111,6 +121,9 @@ impl Tree {
                 Node::Inner(children) => node = &children[child_for(children, key)].node,
                 node => {
                     let leaf = self.leaf(node);
+                    if leaf.has_blocks() {
+                        return self.get_among_blocks(leaf, key);
+                    }
                     return leaf.search(key).ok().map(|index| leaf.row(index));
                 }
             }
@@ -149,6 +162,7 @@ impl Tree {
             tree: self,
             ranks,
             leaf: None,
+            decoded: None,
         }
     }
 
@@ -166,7 +180,13 @@ impl Tree {
                         .sum::<usize>();
                     node = &children[index].node;
                 }
-                node => return rank + self.leaf(node).search(key).unwrap_or_else(|index| index),
+                node => {
+                    let leaf = self.leaf(node);
+                    if leaf.has_blocks() {
+                        return rank + leaf.rank_among_blocks(key);
+                    }
+                    return rank + leaf.search(key).unwrap_or_else(|index| index);
+                }
             }
         }
     }
@@ -193,14 +213,23 @@ impl Tree {
     /// Inserts, replaces or, given `None`, removes a row. Returns the previous value. The key must
     /// be shorter than 64 KiB.
     pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Vec<u8>> {
-        let old = self.edit(key, |leaf, _| leaf.set(key, value));
+        let mut totals = self.totals;
+        let mut old_posting = None;
+        let old = self.edit(key, |leaf, _| {
+            old_posting = leaf.remove_posting(key, &mut totals);
+            if value.is_some() {
+                leaf.cut_at(key, &mut totals);
+            }
+            leaf.set(key, value)
+        });
+        self.totals = totals;
         let key_hash = seahash::hash(key);
         value
             .into_iter()
             .for_each(|value| self.totals.add(key_hash, (key, value)));
         old.iter()
             .for_each(|value| self.totals.remove(key_hash, (key, value)));
-        old
+        old.or(old_posting)
     }
 
     /// Changes the leaf for `key`. `change` also gets the bound that its keys must stay below, and
@@ -210,6 +239,7 @@ impl Tree {
         key: &[u8],
         change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
     ) -> T {
+        self.free_decoded();
         let mut loader = LeafLoader {
             loaded: &self.loaded,
             saved_bytes: &mut self.saved_bytes,
@@ -302,7 +332,7 @@ impl Default for Node {
 impl Node {
     fn len(&self) -> usize {
         match self {
-            Node::Leaf(leaf) => leaf.offsets.len(),
+            Node::Leaf(leaf) => leaf.len(),
             Node::Cold(cold) => cold.len as usize,
             Node::Inner(children) => children.iter().map(|child| child.len).sum(),
         }
@@ -320,10 +350,10 @@ impl Node {
         let children = match self {
             Node::Leaf(leaf) => {
                 leaf.residency.note_write();
-                let before = leaf.offsets.len();
+                let before = leaf.len();
                 let (result, siblings) = change(leaf, bound);
-                let after =
-                    leaf.offsets.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
+                leaf.recount();
+                let after = leaf.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
                 return (result, siblings, after as isize - before as isize);
             }
             Node::Cold(_) => unreachable!("the caller has read it"),
@@ -355,7 +385,10 @@ impl Node {
         (result, vec![Node::Inner(right).into_child()], growth)
     }
 
-    fn into_child(self) -> Child {
+    fn into_child(mut self) -> Child {
+        if let Node::Leaf(leaf) = &mut self {
+            leaf.recount();
+        }
         let separator = match &self {
             Node::Leaf(leaf) => Separator::new(leaf.row(0).0),
             Node::Cold(_) => unreachable!("a new node is in memory"),
@@ -401,6 +434,9 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
             left.offsets
                 .extend(right.offsets.iter().map(|offset| base + offset));
             left.bytes = [&left.bytes[..], &right.bytes].concat();
+            if let Some(hidden) = right.hidden {
+                *left.hidden.get_or_insert(0) += hidden;
+            }
         }
         (Node::Inner(left), Node::Inner(mut right)) => {
             if !matches!(*right[0].node, Node::Cold(_)) {
@@ -417,8 +453,14 @@ impl Leaf {
         Leaf {
             bytes,
             offsets,
+            hidden: None,
             residency: Residency::default(),
         }
+    }
+
+    /// The number of keys.
+    fn len(&self) -> usize {
+        self.offsets.len() + self.hidden.unwrap_or(0) as usize
     }
 
     fn offset(&self, index: usize) -> usize {
@@ -452,7 +494,9 @@ impl Leaf {
             }
             (Ok(index), Some(value)) => self.write_row(index, key, value),
             // A new neighbor of a large row gets its own leaf, so that the large row is not copied.
-            (Err(index), Some(value)) if self.bytes.len() > LEAF_BYTES_MAX => {
+            (Err(index), Some(value))
+                if self.bytes.len() > LEAF_BYTES_MAX && self.offsets.len() == 1 =>
+            {
                 let mut other = Leaf::new(Vec::new(), vec![0]);
                 other.write_row(0, key, value);
                 if index == 0 {
@@ -523,13 +567,17 @@ impl Leaf {
 
     fn copy(&self, rows: Range<usize>) -> Leaf {
         let bytes = self.offset(rows.start)..self.offset(rows.end);
-        Leaf::new(
+        let mut copy = Leaf::new(
             self.bytes[bytes.clone()].to_vec(),
             self.offsets[rows]
                 .iter()
                 .map(|offset| offset - bytes.start as u32)
                 .collect(),
-        )
+        );
+        if self.has_blocks() {
+            copy.find_blocks();
+        }
+        copy
     }
 }
 
@@ -544,25 +592,30 @@ pub struct Rows<'a> {
     ranks: Range<usize>,
     /// The last leaf visited, and the rank of its first row.
     leaf: Option<(&'a Leaf, usize)>,
+    /// The same for the last postings that were decoded.
+    decoded: Option<(&'a Leaf, usize)>,
 }
 
 impl<'a> Rows<'a> {
     fn row(&mut self, rank: usize) -> Row<'a> {
         let cached = self
             .leaf
-            .filter(|(leaf, first)| (*first..first + leaf.offsets.len()).contains(&rank));
+            .filter(|(leaf, first)| (*first..first + leaf.len()).contains(&rank));
         let (leaf, first) = cached.unwrap_or_else(|| {
             let (node, first) = self.tree.node_at(rank);
             if matches!(node, Node::Cold(_))
                 && self
                     .leaf
-                    .is_some_and(|(leaf, previous)| previous + leaf.offsets.len() == first)
+                    .is_some_and(|(leaf, previous)| previous + leaf.len() == first)
             {
                 self.tree.read_ahead(first..self.ranks.end);
             }
             (self.tree.leaf(node), first)
         });
         self.leaf = Some((leaf, first));
+        if leaf.has_blocks() {
+            return self.row_among_blocks(leaf, first, rank);
+        }
         leaf.row(rank - first)
     }
 }
@@ -596,7 +649,7 @@ impl ExactSizeIterator for Rows<'_> {}
 pub(crate) struct Leaves(Vec<(Arc<Node>, Box<[u8]>)>);
 
 impl Leaves {
-    /// Visits the rows of the next leaf. Returns `false` if there is none.
+    /// Visits the rows of the next leaf, with each block as one. Returns `false` if there is none.
     pub(crate) fn visit_next(&mut self, visit: impl FnMut(Row<'_>)) -> bool {
         self.descend();
         match self.0.pop().map(|(node, _)| node).as_deref() {

@@ -39,6 +39,7 @@ impl Tree {
         };
         let mut totals = self.totals;
         let count = self.edit(first.as_ref(), |leaf, bound| {
+            leaf.cut_at(first.as_ref(), &mut totals);
             let Err(index) = leaf.search(first.as_ref()) else {
                 return (0, Vec::new());
             };
@@ -63,6 +64,7 @@ impl Tree {
         let is_appended = self.edit(key, |leaf, _| {
             let len = leaf.offsets.len();
             let fits = len > 0
+                && !leaf.has_blocks()
                 && leaf.row(len - 1).0 < key
                 && leaf.bytes.len() + 2 + key.len() + value.len() <= LEAF_BYTES_MAX;
             if fits {
@@ -78,7 +80,7 @@ impl Tree {
         }
     }
 
-    /// Removes the rows with the lowest keys. There must be that many.
+    /// Removes the rows with the lowest keys. There must be that many, and no postings.
     pub(crate) fn remove_first(&mut self, mut count: usize) -> RemovedRows {
         let mut removed = RemovedRows(Vec::new());
         while count > 0 {
@@ -109,13 +111,16 @@ impl Tree {
         {
             let mut totals = self.totals;
             self.edit(&next, |leaf, _| {
+                leaf.cut_at(&next, &mut totals);
+                leaf.cut_at(&[last, &[0]].concat(), &mut totals);
                 let start = leaf.search(&next).expect("it was just found");
                 let end = leaf
                     .search(last)
                     .map_or_else(|index| index, |index| index + 1);
-                (start..end)
-                    .map(|index| leaf.row(index))
-                    .for_each(|row| totals.remove(seahash::hash(row.0), row));
+                let removed = leaf.totals_of(start..end);
+                totals.len -= removed.len;
+                totals.row_bytes -= removed.row_bytes;
+                totals.digest ^= removed.digest;
                 leaf.offsets.drain(start + 1..end);
                 leaf.resize_row(start, 0);
                 leaf.offsets.remove(start);

@@ -45,7 +45,10 @@ impl Drop for Entry {
 /// A leaf on disk, as `offset u32... | rows`.
 pub(super) struct ColdLeaf {
     entry: Entry,
+    /// The number of keys.
     pub(super) len: u32,
+    /// The number of rows if some are blocks, and otherwise zero.
+    pub(super) packed_rows: u32,
     /// See [`saved_bytes`].
     pub(super) saved_bytes: u32,
     /// Its part of the tree's digest.
@@ -113,14 +116,17 @@ impl Loaded {
 
     #[cold]
     pub(super) fn get_or_read(&self, cold: &ColdLeaf) -> &Leaf {
-        let id = cold.entry.id;
+        self.get_or_insert(cold.entry.id, || cold.read())
+    }
+
+    pub(super) fn get_or_insert(&self, id: SpillId, leaf: impl FnOnce() -> Leaf) -> &Leaf {
         &self
             .place_of(id)
             .0
             .get_or_init(|| {
                 Box::new(LoadedLeaf {
                     id,
-                    leaf: cold.read(),
+                    leaf: leaf(),
                     children: Default::default(),
                 })
             })
@@ -151,10 +157,11 @@ fn saved_bytes(stored_bytes: usize) -> usize {
 }
 
 impl ColdLeaf {
-    pub(super) fn new(entry: Entry, totals: Totals) -> ColdLeaf {
+    pub(super) fn new(entry: Entry, totals: Totals, packed_rows: u32) -> ColdLeaf {
         ColdLeaf {
             entry,
             len: totals.len as u32,
+            packed_rows,
             saved_bytes: saved_bytes(totals.row_bytes) as u32,
             digest: totals.digest,
         }
@@ -166,8 +173,9 @@ impl ColdLeaf {
 
     pub(super) fn read(&self) -> Leaf {
         let stored = self.entry.log.read(self.entry.id);
-        let (offsets, bytes) = stored.split_at(self.len as usize * size_of::<u32>());
-        Leaf::new(
+        let rows = stored_rows(self.len, self.packed_rows);
+        let (offsets, bytes) = stored.split_at(rows * size_of::<u32>());
+        let mut leaf = Leaf::new(
             bytes.to_vec(),
             offsets
                 .as_chunks()
@@ -175,20 +183,28 @@ impl ColdLeaf {
                 .iter()
                 .map(|offset| u32::from_le_bytes(*offset))
                 .collect(),
-        )
+        );
+        leaf.hidden = (self.packed_rows > 0).then_some(self.len - self.packed_rows);
+        leaf
+    }
+}
+
+/// The number of rows in a cold leaf.
+pub(super) fn stored_rows(len: u32, packed_rows: u32) -> usize {
+    if packed_rows > 0 {
+        packed_rows as usize
+    } else {
+        len as usize
     }
 }
 
 impl Leaf {
-    fn stored_bytes(&self) -> usize {
+    pub(super) fn stored_bytes(&self) -> usize {
         self.bytes.len() + size_of_val(&*self.offsets)
     }
 
     pub(super) fn totals(&self) -> Totals {
-        let mut totals = Totals::default();
-        self.rows()
-            .for_each(|row| totals.add(seahash::hash(row.0), row));
-        totals
+        self.totals_of(0..self.offsets.len())
     }
 }
 
@@ -296,6 +312,7 @@ impl Sweep<'_> {
             return 0;
         }
         let totals = leaf.totals();
+        let packed_rows = leaf.hidden.map_or(0, |_| leaf.offsets.len() as u32);
         let first_key = Separator::new(leaf.row(0).0);
         let kept = if let Some(Node::Leaf(leaf)) = Arc::get_mut(node) {
             leaf.residency.entry.take()
@@ -319,7 +336,7 @@ impl Sweep<'_> {
             return 0;
         };
         *separator = first_key;
-        *node = Arc::new(Node::Cold(ColdLeaf::new(entry, totals)));
+        *node = Arc::new(Node::Cold(ColdLeaf::new(entry, totals, packed_rows)));
         self.bytes = self.bytes.saturating_sub(saved_bytes);
         saved_bytes
     }

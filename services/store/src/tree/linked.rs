@@ -1,7 +1,7 @@
 //! Saves and loads cold leaves without reading them, for incremental snapshots. A tree is loaded in
 //! key order.
 
-use super::cold::{ColdLeaf, Entry};
+use super::cold::{ColdLeaf, Entry, stored_rows};
 use super::{
     CHILDREN_MAX, Child, Leaf, Leaves, Node, ROW_OVERHEAD_BYTES, Row, Separator, Totals, Tree,
 };
@@ -14,28 +14,43 @@ pub(crate) struct LeafSummary<'a> {
     len: u32,
     digest: u64,
     separator: &'a [u8],
+    /// See [`ColdLeaf::packed_rows`]. It is stored only if it is not zero.
+    packed_rows: u32,
 }
 
 impl<'a> LeafSummary<'a> {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_numbers(out, [self.len.into(), self.digest]);
         put_bytes(out, self.separator);
+        if self.packed_rows > 0 {
+            put_numbers(out, [self.packed_rows.into()]);
+        }
     }
 
     pub(crate) fn decode(mut bytes: &'a [u8]) -> Option<LeafSummary<'a>> {
         let len = take_number(&mut bytes)?.try_into().ok()?;
         let digest = take_number(&mut bytes)?;
         let separator = take_bytes(&mut bytes, u16::MAX.into())?;
-        (len > 0 && bytes.is_empty()).then_some(LeafSummary {
+        let packed_rows = match bytes {
+            [] => 0,
+            _ => take_number(&mut bytes)?.try_into().ok()?,
+        };
+        (len > 0 && packed_rows <= len && bytes.is_empty()).then_some(LeafSummary {
             len,
             digest,
             separator,
+            packed_rows,
         })
+    }
+
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.packed_rows > 0
     }
 
     /// The rows in the leaf's entry, or `None` if it is malformed.
     pub(crate) fn rows<'s>(&self, stored: &'s [u8]) -> Option<Vec<Row<'s>>> {
-        let (offsets, bytes) = stored.split_at_checked(self.len as usize * size_of::<u32>())?;
+        let rows = stored_rows(self.len, self.packed_rows);
+        let (offsets, bytes) = stored.split_at_checked(rows * size_of::<u32>())?;
         let starts = offsets
             .as_chunks()
             .0
@@ -67,6 +82,7 @@ impl Leaves {
                 len: cold.len,
                 digest: cold.digest,
                 separator,
+                packed_rows: cold.packed_rows,
             },
         ))
     }
@@ -81,8 +97,9 @@ impl Tree {
             digest: summary.digest,
         };
         let is_ordered = self.len() == 0 || self.last_leaf().1 < summary.separator;
-        (is_ordered && totals.len * ROW_OVERHEAD_BYTES <= totals.row_bytes).then(|| {
-            let cold = ColdLeaf::new(entry, totals);
+        let rows = stored_rows(summary.len, summary.packed_rows);
+        (is_ordered && rows * ROW_OVERHEAD_BYTES <= totals.row_bytes).then(|| {
+            let cold = ColdLeaf::new(entry, totals, summary.packed_rows);
             self.saved_bytes += cold.saved_bytes as usize;
             self.push(
                 Child {
@@ -114,7 +131,7 @@ impl Tree {
     }
 
     /// The last leaf, and its last key if it is in memory or else its separator.
-    fn last_leaf(&self) -> (&Node, &[u8]) {
+    pub(super) fn last_leaf(&self) -> (&Node, &[u8]) {
         let mut node = &*self.root;
         let mut separator = &[][..];
         loop {
@@ -133,7 +150,7 @@ impl Tree {
         }
     }
 
-    fn push(&mut self, leaf: Child, totals: Totals) {
+    pub(super) fn push(&mut self, leaf: Child, totals: Totals) {
         if self.len() == 0 {
             self.root = leaf.node;
         } else if let Some(sibling) = push_below(&mut self.root, leaf) {
