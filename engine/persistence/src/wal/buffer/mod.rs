@@ -57,6 +57,10 @@ const TICK_NS: u64 = 100_000_000;
 /// With [`Level::Every`], entries are synced after this time even if the count is not reached.
 const EVERY_SYNC_NS: u64 = 1_000_000_000;
 
+/// With [`Level::Batch`], entries that no reply waits for are synced after this time. They usually
+/// share the sync of a later entry.
+const UNAWAITED_SYNC_NS: u64 = 10_000_000;
+
 /// The entries of one frame.
 #[derive(Debug, Default)]
 pub struct Payload {
@@ -117,6 +121,8 @@ pub struct WalBuffer {
     last: Lsn,
     /// Everything up to here is durable.
     synced: Lsn,
+    /// The first and last of the newest consecutive entries whose replies have not waited.
+    unawaited: (Lsn, Lsn),
     /// The newest entry's timestamp.
     clock_ms: u64,
     /// The first LSN and its append time for each unsynced frame.
@@ -145,6 +151,7 @@ impl Default for WalBuffer {
     fn default() -> WalBuffer {
         WalBuffer {
             requested: Lsn(0),
+            unawaited: (Lsn(0), Lsn(0)),
             on: false,
             muted: false,
             open: false,
@@ -823,6 +830,9 @@ impl WalBuffer {
         let observed = match command.keys {
             _ if !self.reads_await_commit => self.last,
             Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => {
+                if wrote {
+                    self.note_unawaited();
+                }
                 Lsn(0)
             }
             Keys::None => self.last,
@@ -833,6 +843,13 @@ impl WalBuffer {
                 .unwrap_or_default(),
         };
         self.lsn_to_await(level, observed)
+    }
+
+    /// No reply waits for the newest entry.
+    fn note_unawaited(&mut self) {
+        let (first, last) = self.unawaited;
+        let is_next = first > Lsn(0) && last.0 + 1 == self.last.0;
+        self.unawaited = (if is_next { first } else { self.last }, self.last);
     }
 
     /// The newest entry that may have touched this key.
@@ -876,8 +893,11 @@ impl WalBuffer {
     pub fn sync_due(&self) -> Option<MonotonicNs> {
         let (_, oldest) = self.ages.front()?;
         let unsynced = self.last.0 - self.synced.0;
+        let (first_unawaited, last_unawaited) = self.unawaited;
+        let is_unawaited = last_unawaited == self.last && first_unawaited.0 <= self.synced.0 + 1;
         let within = self.policy.levels().filter_map(|level| match level {
             Level::None => None,
+            Level::Batch if is_unawaited => Some(UNAWAITED_SYNC_NS),
             Level::Batch => Some(0),
             Level::Every { n } if unsynced >= u64::from(n) => Some(0),
             Level::Every { .. } => Some(EVERY_SYNC_NS),
