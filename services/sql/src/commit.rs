@@ -30,14 +30,37 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     request.register(ctx, args)?;
     let staged_parts = args.unsigned("staged")?;
     let operations = operation::parse(*args)?;
+    commit_operations(ctx, request, timeout_ms, staged_parts, &operations)
+}
+
+/// Commits a registered transaction that has neither staged parts nor reads to validate.
+pub(crate) fn commit_without_waiting(
+    ctx: &mut Context<'_>,
+    request: Request,
+    operations: &[Operation<'_>],
+) -> Result<Value> {
+    assert!(
+        request.applying.is_empty(),
+        "a large commit may be in the way"
+    );
+    commit_operations(ctx, request, 0, 0, operations)
+}
+
+fn commit_operations(
+    ctx: &mut Context<'_>,
+    request: Request,
+    timeout_ms: u64,
+    staged_parts: u64,
+    operations: &[Operation<'_>],
+) -> Result<Value> {
     let issued = operations.iter().find_map(|operation| match operation {
         Operation::At(timestamp) => Some(*timestamp),
         _ => None,
     });
     if issued.is_some() || state(ctx).clock.is_some() {
-        commit_with_timestamp(ctx, request, issued, staged_parts, &operations)
+        commit_with_timestamp(ctx, request, issued, staged_parts, operations)
     } else {
-        commit_without_timestamp(ctx, request, timeout_ms, staged_parts, &operations)
+        commit_without_timestamp(ctx, request, timeout_ms, staged_parts, operations)
     }
 }
 

@@ -9,6 +9,7 @@
 //! | What is logged, and what is only in memory | `layout`, `state` |
 //! | Snapshots | `request`, `reads`, `timeline` |
 //! | Locks and deadlocks | `locks`, `lock_table`, `leases`; `rows` and `moves` for changed rows |
+//! | A whole statement in one request | `program` |
 //! | A commit in one store | `commit`, `validation`, `apply` |
 //! | A commit that is too large for one request | `staging`, `large_commit` |
 //! | A commit in several stores | `two_phase`, `pending`, `recovery`; `home` for its timestamp |
@@ -32,6 +33,9 @@ mod moves;
 mod operation;
 mod pending;
 mod prefetch;
+mod program;
+#[cfg(test)]
+mod program_tests;
 mod reads;
 mod recovery;
 mod request;
@@ -174,6 +178,21 @@ const COMMANDS: &[Command] = &[
         " force",
         "Returns the outcome of a two-phase commit.",
         "O(log N)"
+    ),
+    command!(
+        Command::write("sql.run", -9, program::run)
+            .prefetch(program::prefetch)
+            .allow_oom()
+            .allocation(program::allocation),
+        " [TRY] registered savepoint [step...]",
+        "Runs the reads, locks and commit of one statement.",
+        "O(log N) per key"
+    ),
+    command!(
+        Command::read("sql.run_ro", -9, program::run_read_only).prefetch(program::prefetch),
+        " [TRY] registered savepoint [step...]",
+        "Runs the reads of one statement.",
+        "O(log N) per key"
     ),
     command!(
         Command::read("sql.sample", -9, reads::sample),

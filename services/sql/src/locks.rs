@@ -42,16 +42,6 @@ enum OnConflict {
     Skip,
 }
 
-const MODES: [(&str, Mode); 8] = [
-    ("KEYSHARE", Mode::KeyShare),
-    ("SHARE", Mode::Share),
-    ("NOKEYUPDATE", Mode::NoKeyUpdate),
-    ("UPDATE", Mode::Update),
-    ("ROWSHARE", Mode::RowShare),
-    ("ROWEXCLUSIVE", Mode::RowExclusive),
-    ("SHAREROWEXCLUSIVE", Mode::ShareRowExclusive),
-    ("EXCLUSIVE", Mode::Exclusive),
-];
 const POLICIES: [(&str, (Target, OnConflict)); 10] = [
     ("GUARD", (Target::Guard, OnConflict::Wait)),
     ("ROWWAIT", (Target::Row, OnConflict::Wait)),
@@ -76,8 +66,8 @@ struct Wanted<'a> {
 
 impl<'a> Wanted<'a> {
     fn parse(args: &mut Args<'a>) -> Result<Wanted<'a>> {
-        let mut mode = choice(args, &MODES)?;
-        let (target, on_conflict) = choice(args, &POLICIES)?;
+        let mut mode = Mode::parse(args)?;
+        let (target, on_conflict) = parse_policy(args)?;
         // Below feature level 6, this is the only way to send a writer's table lock.
         if target == Target::Guard && mode == Mode::KeyShare {
             mode = Mode::RowExclusive;
@@ -91,13 +81,13 @@ impl<'a> Wanted<'a> {
     }
 }
 
-fn choice<T: Copy>(args: &mut Args<'_>, choices: &[(&str, T)]) -> Result<T> {
-    for (keyword, choice) in choices {
+fn parse_policy(args: &mut Args<'_>) -> Result<(Target, OnConflict)> {
+    for (keyword, policy) in POLICIES {
         if args.keyword(keyword) {
-            return Ok(*choice);
+            return Ok(policy);
         }
     }
-    Err(Error::syntax("unknown lock mode or policy"))
+    Err(Error::syntax("unknown lock policy"))
 }
 
 /// What became of one item.

@@ -38,9 +38,26 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     request.reply(ctx, values)
 }
 
+/// Adds a key's row in the snapshot to a page. Returns whether there is one.
+pub(crate) fn read_row(
+    ctx: &mut Context<'_>,
+    request: &mut Request,
+    key: &[u8],
+    page: &mut Page,
+) -> Result<bool> {
+    request.check_pending(ctx, View::Snapshot, |pending| pending.writes_key(key))?;
+    let revision = request.snapshot_revision(ctx, key);
+    let Some(entry) = request.read(ctx, key, revision)? else {
+        return Ok(false);
+    };
+    pack(&mut page.rows, key);
+    pack(&mut page.rows, entry.value);
+    Ok(true)
+}
+
 /// The reply of a scan, while it is being filled.
 #[derive(Default)]
-struct Page {
+pub(crate) struct Page {
     /// Packed keys and values.
     rows: Vec<u8>,
     rows_max: u64,
@@ -51,7 +68,23 @@ struct Page {
     last_key: Option<Vec<u8>>,
 }
 
+impl From<Page> for Value {
+    fn from(page: Page) -> Value {
+        array![page.rows, page.last_key]
+    }
+}
+
 impl Page {
+    /// An empty page for [`read_row`].
+    pub(crate) fn of_keys() -> Page {
+        Page::default()
+    }
+
+    /// Packed keys and values.
+    pub(crate) fn rows(&self) -> &[u8] {
+        &self.rows
+    }
+
     /// Returns whether it takes more keys.
     fn add(&mut self, key: &[u8], entry: Option<Entry<'_>>) -> bool {
         if let Some(entry) = entry {
@@ -84,12 +117,25 @@ pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     let view = View::parse(args)?;
     let range = key_range(args)?;
     let reverse = flag(args, "reverse")?;
+    let limit = args.unsigned("limit")?;
+    request.take_snapshot(ctx)?;
+    let page = read_page(ctx, &mut request, view, &range, reverse, limit)?;
+    request.reply(ctx, page)
+}
+
+pub(crate) fn read_page(
+    ctx: &mut Context<'_>,
+    request: &mut Request,
+    view: View,
+    range: &KeyRange,
+    reverse: bool,
+    limit: u64,
+) -> Result<Page> {
+    request.check_pending(ctx, view, |pending| pending.writes_within(range))?;
     let mut page = Page {
-        rows_max: args.unsigned("limit")?,
+        rows_max: limit,
         ..Page::default()
     };
-    request.take_snapshot(ctx)?;
-    request.check_pending(ctx, view, |pending| pending.writes_within(&range))?;
 
     let revision = match view {
         View::Snapshot => request.base_revision(&range.start),
@@ -110,12 +156,12 @@ pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
         page.add(key, entry)
     };
     if reverse {
-        ctx.scan_back_at(&range, revision, visit)?;
+        ctx.scan_back_at(range, revision, visit)?;
     } else {
-        ctx.scan_at(&range, revision, visit)?;
+        ctx.scan_at(range, revision, visit)?;
     }
-    request.show_range(ctx, &range, last_late.unwrap_or(revision));
-    request.reply(ctx, array![page.rows, page.last_key])
+    request.show_range(ctx, range, last_late.unwrap_or(revision));
+    Ok(page)
 }
 
 /// `SQL.COUNT` is an estimate for the planner: it includes commits that are not yet visible or

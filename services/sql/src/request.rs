@@ -55,6 +55,8 @@ pub(crate) struct Request {
     pub(crate) applying: Vec<LargeCommit>,
     /// Those that were being applied at the snapshot and have finished.
     applied_since_snapshot: Vec<LargeCommit>,
+    /// Set once it has been read.
+    catalog_version: Option<u64>,
     /// A revision that the client knows to be durable.
     durable: Revision,
     /// Whether the reply may reveal something newer than `durable`, and so must wait for the WAL.
@@ -113,6 +115,7 @@ impl Request {
                 .in_progress_at(snapshot)
                 .cloned()
                 .collect(),
+            catalog_version: None,
             durable,
             awaits_wal: false,
             is_try: false,
@@ -270,18 +273,28 @@ impl Request {
         };
     }
 
+    /// The catalog version in the snapshot.
+    pub(crate) fn catalog_version(&mut self, store: &Store) -> Result<u64> {
+        if let Some(known) = self.catalog_version {
+            return Ok(known);
+        }
+        let revision = self.snapshot_revision(store, CATALOG);
+        let version = match self.read(store, CATALOG, revision)? {
+            // A timestamp is above every revision, and an empty value reads as zero.
+            Some(entry) => entry.mod_revision.max(number(entry.value)),
+            None => 0,
+        };
+        self.catalog_version = Some(version);
+        Ok(version)
+    }
+
     /// Returns `[epoch, snapshot, durable revision or 0, catalog version, result]`.
     pub(crate) fn reply(
         mut self,
         ctx: &mut Context<'_>,
         result: impl Into<Value>,
     ) -> Result<Value> {
-        let catalog_revision = self.snapshot_revision(ctx, CATALOG);
-        let catalog_version = match self.read(ctx, CATALOG, catalog_revision)? {
-            // A timestamp is above every revision, and an empty value reads as zero.
-            Some(entry) => entry.mod_revision.max(number(entry.value)),
-            None => 0,
-        };
+        let catalog_version = self.catalog_version(ctx)?;
         let mut durable = 0;
         if !self.awaits_wal {
             ctx.skip_wal_wait();

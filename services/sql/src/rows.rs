@@ -36,6 +36,26 @@ pub(crate) fn read_key(
     request: &mut Request,
     key: &[u8],
 ) -> Result<NewestVersion> {
+    let (value, has_changed) = compare_versions(ctx, request, key)?;
+    Ok(NewestVersion {
+        value: value.map(<[u8]>::to_vec),
+        has_changed,
+        moved_to: None,
+    })
+}
+
+/// Whether the newest version of a key differs from that in the snapshot.
+pub(crate) fn has_changed(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<bool> {
+    let (_, has_changed) = compare_versions(ctx, request, key)?;
+    Ok(has_changed)
+}
+
+/// The newest value, and whether it is newer than the snapshot.
+fn compare_versions<'a>(
+    ctx: &'a Context<'_>,
+    request: &mut Request,
+    key: &'a [u8],
+) -> Result<(Option<&'a [u8]>, bool)> {
     let snapshot = request.snapshot_revision(ctx, key);
     let latest = request.latest_revision(key);
     let entry = request.read(ctx, key, latest)?;
@@ -43,11 +63,7 @@ pub(crate) fn read_key(
         Some(entry) => entry.mod_revision > snapshot,
         None => snapshot < latest && ctx.get_at(key, snapshot)?.is_some(),
     };
-    Ok(NewestVersion {
-        value: entry.map(|entry| entry.value.to_vec()),
-        has_changed,
-        moved_to: None,
-    })
+    Ok((entry.map(|entry| entry.value), has_changed))
 }
 
 /// The row that has this key in the request's snapshot, or in `first_snapshot` if there is one.

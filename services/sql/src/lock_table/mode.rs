@@ -3,6 +3,8 @@
 //! These are PostgreSQL's eight table lock modes. Its four row lock modes conflict with each other
 //! exactly as four of those do, so one table serves both, and those four have their row names.
 
+use store::{Args, Error, Result};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// `ACCESS SHARE` on a table.
@@ -19,6 +21,20 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
+    pub(crate) fn parse(args: &mut Args<'_>) -> Result<Mode> {
+        Ok(match args.bytes("mode")? {
+            b"KEYSHARE" => Mode::KeyShare,
+            b"SHARE" => Mode::Share,
+            b"NOKEYUPDATE" => Mode::NoKeyUpdate,
+            b"UPDATE" => Mode::Update,
+            b"ROWSHARE" => Mode::RowShare,
+            b"ROWEXCLUSIVE" => Mode::RowExclusive,
+            b"SHAREROWEXCLUSIVE" => Mode::ShareRowExclusive,
+            b"EXCLUSIVE" => Mode::Exclusive,
+            _ => return Err(Error::syntax("unknown lock mode")),
+        })
+    }
+
     pub(super) fn conflicts_with(self, other: Mode) -> bool {
         self.conflicts() & (1 << other as u8) != 0
     }
