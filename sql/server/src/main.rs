@@ -9,6 +9,7 @@ mod connection;
 mod copy;
 mod http_queries;
 mod logging;
+mod runtimes;
 mod server;
 mod shares;
 mod startup;
@@ -16,6 +17,7 @@ mod tls;
 mod transcode;
 mod wire;
 
+use runtimes::{Balancer, Runtimes};
 use serde::Deserialize;
 use server::Server;
 use shares::Handshakes;
@@ -26,7 +28,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::Semaphore;
 
 #[global_allocator]
@@ -90,33 +92,21 @@ fn run() -> Result<(), Box<dyn Error>> {
         .into());
     }
     let configure_log = logging::start();
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    // The engine needs CPUs too, and fewer I/O threads send it larger batches. With only one, a
-    // small machine is partly idle.
-    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(
-            std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2 + 1),
-        );
-    }
     // Each session may compute on one thread, and leave a cancelled parse behind on another.
-    builder.max_blocking_threads(2 * setup.connections_max + sql_analytics::QUERY_TASKS_MAX);
-    let runtime = builder
-        .thread_name("sql")
-        .thread_stack_size(sql_analytics::STACK_SIZE)
-        .enable_all()
-        .build()?;
-    println!(
-        "{}",
-        serde_json::to_string(&runtime.block_on(async { start(setup) })?)?
-    );
+    let runtimes = Runtimes::start(2 * setup.connections_max + sql_analytics::QUERY_TASKS_MAX)?;
+    let balancer = runtimes.balancer();
+    let addresses = runtimes
+        .first()
+        .block_on(async { start(setup, &balancer) })?;
+    println!("{}", serde_json::to_string(&addresses)?);
     input
         .map_while(Result::ok)
         .for_each(|line| configure_log(&line));
-    runtime.shutdown_background();
+    runtimes.shut_down();
     Ok(())
 }
 
-fn start(setup: Setup) -> Result<Vec<SocketAddr>, Box<dyn Error>> {
+fn start(setup: Setup, balancer: &Balancer) -> Result<Vec<SocketAddr>, Box<dyn Error>> {
     let server = Server::start(setup)?;
     let mut bound: Vec<SocketAddr> = Vec::new();
     tokio::spawn(http_queries::serve(
@@ -129,7 +119,7 @@ fn start(setup: Setup) -> Result<Vec<SocketAddr>, Box<dyn Error>> {
         let listener = listen(address, server.setup.takes_over)
             .map_err(|error| format!("cannot listen on {address}: {error}"))?;
         bound.push(listener.local_addr()?);
-        tokio::spawn(accept(listener, server.clone()));
+        tokio::spawn(accept(listener, server.clone(), balancer.clone()));
     }
     Ok(bound)
 }
@@ -156,7 +146,7 @@ fn listen(address: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-async fn accept(listener: TcpListener, server: Arc<Server>) {
+async fn accept(listener: TcpListener, server: Arc<Server>, balancer: Balancer) {
     let sockets_max = server.setup.connections_max + usize::from(BACKLOG);
     let sockets = Arc::new(Semaphore::new(sockets_max));
     let handshakes = Handshakes::default();
@@ -177,7 +167,12 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
             .set_nodelay(true)
             .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
         let server = server.clone();
-        tokio::spawn(sql_executor::internal::with_offloading(async move {
+        // A socket is polled by the runtime that has registered it.
+        let unregistered = stream.into_std();
+        balancer.spawn(sql_executor::internal::with_offloading(async move {
+            let Ok(stream) = unregistered.and_then(TcpStream::from_std) else {
+                return;
+            };
             let session = startup::handshake(stream, peer, &server).await;
             drop(handshake);
             if let Some((wire, client)) = session {
