@@ -33,12 +33,7 @@ pub struct SimpleSelect {
 impl Query {
     /// The query as a [`SimpleSelect`], if it has that form.
     pub fn as_simple(&self) -> Option<SimpleSelect> {
-        let mut select = SimpleSelect {
-            output: self.columns.iter().map(OutputColumn::reference).collect(),
-            ..SimpleSelect::default()
-        };
-        let plan = select.take_presentation(&self.plan)?;
-        let mut plan = select.take_aggregates(plan)?;
+        let (mut select, mut plan) = self.as_select_over()?;
         while let Node::Filter(condition) = &plan.node {
             // A policy is below the query's own conditions, and must be evaluated first.
             select.filter = Some(Expr::and(
@@ -59,28 +54,43 @@ impl Query {
         {
             return None;
         }
-        let output = if select.aggregates.is_empty() {
-            &mut select.output[..]
-        } else {
-            &mut []
-        };
-        let arguments = select
-            .aggregates
-            .iter_mut()
-            .flat_map(|call| call.args.iter_mut().chain(&mut call.filter));
-        for expr in arguments
-            .chain(output)
-            .chain(&mut select.filter)
-            .chain(select.order.iter_mut().map(|key| &mut key.expr))
-        {
+        for expr in select.input_expressions_mut() {
             expr.substitute(&|id, ty| Some(Expr::column(id.checked_sub(scan.first)?, ty)));
         }
         select.table = Some(scan.table.clone());
         Some(select)
     }
+
+    /// The query as a [`SimpleSelect`] without a table or filter, and the plan whose rows it reads.
+    #[doc(hidden)]
+    pub fn as_select_over(&self) -> Option<(SimpleSelect, &Plan)> {
+        let mut select = SimpleSelect {
+            output: self.columns.iter().map(OutputColumn::reference).collect(),
+            ..SimpleSelect::default()
+        };
+        let plan = select.take_presentation(&self.plan)?;
+        let plan = select.take_aggregates(plan)?;
+        Some((select, plan))
+    }
 }
 
 impl SimpleSelect {
+    /// The expressions that read the input's rows.
+    #[doc(hidden)]
+    pub fn input_expressions_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let output = if self.aggregates.is_empty() {
+            &mut self.output[..]
+        } else {
+            &mut []
+        };
+        let aggregates = self.aggregates.iter_mut();
+        let arguments = aggregates.flat_map(|call| call.args.iter_mut().chain(&mut call.filter));
+        arguments
+            .chain(output)
+            .chain(&mut self.filter)
+            .chain(self.order.iter_mut().map(|key| &mut key.expr))
+    }
+
     /// Absorbs the select list, limit, lock, order and `DISTINCT`. Returns the plan below them.
     fn take_presentation<'a>(&mut self, mut plan: &'a Plan) -> Option<&'a Plan> {
         if let Node::Map(columns) = &plan.node {

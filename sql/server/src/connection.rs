@@ -2,6 +2,7 @@
 
 mod extended;
 mod results;
+mod rewind;
 
 pub(crate) use results::row_tag;
 
@@ -15,6 +16,7 @@ use pgwire::messages::response::{
 };
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
+use rewind::Rewind;
 use sql_executor::internal::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
 use sql_types::{Budget, Error, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -33,6 +35,7 @@ struct Connection {
     events: Events,
     statements: BTreeMap<String, extended::Statement>,
     portals: BTreeMap<String, extended::Portal>,
+    rewind: Rewind,
 }
 
 pub(crate) async fn serve(wire: Wire, client: Client) {
@@ -42,6 +45,7 @@ pub(crate) async fn serve(wire: Wire, client: Client) {
         client,
         statements: BTreeMap::new(),
         portals: BTreeMap::new(),
+        rewind: Rewind::default(),
     };
     let result = AssertUnwindSafe(connection.run()).catch_unwind().await;
     connection.client.session.disconnect().await;
@@ -88,6 +92,9 @@ impl Connection {
                 b'd' | b'c' | b'f' => continue,
                 _ => return Err(violation(format!("invalid frontend message type {kind}"))),
             };
+            if self.rewind.is_held_after(kind, &result, &mut self.wire) {
+                continue;
+            }
             if let Err(error) = result {
                 Box::pin(self.fail(error)).await?;
                 is_skipping = true;
@@ -198,6 +205,9 @@ impl Connection {
         let statements = self.client.session.parse_query(sql).await?;
         for (index, statement) in statements.iter().enumerate() {
             let _timer = self.client.time_statement();
+            if statements.len() == 1 && self.wire.charset.is_none() {
+                self.client.session.expect_sync();
+            }
             let result = self.client.session.run(statement).await;
             let outcome = self.client.audit(statement.text(sql), result).await?;
             if let Outcome::Rows { columns, .. } = &outcome {

@@ -80,6 +80,23 @@ impl Wire {
         Some((kind, self.input.split_to(len - 4).freeze()))
     }
 
+    /// The input that has arrived and has not been taken.
+    pub(crate) fn buffered(&self) -> &[u8] {
+        &self.input
+    }
+
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    /// Withdraws the output after its first `unsent_bytes`, and puts `messages` in the place of all
+    /// input but the last `unread_bytes`. Nothing may have been read or sent since those counts.
+    pub(crate) fn rewind(&mut self, unsent_bytes: usize, messages: &[u8], unread_bytes: usize) {
+        self.output.truncate(unsent_bytes);
+        let unread = &self.input[self.input.len() - unread_bytes..];
+        self.input = [messages, unread].concat()[..].into();
+    }
+
     /// Whether [`Wire::peek`] would return without waiting.
     pub(crate) fn has_input(&self) -> bool {
         self.input.len() >= 5

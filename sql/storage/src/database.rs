@@ -6,6 +6,7 @@
 
 mod clock;
 mod deadlocks;
+mod forecasts;
 mod leases;
 mod pins;
 mod places;
@@ -13,6 +14,7 @@ pub(crate) mod resolution;
 mod splits;
 mod sweep;
 
+pub(crate) use forecasts::Guess;
 pub(crate) use resolution::Outcome;
 pub use splits::Split;
 
@@ -23,6 +25,7 @@ use crate::transaction::{BATCH_KEYS_MAX, unpack};
 use crate::{Config, Isolation, KeyRange, Place, Transaction, lock};
 use bytes::Bytes;
 use deadlocks::WaitGraph;
+use forecasts::Forecasts;
 use pins::Pin;
 use resolution::Blocked;
 use splits::SplitMonitor;
@@ -55,6 +58,7 @@ struct Shared {
     others: Mutex<BTreeMap<Place, Arc<Store>>>,
     state: Mutex<State>,
     ids: tokio::sync::Mutex<IdBlock>,
+    forecasts: Mutex<Forecasts>,
     waits: tokio::sync::Mutex<WaitGraph>,
     splits: SplitMonitor,
 }
@@ -102,10 +106,11 @@ impl Database {
             renewals: renewals.clone(),
             level: level.clone(),
             is_distributed: AtomicBool::new(false),
-            home: Arc::new(Store::new(config, name.to_owned(), &splits.has_new_epoch)),
+            home: Arc::new(Store::new(config, name.to_owned(), &splits.has_new_epoch).into_home()),
             others: Mutex::default(),
             state: Mutex::default(),
             ids: Default::default(),
+            forecasts: Mutex::default(),
             waits: Default::default(),
             splits,
         });
@@ -273,7 +278,7 @@ impl Database {
                     return Ok(response);
                 }
                 // It would have held up the shared connection, so it moves to one that can wait.
-                Ok(None) if request.delivery == Delivery::Immediate => request.allow_waiting(),
+                Ok(None) if request.delivery.never_waits() => request.allow_waiting(),
                 // It has been blocked for a whole interval. A store sees only the deadlocks among
                 // its own locks.
                 Ok(None) if self.is_distributed() => {

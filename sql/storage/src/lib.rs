@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | Snapshots, statements and buffered writes | `transaction.rs` |
 //! | Locks | `transaction/locks.rs` |
+//! | A statement in one request | `transaction/program.rs` |
 //! | Commits in one store or several | `transaction/commit.rs` |
 //! | Commits whose coordinator has crashed | `database/resolution.rs` |
 
@@ -36,12 +37,12 @@ pub use place::Place;
 pub use range::KeyRange;
 #[doc(hidden)]
 pub use sorted_rows::SortedRows;
+#[doc(hidden)]
+pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, Search};
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions,
     Transaction, View, is_stale_catalog,
 };
-#[doc(hidden)]
-pub use transaction::{KeyCounts, RangeVersion};
 #[doc(hidden)]
 pub use transaction::{LockedRow, Nested};
 #[doc(hidden)]

@@ -1,18 +1,22 @@
 //! Connections to the engine's internal socket. In a replica set or cluster, the local engine
 //! tunnels them to the right leader.
 
+mod connection;
+
+pub(crate) use connection::Connection;
+
 use crate::lock;
-use crate::resp::{Args, Decoder, Reply};
-use bytes::{Bytes, BytesMut};
+use crate::resp::{Args, Reply};
+use bytes::Bytes;
+use connection::BlockingConnection;
 use sql_types::{Error, Result, sqlstate};
-use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
+use tokio::io::AsyncWriteExt;
+use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wire::{Code, Redirect, ServerError};
 
 /// How long a request waits for an election, recovery or partition move.
@@ -52,13 +56,45 @@ pub(crate) enum Delivery {
     /// On another shared connection, for `TRY` requests, whose replies wait for neither a lock nor
     /// the WAL.
     Immediate,
+    /// The same request on a connection of its own, which blocks the calling thread. That spares two
+    /// handovers between threads, if the caller is not on one that polls the sockets.
+    Direct,
+    /// On a third shared connection, for commits that wait only for the WAL. It is not repeated if
+    /// it may have run.
+    Commit,
     /// On a connection of its own. Dropping the future cancels a blocked request.
     Exclusive,
     /// The same, but not repeated if it may have run.
     AtMostOnce,
 }
 
+impl Delivery {
+    fn is_shared(self) -> bool {
+        matches!(
+            self,
+            Delivery::Pipelined | Delivery::Immediate | Delivery::Commit
+        )
+    }
+
+    /// Whether the request has `TRY`.
+    pub(crate) fn never_waits(self) -> bool {
+        matches!(self, Delivery::Immediate | Delivery::Direct)
+    }
+
+    fn may_repeat(self) -> bool {
+        !matches!(self, Delivery::Commit | Delivery::AtMostOnce)
+    }
+}
+
 type Call = (Bytes, oneshot::Sender<Reply>);
+
+/// A shared connection.
+struct Pipeline {
+    /// `None` if all runtimes use it.
+    runtime: Option<runtime::Id>,
+    delivery: Delivery,
+    calls: mpsc::Sender<Call>,
+}
 
 pub(crate) struct Link {
     config: Arc<Config>,
@@ -66,8 +102,9 @@ pub(crate) struct Link {
     /// The store's hash slot, once a redirect has named it.
     slot: OnceLock<u16>,
     idle: Mutex<Vec<Connection>>,
-    /// For [`Delivery::Pipelined`] and [`Delivery::Immediate`].
-    pipelines: Mutex<[Option<mpsc::Sender<Call>>; 2]>,
+    idle_blocking: Mutex<Vec<BlockingConnection>>,
+    pipelines: RwLock<Vec<Pipeline>>,
+    is_per_runtime: bool,
 }
 
 impl Link {
@@ -77,7 +114,17 @@ impl Link {
             target,
             slot: OnceLock::new(),
             idle: Mutex::default(),
-            pipelines: Mutex::default(),
+            idle_blocking: Mutex::default(),
+            pipelines: RwLock::default(),
+            is_per_runtime: false,
+        }
+    }
+
+    /// Gives each runtime its own shared connections, so that a request wakes no other thread.
+    pub(crate) fn per_runtime(self) -> Link {
+        Link {
+            is_per_runtime: true,
+            ..self
         }
     }
 
@@ -91,9 +138,10 @@ impl Link {
                 (_, [request]) if self.config.secret.is_empty() => {
                     crate::simulation::send(&self.config.socket, request, &mut is_sent).await
                 }
-                (Delivery::Pipelined | Delivery::Immediate, [request]) => {
-                    self.send_shared(request, delivery).await
+                (_, [request]) if delivery.is_shared() => {
+                    self.send_shared(request, delivery, &mut is_sent).await
                 }
+                (Delivery::Direct, [request]) => self.send_directly(request).await,
                 _ => Box::pin(timeout(
                     REPLY_TIMEOUT,
                     self.send_alone(requests, &mut is_sent),
@@ -105,7 +153,7 @@ impl Link {
                 Ok(Reply::Error(error)) if self.should_retry(&error) => error,
                 Ok(Reply::Error(error)) => return Err(translate(&error)),
                 Ok(reply) => return Ok(reply),
-                Err(_) if is_sent && delivery == Delivery::AtMostOnce => {
+                Err(_) if is_sent && !delivery.may_repeat() => {
                     let message = "lost the connection to the leader; the transaction may or may \
                         not have committed";
                     return Err(Error::new(
@@ -131,10 +179,11 @@ impl Link {
         }
     }
 
-    /// Closes the connections that are not in use.
+    /// Closes the connections that are not in use, and the shared ones after their last replies.
     pub(crate) fn disconnect(&self) {
         lock(&self.idle).clear();
-        *lock(&self.pipelines) = [None, None];
+        lock(&self.idle_blocking).clear();
+        self.pipelines_mut().clear();
     }
 
     /// These errors mean that the request did not run.
@@ -153,16 +202,42 @@ impl Link {
         }
     }
 
-    async fn send_shared(&self, request: &Bytes, delivery: Delivery) -> io::Result<Reply> {
+    async fn send_shared(
+        &self,
+        request: &Bytes,
+        delivery: Delivery,
+        is_sent: &mut bool,
+    ) -> io::Result<Reply> {
+        let runtime = self.is_per_runtime.then(|| Handle::current().id());
+        let calls = match self.pipeline(runtime, delivery) {
+            Some(calls) => calls,
+            None => Box::pin(self.open_pipeline(runtime, delivery)).await?,
+        };
         let (sender, reply) = oneshot::channel();
-        _ = self
-            .pipeline(usize::from(delivery == Delivery::Immediate))
-            .await?
-            .send((request.clone(), sender))
-            .await;
+        *is_sent = calls.send((request.clone(), sender)).await.is_ok();
+        // A sender would keep the connection open.
+        drop(calls);
         reply
             .await
             .map_err(|_| io::ErrorKind::ConnectionReset.into())
+    }
+
+    async fn send_directly(&self, request: &[u8]) -> io::Result<Reply> {
+        let idle = lock(&self.idle_blocking).pop();
+        let mut connection = match idle {
+            Some(connection) => connection,
+            None => Box::pin(self.connection()).await?.into_blocking()?,
+        };
+        let Some(reply) = connection.call(request)? else {
+            // From here on the statement can be cancelled.
+            let mut connection = connection.into_polled()?;
+            return Box::pin(timeout(REPLY_TIMEOUT, connection.receive())).await?;
+        };
+        let mut idle = lock(&self.idle_blocking);
+        if idle.len() < IDLE_CONNECTIONS_MAX {
+            idle.push(connection);
+        }
+        Ok(reply)
     }
 
     async fn send_alone(&self, requests: &[Bytes], is_sent: &mut bool) -> io::Result<Reply> {
@@ -177,23 +252,61 @@ impl Link {
             }
         }
         let mut idle = lock(&self.idle);
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push(connection);
+        // The oldest goes, which may belong to a runtime that no longer uses this store.
+        if idle.len() == IDLE_CONNECTIONS_MAX {
+            idle.remove(0);
         }
+        idle.push(connection);
         Ok(reply)
     }
 
-    async fn pipeline(&self, number: usize) -> io::Result<mpsc::Sender<Call>> {
-        if let Some(sender) = lock(&self.pipelines)[number].clone() {
-            return Ok(sender);
+    fn pipeline(
+        &self,
+        runtime: Option<runtime::Id>,
+        delivery: Delivery,
+    ) -> Option<mpsc::Sender<Call>> {
+        let pipelines = self
+            .pipelines
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_own = |own: &&Pipeline| own.runtime == runtime && own.delivery == delivery;
+        pipelines.iter().find(is_own).map(|own| own.calls.clone())
+    }
+
+    async fn open_pipeline(
+        &self,
+        runtime: Option<runtime::Id>,
+        delivery: Delivery,
+    ) -> io::Result<mpsc::Sender<Call>> {
+        let connection = self.connection().await?;
+        // Another task may have been faster.
+        if let Some(calls) = self.pipeline(runtime, delivery) {
+            return Ok(calls);
         }
-        let (sender, calls) = mpsc::channel(PIPELINE_DEPTH_MAX);
-        tokio::spawn(self.connection().await?.run_pipeline(calls));
-        Ok(lock(&self.pipelines)[number].get_or_insert(sender).clone())
+        let (calls, receiver) = mpsc::channel(PIPELINE_DEPTH_MAX);
+        tokio::spawn(connection.run_pipeline(receiver));
+        self.pipelines_mut().push(Pipeline {
+            runtime,
+            delivery,
+            calls: calls.clone(),
+        });
+        Ok(calls)
+    }
+
+    fn pipelines_mut(&self) -> RwLockWriteGuard<'_, Vec<Pipeline>> {
+        self.pipelines
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn connection(&self) -> io::Result<Connection> {
-        match std::iter::from_fn(|| lock(&self.idle).pop()).find(Connection::is_open) {
+        let runtime = Handle::current().id();
+        let take_idle = || {
+            let mut idle = lock(&self.idle);
+            let position = idle.iter().rposition(|own| own.runtime == runtime)?;
+            Some(idle.remove(position))
+        };
+        match std::iter::from_fn(take_idle).find(Connection::is_open) {
             Some(connection) => Ok(connection),
             None => Box::pin(timeout(CONNECT_TIMEOUT, self.connect())).await?,
         }
@@ -239,100 +352,6 @@ impl Link {
             .integer()
             .map(Some)
             .map_err(io::Error::other)
-    }
-}
-
-pub(crate) struct Connection {
-    pub(crate) stream: UnixStream,
-    decoder: Decoder,
-}
-
-impl Connection {
-    pub(crate) async fn open(
-        config: &Config,
-        suffix: &str,
-        route: &[u8],
-    ) -> io::Result<(Connection, Bytes)> {
-        let stream = UnixStream::connect(format!("\0{}{suffix}", config.socket)).await?;
-        let mut connection = Connection {
-            stream,
-            decoder: Decoder::default(),
-        };
-        connection
-            .stream
-            .write_all(
-                &[
-                    &Args::of(&["GATEWAY", "OPEN", &config.secret]).request(),
-                    route,
-                ]
-                .concat(),
-            )
-            .await?;
-        match connection.receive().await? {
-            Reply::Bytes(greeting) => Ok((connection, greeting)),
-            other => Err(io::Error::other(format!("{other:?}"))),
-        }
-    }
-
-    fn is_open(&self) -> bool {
-        self.stream
-            .try_read(&mut [0])
-            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
-    }
-
-    async fn receive(&mut self) -> io::Result<Reply> {
-        loop {
-            if let Some(reply) = self.decoder.decode()? {
-                return Ok(reply);
-            }
-            if self.stream.read_buf(&mut self.decoder.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-    }
-
-    /// Runs until the connection fails or the link drops it. Callers then repeat their unanswered
-    /// requests.
-    async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
-        let (mut reader, mut writer) = self.stream.split();
-        let mut output = BytesMut::new();
-        let mut waiting = VecDeque::new();
-        // One timer for the connection costs less than one for each request.
-        let mut checks = tokio::time::interval(REPLY_TIMEOUT / 2);
-        let mut is_stalled = false;
-        let mut batch = Vec::new();
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                biased;
-                call = calls.recv(), if waiting.len() < PIPELINE_DEPTH_MAX => {
-                    batch.push(call?);
-                    // The other sessions that are ready add their requests, so that one write
-                    // carries them all.
-                    tokio::task::yield_now().await;
-                    batch.extend(
-                        std::iter::from_fn(|| calls.try_recv().ok())
-                            .take(PIPELINE_DEPTH_MAX - waiting.len() - 1),
-                    );
-                    for (request, sender) in batch.drain(..) {
-                        output.extend_from_slice(&request);
-                        waiting.push_back(sender);
-                    }
-                }
-                written = writer.write_buf(&mut output),
-                if !output.is_empty() => written.map(drop).ok()?,
-                read = reader.read_buf(&mut self.decoder.input) => {
-                    read.ok().filter(|bytes| *bytes > 0)?;
-                    is_stalled = false;
-                    while let Some(reply) = self.decoder.decode().ok()? {
-                        _ = waiting.pop_front()?.send(reply);
-                    }
-                }
-                _ = checks.tick() => if std::mem::replace(&mut is_stalled, !waiting.is_empty()) {
-                    return None;
-                },
-            }
-        }
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct Request<'a> {
 impl Request<'_> {
     /// Makes an immediate request one that can wait.
     pub(crate) fn allow_waiting(&mut self) {
-        if self.delivery == Delivery::Immediate {
+        if self.delivery.never_waits() {
             self.delivery = if BLOCKING_COMMANDS.contains(&self.command) {
                 Delivery::Exclusive
             } else {
@@ -116,6 +116,15 @@ impl Store {
         }
     }
 
+    /// Most statements use the home store. With all stores on [all runtimes](Link::per_runtime), a
+    /// large machine would need tens of thousands of connections.
+    pub(crate) fn into_home(self) -> Store {
+        Store {
+            link: self.link.per_runtime(),
+            ..self
+        }
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         lock(&self.known).epoch
     }
@@ -137,7 +146,7 @@ impl Store {
             .number(position.snapshot)
             .number(durable_revision);
         let header = match delivery {
-            Delivery::Immediate => header.arg("TRY"),
+            _ if delivery.never_waits() => header.arg("TRY"),
             _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
             _ => header,
         };

@@ -13,6 +13,7 @@ mod commit;
 mod locks;
 mod nested;
 mod own_writes;
+mod program;
 mod reader;
 mod reads;
 mod requests;
@@ -22,8 +23,11 @@ mod sequences;
 pub use changes::RangeVersion;
 pub use locks::{LockMode, LockWait, Locked, LockedRow};
 pub use nested::Nested;
+pub use program::assumptions::Assuming;
+pub use program::find::{Found, Search};
 pub(crate) use reads::unpack;
 pub use reads::{Scan, ScanOptions, View};
+pub use requests::Blocking;
 pub use savepoints::Savepoint;
 pub use sequences::SequenceOptions;
 
@@ -32,6 +36,7 @@ use crate::store::{Position, TIMESTAMP_MIN};
 use crate::write_buffer::{Operation, WriteBuffer};
 use crate::{Database, KeyRange, Place, SortedRows, lock};
 use bytes::Bytes;
+use program::assumptions::{Assumptions, Drawn};
 use sql_types::{Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -126,6 +131,16 @@ struct State {
     /// See [`Transaction::allow_non_atomic_commit`].
     allows_non_atomic_commit: bool,
     keys: KeyCounts,
+    /// See [`Transaction::block_thread`].
+    blocks_thread: bool,
+    /// See [`Transaction::set_programs`].
+    avoids_programs: bool,
+    /// Set while the statement is [`Assuming`].
+    assumptions: Option<Box<Assumptions>>,
+    /// What such a statement has taken from sequences, for its second run.
+    unused_values: Vec<Drawn>,
+    /// See [`Transaction::is_committed`].
+    is_committed: bool,
 }
 
 /// What a transaction has in one store.
@@ -306,6 +321,14 @@ impl Transaction {
             self.take_snapshot().await?;
         }
         self.state().check_catalog()
+    }
+
+    /// Whether [`Transaction::finish_statement`] would succeed without a request.
+    #[doc(hidden)]
+    pub fn is_statement_finished(&self) -> bool {
+        let state = self.state();
+        let is_checked = state.snapshot != 0 && state.check_catalog().is_ok();
+        state.pending_guards.is_empty() && (state.expected_catalog.is_none() || is_checked)
     }
 
     /// Makes the statement's requests fail, as [`is_stale_catalog`] recognizes, unless the snapshot

@@ -1,5 +1,6 @@
 //! The lowest layer: what needs neither a catalog nor a session.
 
+pub(crate) mod backoff;
 pub(crate) mod interrupt;
 pub(crate) mod layout;
 pub(crate) mod names;

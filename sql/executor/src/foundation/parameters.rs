@@ -28,9 +28,11 @@ const GROUPS: &[(&str, &str, &str, &str)] = &[
          enable_cardinality_feedback bool=on, enable_columnar_cache bool=on, \
          enable_decorrelation bool=on, enable_distributed_queries bool=on, enable_hashagg bool=on, \
          enable_hashjoin bool=on, enable_incremental_sort bool=on, enable_nestloop bool=on, \
+         enable_programs bool=on, \
          enable_sort bool=on, enable_vectorization bool=on, max_parallel_workers_per_gather int=8, \
          min_columnar_table_rows real=256, min_distributed_rows real=10000, \
-         min_parallel_table_rows real=100000",
+         min_parallel_table_rows real=100000, \
+         plan_cache_mode auto|force_generic_plan|force_custom_plan=auto",
     ),
     (
         "Resource Usage",
@@ -58,7 +60,7 @@ const GROUPS: &[(&str, &str, &str, &str)] = &[
          join_collapse_limit int=8, min_parallel_index_scan_size 8kB=512kB, \
          min_parallel_table_scan_size 8kB=8MB, parallel_leader_participation bool=on, \
          parallel_setup_cost real=1000, parallel_tuple_cost real=0.1, \
-         plan_cache_mode auto|force_generic_plan|force_custom_plan=auto, random_page_cost real=4, \
+         random_page_cost real=4, \
          recursive_worktable_factor real=10, seq_page_cost real=1, synchronize_seqscans bool=on",
     ),
     (

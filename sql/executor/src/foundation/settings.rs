@@ -219,6 +219,10 @@ pub(crate) struct Values {
     pub(crate) is_replica: bool,
     pub(crate) allows_non_atomic_commits: bool,
     pub(crate) scan_methods: ScanMethods,
+    pub(crate) uses_programs: bool,
+    pub(crate) uses_nested_loops: bool,
+    /// Whether generic plans are always or never used. `None` leaves that to each plan.
+    pub(crate) forces_generic_plans: Option<bool>,
     pub(crate) style: OutputStyle,
     pub(crate) identity: Identity,
 }
@@ -303,6 +307,11 @@ impl Values {
             "enable_seqscan" => self.scan_methods.sequential = value == "on",
             "enable_indexscan" => self.scan_methods.index = value == "on",
             "enable_bitmapscan" => self.scan_methods.bitmap = value == "on",
+            "enable_programs" => self.uses_programs = value == "on",
+            "enable_nestloop" => self.uses_nested_loops = value == "on",
+            "plan_cache_mode" => {
+                self.forces_generic_plans = (value != "auto").then(|| value == "force_generic_plan")
+            }
             "bytea_output" => self.style.escapes_bytes = value == "escape",
             "DateStyle" => {
                 let changed = self.style.date.changed(value);
@@ -362,6 +371,9 @@ impl Settings {
             is_replica: false,
             allows_non_atomic_commits: false,
             scan_methods: ScanMethods::ALL,
+            uses_programs: true,
+            uses_nested_loops: true,
+            forces_generic_plans: None,
             style: OutputStyle::default(),
             identity: Identity::default(),
         };

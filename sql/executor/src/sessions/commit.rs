@@ -32,7 +32,21 @@ impl Session {
         result
     }
 
+    /// Whether a commit would only send the transaction's writes.
+    pub(super) fn has_plain_commit(&self) -> bool {
+        let session = &self.scope.session;
+        let variables = session.variables();
+        session.temporary_schema.get().is_none()
+            && variables.deferred.is_empty()
+            && variables.cursors.next_incomplete().is_none()
+            && variables.signals.is_empty()
+            && variables.shared_changes.is_empty()
+    }
+
     async fn verify_and_commit(&mut self) -> Result<()> {
+        if self.scope.transaction.is_committed() {
+            return Ok(());
+        }
         if self.scope.transaction.is_large() {
             leave_io_thread().await;
         }

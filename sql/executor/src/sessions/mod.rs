@@ -31,8 +31,8 @@ use self::transaction::OpenTransaction;
 use crate::evaluation::instance::OpenDatabase;
 use crate::evaluation::locks::database::DatabaseLock;
 use crate::evaluation::restart::without_restart;
-use crate::evaluation::session_state::Notice;
 use crate::evaluation::session_state::activity::Events;
+use crate::evaluation::session_state::{Notice, Status};
 use crate::evaluation::usage::Execution;
 use crate::evaluation::{Context, Instance, Rows, Scope};
 use crate::foundation::interrupt::Canceller;
@@ -40,6 +40,7 @@ use crate::foundation::settings::{REPORTED, Settings, Values};
 use crate::foundation::{Field, Row, lock};
 use crate::statements::dml::CopyIn;
 use crate::statements::outcome::{Outcome, Tag};
+use crate::syntax::{Destination, Statement};
 
 /// An authenticated connection request.
 pub struct Login {
@@ -62,6 +63,10 @@ pub struct Session {
     in_batch: bool,
     /// The running statement belongs to a portal with a row limit.
     in_portal: bool,
+    /// See [`Session::expect_sync`].
+    is_before_sync: bool,
+    /// See [`Session::prepare_unchecked`].
+    has_unchecked_description: bool,
     cache: StatementCache,
     /// The statements of SQL-level `PREPARE`.
     named: HashMap<String, Arc<Prepared>>,
@@ -183,6 +188,8 @@ impl Session {
             open: None,
             in_batch: false,
             in_portal: false,
+            is_before_sync: false,
+            has_unchecked_description: false,
             cache: StatementCache::default(),
             named: HashMap::new(),
             reported: None,
@@ -247,6 +254,12 @@ impl Session {
             .ok_or_else(|| sql_types::Error::unsupported(format!("the type with OID {oid}")))
     }
 
+    /// Promises that the caller will [sync](Self::sync) after the next statement, and that sending
+    /// its rows cannot fail. That statement may then commit an implicit transaction itself.
+    pub fn expect_sync(&mut self) {
+        self.is_before_sync = true;
+    }
+
     /// Runs one statement of a simple query.
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
         self.in_batch = parsed.in_batch;
@@ -263,7 +276,32 @@ impl Session {
             Ok(source) => self.describe(source).await,
             Err(error) => Err(error),
         };
+        self.has_unchecked_description = false;
         self.fail_on_error(result).await
+    }
+
+    /// Like [`Self::prepare`], for a statement that is executed next and has a cached plan. It
+    /// leaves the check of the catalog to that execution. If the description then turns out to be
+    /// [outdated](Self::is_outdated_description), nothing has happened, and the caller must withdraw it
+    /// and prepare the statement again.
+    pub fn prepare_unchecked(
+        &mut self,
+        sql: &str,
+        types: &[Option<Type>],
+    ) -> Option<Arc<Prepared>> {
+        let source = self.cache.get(sql, types)?;
+        let plan = source.cached_plan(&self.scope)?;
+        let is_for_client = matches!(source.statement, Statement::Planned(_, Destination::Client));
+        if !is_for_client || self.scope.catalog.version.is_none() || self.status() == Status::Failed
+        {
+            return None;
+        }
+        self.has_unchecked_description = true;
+        Some(Prepared::new(
+            source,
+            plan.parameters.clone(),
+            plan.columns.clone(),
+        ))
     }
 
     /// Runs a prepared statement with values of its parameters' types.
@@ -276,6 +314,10 @@ impl Session {
         let result = self
             .run_statement(&prepared.source, &arguments, &prepared.source.text.sql)
             .await;
+        self.has_unchecked_description = false;
+        if result.as_ref().is_err_and(Self::is_outdated_description) {
+            return result;
+        }
         self.fail_on_error(result).await
     }
 

@@ -103,7 +103,7 @@ pub(super) struct StatementCache {
 }
 
 impl StatementCache {
-    fn get(&self, sql: &str, types: &[Option<Type>]) -> Option<Arc<Source>> {
+    pub(super) fn get(&self, sql: &str, types: &[Option<Type>]) -> Option<Arc<Source>> {
         let sources = (sql.len() <= CACHED_TEXT_BYTES_MAX).then(|| self.by_text.get(sql))??;
         sources
             .iter()

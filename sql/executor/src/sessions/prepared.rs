@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use sql_types::internal::{Datum, Error, Result, Type, TypeArena};
+use sql_types::internal::{Datum, Error, Result, Type, TypeArena, sqlstate};
 
+use super::Session;
 use super::parsing::{Text, parse_one};
 use crate::evaluation::usage::CachedEntry;
 use crate::evaluation::{Context, Scope};
@@ -72,6 +73,19 @@ impl Prepared {
     pub fn columns(&self) -> Option<&Arc<[Field]>> {
         self.columns.as_ref()
     }
+}
+
+const OUTDATED_DESCRIPTION: &str = "the definitions changed while the statement was being prepared";
+
+impl Session {
+    /// See [`Session::prepare_unchecked`].
+    pub fn is_outdated_description(error: &Error) -> bool {
+        error.code == sqlstate::SERIALIZATION_FAILURE && error.message == OUTDATED_DESCRIPTION
+    }
+}
+
+pub(super) fn outdated_description() -> Error {
+    Error::new(sqlstate::SERIALIZATION_FAILURE, OUTDATED_DESCRIPTION)
 }
 
 /// Where the parameter values of an execution come from.

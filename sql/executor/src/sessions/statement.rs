@@ -10,11 +10,14 @@ use std::sync::Arc;
 
 use sql_planner::AccessKind;
 use sql_planner::binder::bind_scalar;
+use sql_storage::{Assuming, Isolation};
 use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type};
 
+use super::prepared::outdated_description;
 use super::{Arguments, Login, Prepared, Session, Source};
 use crate::evaluation::restart::{RESTARTS_MAX, RestartPoint, without_restart};
+use crate::evaluation::session_state::Status;
 use crate::evaluation::session_state::cursors::Window;
 use crate::evaluation::usage::Execution;
 use crate::evaluation::{Context, Rows};
@@ -25,6 +28,35 @@ use crate::statements::suspended::{open_cursor, open_portal, run_to_end};
 use crate::statements::utility::show_columns;
 use crate::statements::{ddl, routines};
 use crate::syntax::{Ddl, Destination, Statement, Utility};
+
+/// How far an attempt may go to save requests.
+#[derive(Clone, Copy, PartialEq)]
+enum Shortcut {
+    None,
+    /// It may [make assumptions](Assuming).
+    Assume,
+    /// It may also confirm them with the commit of its transaction.
+    Commit,
+}
+
+/// An attempt that has run to its end.
+enum Attempt {
+    Done(Outcome),
+    Uncommitted(Outcome, Assuming, Arc<Plan>),
+}
+
+impl Attempt {
+    /// It must not be interrupted, which would leave the outcome of a commit unknown.
+    async fn finish(self) -> Result<Outcome> {
+        match self {
+            Self::Done(outcome) => Ok(outcome),
+            Self::Uncommitted(outcome, assuming, plan) => {
+                plan.confirmed(Box::pin(assuming.commit()).await)?;
+                Ok(outcome)
+            }
+        }
+    }
+}
 
 impl Session {
     /// `sql` is the statement as the client sent it.
@@ -41,16 +73,24 @@ impl Session {
         if is_long || self.scope.transaction.is_large() {
             leave_io_thread().await;
         }
+        let is_before_sync = std::mem::take(&mut self.is_before_sync);
         self.start_statement(source)?;
         let keys = self.scope.transaction.key_counts();
-        let mut outcome = self.run_until_done(source, arguments).await?;
+        let mut outcome = self
+            .run_until_done(source, arguments, is_before_sync)
+            .await?;
         self.copying = Execution::new(&self.scope, &source.statistics, sql, keys)
             .and_then(|execution| count_execution(execution, &mut outcome));
         Ok(outcome)
     }
 
     /// Makes attempts until one needs no [restart](crate::evaluation::restart).
-    async fn run_until_done(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
+    async fn run_until_done(
+        &mut self,
+        source: &Source,
+        arguments: &Arguments,
+        is_before_sync: bool,
+    ) -> Result<Outcome> {
         let interrupt = self.scope.interrupt.clone();
         let locate = |error| sql_syntax::locate(error, &source.text.sql);
         let start = RestartPoint::new(&self.scope.session.variables());
@@ -67,9 +107,16 @@ impl Session {
                     .await
                     .map_err(locate),
                 Statement::Planned(_, destination) => {
-                    interrupt
-                        .run(pin!(self.run_planned(source, arguments, destination)))
-                        .await
+                    let shortcut = match restarts {
+                        0 if is_before_sync && self.status() == Status::Idle => Shortcut::Commit,
+                        0 => Shortcut::Assume,
+                        _ => Shortcut::None,
+                    };
+                    let running = self.run_planned(source, arguments, destination, shortcut);
+                    match interrupt.run(pin!(running)).await {
+                        Ok(attempt) => attempt.finish().await,
+                        Err(error) => Err(error),
+                    }
                 }
                 Statement::Execute(name, values) => {
                     interrupt
@@ -92,6 +139,9 @@ impl Session {
             }
             start.restore(&mut self.scope.session.variables());
             restarts += 1;
+            if self.has_unchecked_description && source.cached_plan(&self.scope).is_none() {
+                return Err(outdated_description());
+            }
         }
     }
 
@@ -118,7 +168,8 @@ impl Session {
         source: &Source,
         arguments: &Arguments,
         destination: &Destination,
-    ) -> Result<Outcome> {
+        shortcut: Shortcut,
+    ) -> Result<Attempt> {
         if self.scope.catalog.version.is_none() {
             self.refresh_catalog().await?;
         }
@@ -139,6 +190,12 @@ impl Session {
         self.scope.types.keep_all_of(&plan.types);
         let context = Context::new(self.scope.clone(), parameters);
         context.authorize(&plan.accesses).await?;
+        let may_assume = shortcut != Shortcut::None
+            && matches!(destination, Destination::Client)
+            && !self.in_portal;
+        if may_assume && let Some(assuming) = plan.start_assuming(&context) {
+            return Box::pin(self.run_assuming(plan, &context, assuming, shortcut)).await;
+        }
         if plan.is_short && self.scope.session.database.store.is_distributed() {
             Box::pin(plan.declare_point_access(&context)).await?;
         }
@@ -151,17 +208,34 @@ impl Session {
             _ => Box::pin(self.redirect(&plan, &context, destination)).await?,
         };
         self.scope.transaction.finish_statement().await?;
-        if plan.call.is_some() {
-            return Ok(outcome);
+        if plan.call.is_none() {
+            self.note_guarded(&plan);
         }
-        let written = plan
-            .accesses
-            .iter()
-            .filter(|access| access.kind != AccessKind::Select);
+        Ok(Attempt::Done(outcome))
+    }
+
+    async fn run_assuming(
+        &mut self,
+        plan: Arc<Plan>,
+        context: &Context,
+        assuming: Assuming,
+        shortcut: Shortcut,
+    ) -> Result<Attempt> {
+        let outcome = plan.run_assuming(context).await?;
+        if shortcut == Shortcut::Commit && assuming.can_commit() && self.has_plain_commit() {
+            return Ok(Attempt::Uncommitted(outcome, assuming, plan));
+        }
+        plan.confirmed(assuming.confirm().await)?;
+        self.note_guarded(&plan);
+        Ok(Attempt::Done(outcome))
+    }
+
+    fn note_guarded(&mut self, plan: &Plan) {
+        let accesses = plan.accesses.iter();
+        let written = accesses.filter(|access| access.kind != AccessKind::Select);
         self.open()
             .guarded
             .extend(written.map(|access| access.relation));
-        Ok(outcome)
     }
 
     async fn run_call(&mut self, plan: &Plan, context: &Context) -> Result<Outcome> {
@@ -188,9 +262,13 @@ impl Session {
         })
     }
 
-    /// Whether the plan only reads tables that the transaction has locked against DDL. Reading its
-    /// own writes then needs no round trip.
+    /// Whether the plan uses no definition, or only reads tables that the transaction has locked
+    /// against DDL. Returning constants or reading its own writes then needs no round trip.
     fn is_protected(&mut self, plan: &Plan) -> bool {
+        if plan.is_constant {
+            // At the higher levels, the first query takes the transaction's snapshot.
+            return self.scope.transaction.isolation() == Isolation::ReadCommitted;
+        }
         let locked = &self.open().guarded;
         plan.is_self_contained
             && plan
@@ -277,12 +355,14 @@ impl Session {
             .collect::<Result<Vec<_>>>()
             .map_err(|error| sql_syntax::locate(error, &source.text.sql))?;
         let values = context.values(&exprs, &[]).await?;
-        self.run_planned(
+        let arguments = Arguments::Bound(prepared.clone(), values);
+        let running = self.run_planned(
             &prepared.source,
-            &Arguments::Bound(prepared.clone(), values),
+            &arguments,
             &Destination::Client,
-        )
-        .await
+            Shortcut::None,
+        );
+        running.await?.finish().await
     }
 
     async fn run_ddl(&mut self, statement: &Ddl, command: &'static str) -> Result<Outcome> {

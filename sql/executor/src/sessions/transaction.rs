@@ -213,6 +213,7 @@ impl Session {
         self.scope
             .transaction
             .set_lock_timeout(settings.lock_timeout);
+        self.scope.transaction.set_programs(settings.uses_programs);
         self.scope.transaction.start_statement();
         self.scope.transaction.limit_writes(&self.scope.memory);
         Ok(())

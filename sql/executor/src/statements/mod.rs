@@ -3,6 +3,7 @@
 //! These call each other freely, because DML fires triggers and a trigger can run any statement.
 //! Methods that this layer adds to the types of lower ones are visible only inside it.
 
+mod assuming;
 pub(crate) mod continuous;
 pub(crate) mod ddl;
 pub(crate) mod dml;

@@ -19,6 +19,7 @@ use crate::evaluation::query::QueryPlan;
 use crate::evaluation::query::access::AccessPath;
 use crate::evaluation::query::on_demand::OnDemand;
 use crate::evaluation::{Context, Rows, Scope};
+use crate::foundation::backoff::Backoff;
 use crate::foundation::layout::{self, record};
 use crate::foundation::settings::ScanMethods;
 use crate::foundation::short::is_plain;
@@ -40,6 +41,10 @@ pub(crate) struct Plan {
     pub(crate) is_short: bool,
     /// Whether it reads one table and depends on no other definition.
     pub(crate) is_self_contained: bool,
+    /// Whether it depends on no definition at all, like `SELECT 1`.
+    pub(crate) is_constant: bool,
+    /// Set if it can [make assumptions](super::assuming).
+    pub(super) assuming: Option<Backoff>,
     /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only
     /// computes its input.
     pub(crate) call: Option<(Function, Vec<usize>)>,
@@ -170,21 +175,28 @@ impl Plan {
             .flat_map(|table| &table.indexes);
         let matches_literals =
             indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
+        let is_short = has_plain_input && call.is_none() && operation.is_short();
+        let can_assume =
+            matches!(&operation, Operation::Insert(insert) if insert.expects_new_keys());
+        let is_constant = has_only_plain_constants(statement)
+            && bound
+                .columns
+                .iter()
+                .all(|column| column.ty.user_type().is_none())
+            && matches!(
+                &operation,
+                Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_constant()
+            );
         Ok(Self {
             parameters: bound.parameters,
             columns: (!bound.columns.is_empty()
                 || (call.is_none() && matches!(operation, Operation::Query { .. })))
             .then(|| bound.columns.into()),
             accesses: bound.accesses,
-            is_generic: !matches_literals
-                && !matches!(
-                    operation,
-                    Operation::Query {
-                        plan: QueryPlan::General(_),
-                        ..
-                    }
-                ),
-            is_short: has_plain_input && call.is_none() && operation.is_short(),
+            is_generic: !matches_literals && !operation.prefers_literals(),
+            is_short,
+            is_constant,
+            assuming: (is_short && can_assume).then(Backoff::default),
             is_self_contained: ctes.is_empty()
                 && matches!(
                     &operation,
@@ -486,8 +498,24 @@ impl Operation {
         })
     }
 
+    fn prefers_literals(&self) -> bool {
+        match self {
+            Self::Query { plan, .. } => match plan {
+                QueryPlan::General(_) => true,
+                // A continuous view may have its result.
+                QueryPlan::Generic(generic) => generic.lookup.has_aggregates(),
+                QueryPlan::Simple(_) | QueryPlan::Lookup(_) => false,
+            },
+            _ => false,
+        }
+    }
+
     fn is_short(&self) -> bool {
         match self {
+            Self::Query {
+                plan: QueryPlan::Generic(generic),
+                ..
+            } => generic.lookup.is_short(),
             Self::Query {
                 plan: QueryPlan::Simple(select),
                 ..
@@ -596,6 +624,16 @@ impl Operation {
         };
         Ok((command, count, Rows::Ready(rows)))
     }
+}
+
+/// Whether a statement is a bare select list without any name, such as that of a type.
+fn has_only_plain_constants(statement: &Planned) -> bool {
+    let Planned::Tree(Node::SelectStmt(select)) = statement else {
+        return false;
+    };
+    let is_plain =
+        |target: &ast::ResTarget| matches!(target.val, Node::Const(..) | Node::ParamRef(_));
+    select.from_clause.is_empty() && select.target_list.iter().all(is_plain)
 }
 
 /// The query that `COPY table TO` stands for.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 const STATEMENTS_MAX: usize = 16_384;
 const PORTALS_MAX: usize = 1024;
+const SYNC_MESSAGE: &[u8] = b"S\0\0\0\x04";
 
 #[derive(Clone)]
 pub(super) struct Statement {
@@ -46,6 +47,7 @@ enum State {
 
 impl Connection {
     pub(super) async fn parse(&mut self, mut body: Body<'_>) -> Result<()> {
+        let message = body.0;
         let name = body.text()?;
         let sql = body.text()?;
         let oids = body.list(|body| body.i32().map(|oid| oid as u32))?;
@@ -66,7 +68,13 @@ impl Connection {
             sqlstate::DUPLICATE_PREPARED_STATEMENT,
             STATEMENTS_MAX,
         )?;
-        match self.client.session.prepare(sql, &types).await {
+        let session = &mut self.client.session;
+        let unchecked = || session.prepare_unchecked(sql, &types);
+        let prepared = match self.rewind.prepare(name, message, &self.wire, unchecked) {
+            Some(prepared) => Ok(prepared),
+            None => session.prepare(sql, &types).await,
+        };
+        match prepared {
             Ok(prepared) => {
                 let sql: Arc<str> = sql.trim_start().into();
                 if !name.is_empty() {
@@ -223,6 +231,10 @@ impl Connection {
         let _timer = self.client.time_statement();
         let session = &mut self.client.session;
         let prepared = &portal.statement.prepared;
+        // Converting the rows to another encoding could fail after the commit.
+        if self.wire.buffered().starts_with(SYNC_MESSAGE) && self.wire.charset.is_none() {
+            session.expect_sync();
+        }
         let result = match limit {
             Some(_) => Box::pin(session.execute_suspendable(prepared, parameters)).await,
             None => session.execute(prepared, parameters).await,

@@ -14,6 +14,7 @@
 //! failover or an expired lease, is aborted.
 
 mod one_phase;
+mod small;
 mod staging;
 mod two_phase;
 
@@ -154,9 +155,13 @@ impl Transaction {
         if reads.is_empty() {
             self.state().snapshot = 0;
         }
+        let is_small = reads.is_empty() && !writes.is_large();
         let staged = self
             .stage(Place::HOME, writes, &reads, frees_memory, check)
             .await?;
+        if is_small && self.try_small_commit(&staged).await? {
+            return Ok(());
+        }
         self.commit_in_one_phase(staged, &reads).await
     }
 

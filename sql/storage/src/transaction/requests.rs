@@ -5,14 +5,36 @@
 //! store cannot issue a timestamp, so a request to it is preceded by one to the home store, unless
 //! the statement is a [point access](Transaction::expect_point_access).
 
-use super::{BATCH_KEYS_MAX, Transaction};
+use super::{BATCH_KEYS_MAX, Transaction, stale_catalog};
 use crate::Place;
 use crate::link::Delivery;
 use crate::resp::{Args, Reply};
 use bytes::Bytes;
 use sql_types::Result;
 
+/// See [`Transaction::block_thread`].
+pub struct Blocking<'a> {
+    transaction: &'a Transaction,
+    was_blocking: bool,
+}
+
+impl Drop for Blocking<'_> {
+    fn drop(&mut self) {
+        self.transaction.state().blocks_thread = self.was_blocking;
+    }
+}
+
 impl Transaction {
+    /// Until the result is dropped, requests with quick replies block the calling thread, which
+    /// must serve no other task. They are then cheaper, but no longer overlap.
+    #[doc(hidden)]
+    pub fn block_thread(&self) -> Blocking<'_> {
+        Blocking {
+            transaction: self,
+            was_blocking: std::mem::replace(&mut self.state().blocks_thread, true),
+        }
+    }
+
     /// Sends a command at the snapshot, which it takes if there is none.
     pub(super) async fn request(
         &self,
@@ -21,6 +43,30 @@ impl Transaction {
         args: &Args,
         delivery: Delivery,
     ) -> Result<Reply> {
+        self.require_no_assumptions()?;
+        self.send_request(place, command, args, delivery).await
+    }
+
+    /// The reply to an ordinary request could depend on locks that are only assumed.
+    fn require_no_assumptions(&self) -> Result<()> {
+        match self.state().assumptions {
+            Some(_) => Err(stale_catalog()),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Transaction::request`], and also for the program that confirms assumptions.
+    pub(super) async fn send_request(
+        &self,
+        place: Place,
+        command: &str,
+        args: &Args,
+        delivery: Delivery,
+    ) -> Result<Reply> {
+        let delivery = match delivery {
+            Delivery::Immediate if self.state().blocks_thread => Delivery::Direct,
+            other => other,
+        };
         if place == Place::HOME {
             return self.request_home(command, args, delivery).await;
         }
@@ -28,12 +74,7 @@ impl Transaction {
         Box::pin(self.request_other(place, command, args, delivery, needs_snapshot)).await
     }
 
-    pub(super) async fn request_home(
-        &self,
-        command: &str,
-        args: &Args,
-        delivery: Delivery,
-    ) -> Result<Reply> {
+    async fn request_home(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
         let needs_snapshot = self.state().snapshot == 0;
         let _taking_snapshot = if needs_snapshot {
             Some(self.0.taking_snapshot.lock().await)
@@ -67,6 +108,7 @@ impl Transaction {
         needs_snapshot: bool,
     ) -> Result<Reply> {
         debug_assert_ne!(place, Place::HOME);
+        self.require_no_assumptions()?;
         // Only a statement that checks its catalog version against the reply can do without one.
         if needs_snapshot || self.state().expected_catalog.is_none() {
             self.take_snapshot().await?;
@@ -92,6 +134,7 @@ impl Transaction {
     /// Does nothing if the statement has a snapshot.
     pub(super) async fn take_snapshot(&self) -> Result<()> {
         if self.state().snapshot == 0 {
+            self.require_no_assumptions()?;
             let no_keys = Args::default().flag(false);
             Box::pin(self.request_home("SQL.GET", &no_keys, Delivery::Immediate)).await?;
         }

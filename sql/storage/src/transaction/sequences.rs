@@ -26,6 +26,16 @@ pub struct SequenceOptions {
     pub cycle: bool,
 }
 
+impl SequenceOptions {
+    pub(super) fn append_to(&self, args: Args) -> Args {
+        let numbers = [self.start, self.increment, self.min, self.max];
+        numbers
+            .into_iter()
+            .fold(args, Args::number)
+            .flag(self.cycle)
+    }
+}
+
 impl Transaction {
     /// Takes 1 to `count` values, and returns the first and their number. `None` if the sequence is
     /// exhausted.
@@ -35,15 +45,27 @@ impl Transaction {
         options: &SequenceOptions,
         count: u64,
     ) -> Result<Option<(i64, u64)>> {
-        let args = [options.start, options.increment, options.min, options.max]
-            .into_iter()
-            .fold(Args::of(&["NEXT"]), Args::number);
-        self.call_sequence(id, args.flag(options.cycle).number(count))
-            .await
+        match Box::pin(self.draw_values(id, options, count)).await? {
+            Some(first) => Ok(Some((first, count))),
+            None => self.request_values(id, options, count).await,
+        }
+    }
+
+    async fn request_values(
+        &self,
+        id: &[u8],
+        options: &SequenceOptions,
+        count: u64,
+    ) -> Result<Option<(i64, u64)>> {
+        let action = options.append_to(Args::of(&["NEXT"])).number(count);
+        self.call_sequence(id, action).await
     }
 
     /// The first of `count` consecutive numbers that no other committed transaction gets.
     pub async fn unique_ids(&self, count: u64) -> Result<u64> {
+        if let Some(first) = self.assumed_ids(count).await {
+            return Ok(first);
+        }
         self.take_guards().await?;
         if self.0.database.is_distributed() {
             return Box::pin(self.durable_ids(count)).await;
@@ -58,6 +80,20 @@ impl Transaction {
         }
         block.unused.start += count;
         Ok(block.unused.start - count)
+    }
+
+    /// Takes them without a request, if the statement is [`super::Assuming`].
+    async fn assumed_ids(&self, count: u64) -> Option<u64> {
+        let database = &self.0.database;
+        if self.state().assumptions.is_none() || database.is_distributed() {
+            return None;
+        }
+        let mut block = database.id_block().await;
+        if block.unused.end - block.unused.start < count || !self.assume_epoch(block.epoch) {
+            return None;
+        }
+        block.unused.start += count;
+        Some(block.unused.start - count)
     }
 
     /// The commit may go to another WAL than the reservation.
@@ -91,7 +127,7 @@ impl Transaction {
             cycle: false,
         };
         let (first, reserved) = self
-            .next_values(b"", &options, count + ID_BLOCK)
+            .request_values(b"", &options, count + ID_BLOCK)
             .await?
             .ok_or_else(malformed)?;
         Ok(IdBlock {
@@ -103,6 +139,7 @@ impl Transaction {
 
     /// As `setval`.
     pub async fn set_sequence(&self, id: &[u8], value: i64, is_called: bool) -> Result<()> {
+        self.state().unused_values.clear();
         self.call_sequence(id, Args::of(&["SET"]).number(value).flag(is_called))
             .await
             .map(drop)
@@ -128,7 +165,8 @@ impl Transaction {
         self.finish_statement().await?;
         self.state().used_sequence = true;
         let reply = self
-            .request_home(
+            .request(
+                Place::HOME,
                 "SQL.SEQUENCE",
                 &Args::default().arg(id).append(&action),
                 Delivery::Exclusive,

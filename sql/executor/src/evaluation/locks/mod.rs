@@ -19,5 +19,6 @@
 
 pub(crate) mod advisory;
 pub(crate) mod database;
+mod found_rows;
 pub(crate) mod rows;
 mod tables;

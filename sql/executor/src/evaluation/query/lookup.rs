@@ -1,422 +1,403 @@
-//! Queries that find every table's row by its primary key, from constants or from the other rows.
+//! Joins that find the rows of every table through an index, from constants or from the rows of
+//! earlier tables. They run from a cached plan without the optimizer, with one round trip for each
+//! table.
 //!
-//! They return at most one row, and no other plan can be better, so they run from a cached plan
-//! without the optimizer.
+//! If each row is found by its primary key, there is at most one result and no plan can be better.
+//! Any other lookup is a *generic plan*: it is chosen without statistics, and so gives up when it
+//! meets many rows. The query engine then runs the query.
 
-use std::collections::BTreeSet;
+mod explain;
+mod planning;
+
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sql_planner::internal::{
-    Comparison, Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, Query, TableScan, row_count,
-};
-use sql_planner::metadata::TableKind;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use sql_planner::internal::{Expr, SimpleSelect, row_count};
 use sql_storage::View;
-use sql_types::internal::{Datum, Result, quote_ident};
+use sql_types::internal::{Datum, Result, row_size, sort_interruptibly};
 
 use super::access::AccessPath;
-use super::table_scan::{REQUEST_COST, Scan};
-use crate::catalog::Catalog;
+use super::scan::Cursor;
+use super::select::compare;
 use crate::evaluation::Context;
-use crate::evaluation::explain::{Estimate, PlanNode, Stage, expr_text};
+use crate::evaluation::explain::Stage;
 use crate::foundation::offload::leave_io_thread;
 use crate::foundation::short::{SHORT_READ_BYTES, are_short};
 use crate::foundation::{Row, layout};
 
-const TABLES_MAX: usize = 16;
+/// Planning a query in the engine costs about as much as reading this many rows here.
+const ROWS_MAX: usize = 512;
+const BYTES_MAX: usize = 1 << 20;
+/// The most rows for which one step searches an index, each with a request of its own.
+const SEARCHES_MAX: usize = 32;
 
 /// Its expressions read the columns of all tables, side by side.
 pub(crate) struct Lookup {
     steps: Vec<Step>,
     width: usize,
-    limit: Option<Expr>,
-    output: Vec<Expr>,
+    /// What is done with the joined rows. It has no table, filter or lock.
+    select: SimpleSelect,
+    needs_sort: bool,
+    /// The first step that may find several rows, if a limit can end it early.
+    limited_step: Option<usize>,
+    is_generic: bool,
 }
 
 struct Step {
-    /// Has a placeholder for each part of the key.
     path: Arc<AccessPath>,
+    /// Those of the table. Its storage key follows them.
     columns: Range<usize>,
     /// The positions in the table of the columns that are read.
     wanted: Vec<usize>,
-    /// The position and the value of each part of the primary key.
-    key: Vec<(usize, Expr)>,
-    /// For a left join, the rest of its condition.
+    wants_storage_key: bool,
+    method: Method,
+    /// For a left join, the part of its condition that the method leaves.
     optional: Option<Vec<Expr>>,
     /// The other conditions that can be tested from here on.
     filter: Vec<Expr>,
 }
 
-/// A table, with the condition of its join if that is a left join.
-type Source<'a> = (&'a TableScan, Option<&'a Expr>);
+enum Method {
+    /// The position and the value of each part of the primary key. The path only has placeholders.
+    Key(Vec<(usize, Expr)>),
+    /// The path applies these conditions.
+    Search {
+        conditions: Vec<Expr>,
+        /// The columns of earlier tables that the path reads as parameters, from `first_parameter`.
+        outer: Vec<usize>,
+        first_parameter: usize,
+    },
+}
+
+/// One run of the steps.
+struct Join<'a> {
+    context: &'a Context,
+    rows_read: usize,
+    bytes_read: usize,
+    may_give_up: bool,
+}
 
 impl Lookup {
-    /// `None` if the query has another form.
-    pub(crate) fn new(catalog: &Catalog, query: &Query) -> Option<Self> {
-        let mut plan = &query.plan;
-        let mut limit = None;
-        let mut output = Vec::from_iter(query.columns.iter().map(OutputColumn::reference));
-        if let Node::Map(columns) = &plan.node {
-            output.iter_mut().for_each(|expr| expr.inline(columns));
-            plan = &plan.inputs[0];
-        }
-        if let Node::Limit(count, None) = &plan.node {
-            limit = count.clone();
-            plan = &plan.inputs[0];
-        }
-        if matches!(
-            &plan.node,
-            Node::Sort(order) if order.iter().all(|key| key.expr.as_column().is_some())
-        ) {
-            plan = &plan.inputs[0];
-        }
-        let (sources, conditions) = flatten(plan)?;
-        if query
-            .plan
-            .nodes()
-            .flat_map(Node::expressions)
-            .any(|expr| expr.needs_io() || expr.is_volatile())
-        {
-            return None;
-        }
-        let ids: Vec<_> = sources
-            .iter()
-            .flat_map(|(scan, _)| scan.first..=scan.first + scan.table.key_position())
-            .collect();
-        output.iter_mut().for_each(|expr| expr.reposition(&ids));
-        let mut lookup = Self {
-            steps: order_steps(catalog, sources, &conditions, &ids)?,
-            width: ids.len(),
-            limit,
-            output,
-        };
-        let read: BTreeSet<_> = lookup.expressions().flat_map(Expr::columns).collect();
-        for step in &mut lookup.steps {
-            step.wanted = read
-                .range(step.columns.clone())
-                .map(|position| position - step.columns.start)
-                .collect();
-        }
-        // The storage key follows a table's columns, and is not decoded.
-        lookup
-            .steps
-            .iter()
-            .all(|step| !read.contains(&step.columns.end))
-            .then_some(lookup)
+    pub(crate) fn is_generic(&self) -> bool {
+        self.is_generic
     }
 
-    fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        let keys = self
-            .steps
-            .iter()
-            .flat_map(|step| &step.key)
-            .map(|(_, value)| value);
-        let conditions = self
-            .steps
-            .iter()
-            .flat_map(|step| step.optional.iter().flatten().chain(&step.filter));
-        keys.chain(conditions)
-            .chain(&self.limit)
-            .chain(&self.output)
+    pub(crate) fn has_aggregates(&self) -> bool {
+        !self.select.aggregates.is_empty()
     }
 
     pub(crate) fn is_short(&self) -> bool {
-        are_short(self.expressions())
+        let mut aggregates = self.select.aggregates.iter();
+        let counts = self.select.limit.iter().chain(&self.select.offset);
+        let results = self.select.output.iter().filter(|_| self.has_aggregates());
+        let searches = self.steps.iter().flat_map(|step| &step.path.filter);
+        aggregates.all(|call| matches!(call.function.name, "count" | "sum" | "min" | "max"))
+            && are_short(
+                self.row_expressions()
+                    .chain(counts)
+                    .chain(results)
+                    .chain(searches),
+            )
     }
 
-    pub(crate) async fn run(&self, context: &Context) -> Result<Vec<Row>> {
-        let eval = context.eval();
-        let mut row = vec![Datum::Null; self.width];
-        if self
-            .limit
-            .as_ref()
-            .map_or(Ok(None), |limit| row_count(limit, &eval, "LIMIT"))?
-            == Some(0)
-        {
-            return Ok(Vec::new());
-        }
-        let holds = |tests: &[Expr], row: &[Datum]| -> Result<bool> {
-            tests
-                .iter()
-                .try_fold(true, |all, test| Ok(all && test.is_true(row, &eval)?))
+    /// Returns `None` if a generic plan has met too many rows.
+    pub(crate) async fn run(&self, context: &Context) -> Result<Option<Vec<Row>>> {
+        let count = |expr: &Option<Expr>, clause| match expr {
+            Some(expr) => row_count(expr, &context.eval(), clause),
+            None => Ok(None),
         };
-        for step in &self.steps {
-            let table = step.path.table();
-            let mut is_match = false;
+        let skip = count(&self.select.offset, "OFFSET")?.unwrap_or(0);
+        let limit = count(&self.select.limit, "LIMIT")?;
+        if limit == Some(0) {
+            return Ok(Some(Vec::new()));
+        }
+        let mut join = Join {
+            context,
+            rows_read: 0,
+            bytes_read: 0,
+            may_give_up: self.is_generic,
+        };
+        let start = vec![vec![Datum::Null; self.width]];
+        let joined = match self.limited_step.zip(limit) {
+            None => join.through(&self.steps, start).await?,
+            Some((step, limit)) => {
+                let needed = skip.saturating_add(limit);
+                Box::pin(join.first_rows(self.steps.split_at(step), start, needed)).await?
+            }
+        };
+        joined
+            .map(|rows| self.present(context, rows, skip, limit.unwrap_or(usize::MAX)))
+            .transpose()
+    }
+
+    /// Turns the joined rows into the result.
+    fn present(
+        &self,
+        context: &Context,
+        mut rows: Vec<Row>,
+        mut skip: usize,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        let eval = context.eval();
+        if self.has_aggregates() {
+            rows = vec![self.aggregate(context, &rows)?];
+        } else if self.needs_sort {
+            let order = &self.select.order;
+            for row in &mut rows {
+                for key in order {
+                    row.push(key.expr.eval(row, &eval)?);
+                }
+            }
+            sort_interruptibly(&mut rows, context, |a, b| {
+                compare(order, &a[self.width..], &b[self.width..])
+            })?;
+        }
+        context.count_rows(self, Stage::Blocking, rows.len());
+
+        let mut seen = self.select.distinct.then(HashSet::new);
+        let mut result = Vec::with_capacity(rows.len().min(limit));
+        let mut bytes = 0;
+        for row in &rows {
+            if result.len() == limit {
+                break;
+            }
+            let values = self.select.output.iter().map(|expr| expr.eval(row, &eval));
+            let values = values.collect::<Result<Row>>()?;
+            if seen
+                .as_mut()
+                .is_some_and(|seen| !seen.insert(values.clone()))
+            {
+                continue;
+            }
+            context.count_rows(self, Stage::Unique, 1);
+            bytes += row_size(&values);
+            context.memory().check(bytes)?;
+            match skip.checked_sub(1) {
+                Some(left) => skip = left,
+                None => result.push(values),
+            }
+        }
+        context.count_rows(self, Stage::Output, result.len());
+        Ok(result)
+    }
+
+    fn aggregate(&self, context: &Context, rows: &[Row]) -> Result<Row> {
+        let eval = context.eval();
+        let mut results = Row::new();
+        for call in &self.select.aggregates {
+            let mut accumulator = call.function.accumulator();
+            for row in rows {
+                if all_hold(call.filter.as_slice(), row, context)? {
+                    let args = call.args.iter().map(|arg| arg.eval(row, &eval));
+                    accumulator.update(&args.collect::<Result<Row>>()?, context)?;
+                    context.memory().check(accumulator.memory_size())?;
+                }
+            }
+            results.push(accumulator.finish(context)?);
+        }
+        Ok(results)
+    }
+}
+
+impl Join<'_> {
+    /// Joins `rows` with the table of each step, and keeps their order.
+    async fn through(&mut self, steps: &[Step], mut rows: Vec<Row>) -> Result<Option<Vec<Row>>> {
+        for step in steps {
+            if rows.is_empty() {
+                break;
+            }
+            match &step.method {
+                Method::Key(parts) => self.fetch(step, parts, &mut rows).await?,
+                Method::Search { .. } => match Box::pin(self.search(step, rows)).await? {
+                    Some(found) => rows = found,
+                    None => return Ok(None),
+                },
+            }
+            if self.is_too_large() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(rows))
+    }
+
+    /// Joins until there are `needed` rows. The steps of `before` find at most one.
+    async fn first_rows(
+        &mut self,
+        (before, steps): (&[Step], &[Step]),
+        start: Vec<Row>,
+        needed: usize,
+    ) -> Result<Option<Vec<Row>>> {
+        let (step, after) = steps.split_first().expect("the limited step exists");
+        let outer = match self.through(before, start).await? {
+            Some(mut rows) if !rows.is_empty() && needed <= ROWS_MAX => rows.remove(0),
+            rows => return Ok(rows.filter(Vec::is_empty)),
+        };
+        let context = step.context_for(self.context, &outer);
+        let mut cursor = Cursor::new(step.path.clone(), View::Statement, Some(needed));
+        let rows_read_before = self.rows_read;
+        let mut joined = Vec::new();
+        while joined.len() < needed
+            && let Some(found) = cursor.next(&context).await?
+        {
+            self.rows_read = self.rows_read.max(rows_read_before + cursor.rows_read());
+            let mut rows = Vec::new();
+            self.add_matches(step, &outer, found, &mut rows)?;
+            if self.is_too_large() {
+                return Ok(None);
+            }
+            match self.through(after, rows).await? {
+                Some(rows) => joined.extend(rows),
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(joined))
+    }
+
+    fn is_too_large(&self) -> bool {
+        self.may_give_up && (self.rows_read > ROWS_MAX || self.bytes_read > BYTES_MAX)
+    }
+
+    /// Adds the columns of the row that each one names by its primary key.
+    async fn fetch(
+        &mut self,
+        step: &Step,
+        parts: &[(usize, Expr)],
+        rows: &mut Vec<Row>,
+    ) -> Result<()> {
+        let context = self.context;
+        let table = step.path.table();
+        let key_of = |row: &Row| {
             // No stored key has a NULL part.
             let mut key = layout::key(table.storage, []);
-            step.key.iter().try_for_each(|(_, value)| {
-                value
-                    .eval(&row, &eval)
-                    .map(|value| layout::push_key(&mut key, &value))
-            })?;
-            if let Some(value) = context
-                .transaction()
-                .get(&[key.into()], View::Statement)
-                .await?
-                .pop()
-                .flatten()
-            {
-                if value.len() > SHORT_READ_BYTES {
-                    leave_io_thread().await;
+            for (_, value) in parts {
+                layout::push_key(&mut key, &value.eval(row, &context.eval())?);
+            }
+            Ok(Bytes::from(key))
+        };
+        let keys = rows.iter().map(key_of).collect::<Result<Vec<_>>>()?;
+        let values = context.transaction().get(&keys, View::Statement).await?;
+        self.rows_read += keys.len();
+        self.bytes_read += values.iter().flatten().map(Bytes::len).sum::<usize>();
+        if self.bytes_read > SHORT_READ_BYTES {
+            leave_io_thread().await;
+        }
+
+        let mut kept = 0;
+        for (position, (key, value)) in keys.iter().zip(values).enumerate() {
+            let row = &mut rows[position];
+            let mut is_match = false;
+            if let Some(value) = value {
+                let own = &mut row[step.columns.clone()];
+                layout::decode_columns(table, &value, &step.wanted, own)?;
+                if step.wants_storage_key {
+                    row[step.columns.end] = key[..].into();
                 }
-                layout::decode_columns(
-                    table,
-                    &value,
-                    &step.wanted,
-                    &mut row[step.columns.clone()],
-                )?;
-                is_match = holds(step.optional.as_deref().unwrap_or_default(), &row)?;
+                is_match = all_hold(step.optional.as_deref().unwrap_or_default(), row, context)?;
             }
             if !is_match {
-                row[step.columns.clone()].fill(Datum::Null);
+                row[step.columns.start..=step.columns.end].fill(Datum::Null);
             }
-            let passes = (is_match || step.optional.is_some()) && holds(&step.filter, &row)?;
+            let is_joined = is_match || step.optional.is_some();
+            let passes = is_joined && all_hold(&step.filter, row, context)?;
             context.count_rows(step, Stage::Scan, is_match.into());
             context.count_rows(step, Stage::Output, passes.into());
-            if !passes {
-                return Ok(Vec::new());
+            if passes {
+                rows.swap(kept, position);
+                kept += 1;
             }
         }
-        let result = self
-            .output
-            .iter()
-            .map(|expr| expr.eval(&row, &eval))
-            .collect::<Result<Row>>()?;
-        context
-            .memory()
-            .check(sql_types::internal::row_size(&result))
-            .map(|()| vec![result])
+        rows.truncate(kept);
+        Ok(())
     }
 
-    pub(crate) fn describe(&self, context: &Context) -> PlanNode {
-        let name = |position: usize| {
-            let step = self
-                .steps
-                .iter()
-                .find(|step| step.columns.contains(&position))
-                .expect("every column has a table");
-            let table = step.path.table();
-            format!(
-                "{}.{}",
-                quote_ident(&table.name),
-                quote_ident(&table.columns[position - step.columns.start].name)
-            )
-        };
-        let estimate = |requests: f64| Estimate {
-            rows: 1.0,
-            startup: requests * REQUEST_COST,
-            total: requests * REQUEST_COST,
-        };
-        let plan = self
-            .steps
-            .iter()
-            .zip(1..)
-            .fold(None, |earlier, (step, count)| {
-                let condition = |test: &Expr| {
-                    let (position, value) = step
-                        .key
-                        .iter()
-                        .find(|(position, _)| test.columns().contains(position))?;
-                    Some(format!(
-                        "({} = {})",
-                        quote_ident(&step.path.table().columns[*position].name),
-                        expr_text(value, &name, context)
-                    ))
-                };
-                let mut node = Scan {
-                    path: step.path.clone(),
-                    columns: step.wanted.clone(),
-                }
-                .explain(estimate(1.0), &condition, context);
-                if let Some(earlier) = earlier {
-                    node = PlanNode::new(
-                        "Nested Loop",
-                        estimate(f64::from(count)),
-                        vec![earlier, context.measured(step, Stage::Scan, node)],
-                    );
-                    node.identity.push((
-                        "Join Type",
-                        if step.optional.is_some() {
-                            "Left"
-                        } else {
-                            "Inner"
-                        }
-                        .into(),
-                    ));
-                    node.title += if step.optional.is_some() {
-                        " Left Join"
-                    } else {
-                        ""
-                    };
-                }
-                for (label, tests) in [
-                    ("Join Filter", step.optional.clone().unwrap_or_default()),
-                    ("Filter", step.filter.clone()),
-                ] {
-                    node.details.extend(
-                        (!tests.is_empty())
-                            .then(|| (label, expr_text(&Expr::and(tests), &name, context).into())),
-                    );
-                }
-                Some(context.measured(step, Stage::Output, node))
-            });
-        let plan = plan.expect("a lookup has a table");
-        if self.limit.is_some() {
-            PlanNode {
-                actual: plan.actual,
-                ..PlanNode::new("Limit", plan.estimate, vec![plan])
-            }
-        } else {
-            plan
+    /// Joins each row with those that the step's path finds for it.
+    async fn search(&mut self, step: &Step, rows: Vec<Row>) -> Result<Option<Vec<Row>>> {
+        if rows.len() > SEARCHES_MAX {
+            return Ok(None);
         }
-    }
-}
+        let rows_left = ROWS_MAX.saturating_sub(self.rows_read);
+        let searches = rows.iter().map(|outer| async {
+            let context = step.context_for(self.context, outer);
+            let first_page = Some(sql_storage::Transaction::FOUND_KEYS_MAX);
+            let mut cursor = Cursor::new(step.path.clone(), View::Statement, first_page);
+            let mut found = Vec::new();
+            while cursor.rows_read() <= rows_left
+                && let Some(rows) = cursor.next(&context).await?
+            {
+                found.extend(rows);
+            }
+            Result::<_>::Ok((found, cursor.rows_read()))
+        });
+        let results = try_join_all(Vec::from_iter(searches)).await?;
 
-/// The tables of a chain of joins, and the conditions of its inner joins and of `WHERE`.
-fn flatten(mut plan: &Plan) -> Option<(Vec<Source<'_>>, Vec<&Expr>)> {
-    let mut sources = Vec::new();
-    let mut conditions = Vec::new();
-    // A filter further down is a policy or belongs to a view, and may have to run first.
-    if let Node::Filter(condition) = &plan.node {
-        conditions = vec![condition];
-        plan = &plan.inputs[0];
+        let mut joined = Vec::new();
+        for (outer, (found, rows_read)) in rows.iter().zip(results) {
+            self.rows_read += rows_read;
+            if self.is_too_large() {
+                return Ok(None);
+            }
+            if found.is_empty() && step.optional.is_some() {
+                self.add_if_passing(step, outer.clone(), &mut joined)?;
+            }
+            self.add_matches(step, outer, found, &mut joined)?;
+        }
+        Ok(Some(joined))
     }
-    while let (
-        Node::Join(kind @ (JoinKind::Inner | JoinKind::Left), on),
-        [
-            left,
-            Plan {
-                node: Node::Scan(scan),
-                ..
-            },
-        ],
-    ) = (&plan.node, &plan.inputs[..])
-    {
-        sources.push((scan, (*kind == JoinKind::Left).then_some(on)));
-        conditions.extend((*kind == JoinKind::Inner).then_some(on));
-        plan = left;
-    }
-    let Node::Scan(first) = &plan.node else {
-        return None;
-    };
-    sources.push((first, None));
-    sources.reverse();
-    conditions.reverse();
-    (sources.len() <= TABLES_MAX
-        && sources
-            .iter()
-            .all(|(scan, _)| matches!(scan.table.kind, TableKind::Table)))
-    .then_some((sources, conditions))
-}
 
-/// Repeatedly takes the first table whose key is known.
-fn order_steps(
-    catalog: &Catalog,
-    mut sources: Vec<Source<'_>>,
-    conditions: &[&Expr],
-    ids: &[usize],
-) -> Option<Vec<Step>> {
-    let conjuncts = |condition: &Expr| {
-        let mut condition = condition.clone();
-        condition.reposition(ids);
-        Vec::from_iter(condition.conjuncts().into_iter().cloned())
-    };
-    let mut steps = Vec::new();
-    let mut untested = Vec::from_iter(conditions.iter().flat_map(|condition| conjuncts(condition)));
-    while !sources.is_empty() {
-        let position = sources.iter().position(|(scan, on)| {
-            let start = ids.iter().position(|id| *id == scan.first).unwrap_or(0);
-            let mut on = on.map(conjuncts);
-            let is_first_and_optional = steps.is_empty() && on.is_some();
-            let step = (!is_first_and_optional).then(|| {
-                Step::new(
-                    catalog,
-                    scan,
-                    start,
-                    on.as_mut().unwrap_or(&mut untested),
-                    &steps,
-                )
-            });
-            step.flatten()
-                .map(|step| {
-                    steps.push(Step {
-                        optional: on,
-                        ..step
-                    })
-                })
-                .is_some()
-        })?;
-        sources.remove(position);
-        steps
-            .last()?
-            .optional
-            .iter()
-            .flatten()
-            .all(|test| is_known(test, &steps))
-            .then_some(())?;
-        steps.last_mut()?.filter = untested
-            .extract_if(.., |test| is_known(test, &steps))
-            .collect();
+    fn add_matches(
+        &mut self,
+        step: &Step,
+        outer: &Row,
+        found: Vec<Row>,
+        joined: &mut Vec<Row>,
+    ) -> Result<()> {
+        self.context.count_rows(step, Stage::Scan, found.len());
+        for own in found {
+            self.bytes_read += row_size(&own);
+            let mut row = outer.clone();
+            let slots = &mut row[step.columns.start..=step.columns.end];
+            for (slot, value) in slots.iter_mut().zip(own) {
+                *slot = value;
+            }
+            self.add_if_passing(step, row, joined)?;
+        }
+        Ok(())
     }
-    untested.is_empty().then_some(steps)
-}
 
-fn is_known(expr: &Expr, steps: &[Step]) -> bool {
-    expr.typed_columns()
-        .all(|(position, _)| steps.iter().any(|step| step.columns.contains(&position)))
+    fn add_if_passing(&self, step: &Step, row: Row, joined: &mut Vec<Row>) -> Result<()> {
+        let passes = all_hold(&step.filter, &row, self.context)?;
+        self.context.count_rows(step, Stage::Output, passes.into());
+        joined.extend(passes.then_some(row));
+        Ok(())
+    }
 }
 
 impl Step {
-    /// If the conditions give the whole primary key, removes those that do.
-    fn new(
-        catalog: &Catalog,
-        scan: &TableScan,
-        start: usize,
-        conditions: &mut Vec<Expr>,
-        earlier: &[Step],
-    ) -> Option<Self> {
-        let mut key = Vec::new();
-        let mut used = Vec::new();
-        let mut searches = Vec::new();
-        for position in scan.table.primary_key()?.columns()? {
-            let is_part = |column: &Expr, value: &Expr| {
-                column.uncast().as_column() == Some(start + position) && is_known(value, earlier)
-            };
-            let (test, mut column, value) =
-                conditions
-                    .iter()
-                    .find_map(|test| match (&test.kind, &test.args[..]) {
-                        (ExprKind::Compare(Comparison::Eq), [column, value] | [value, column])
-                            if is_part(column, value) =>
-                        {
-                            Some((test, column.clone(), value))
-                        }
-                        _ => None,
-                    })?;
-            column.substitute(&|_, ty| Some(Expr::column(position, ty)));
-            searches.push(column.compare(
-                Comparison::Eq,
-                Expr::new(ExprKind::Parameter(0), Vec::new(), value.ty),
-            ));
-            key.push((position, value.clone()));
-            used.push(test.clone());
+    /// The context in which the path finds the rows that belong to one of the earlier tables.
+    fn context_for(&self, context: &Context, row: &[Datum]) -> Arc<Context> {
+        match &self.method {
+            Method::Search {
+                outer,
+                first_parameter,
+                ..
+            } if !outer.is_empty() => {
+                let own = context.parameters()[..*first_parameter].iter();
+                let parameters = own.chain(outer.iter().map(|position| &row[*position]));
+                Context::new(context.scope.clone(), parameters.cloned().collect())
+            }
+            _ => context.shared(),
         }
-        let rules = catalog
-            .rules(scan.table.oid)
-            .ok()
-            .filter(|rules| rules.partitions.is_none())?;
-        let path = Some(AccessPath::new(rules, Some(Expr::and(searches)), []))
-            .filter(AccessPath::is_primary_key_lookup)?;
-        conditions.retain(|test| !used.contains(test));
-        let columns = start..start + scan.table.columns.len();
-        Some(Self {
-            path: Arc::new(path),
-            columns,
-            wanted: Vec::new(),
-            key,
-            optional: None,
-            filter: Vec::new(),
-        })
     }
+}
+
+fn all_hold(tests: &[Expr], row: &[Datum], context: &Context) -> Result<bool> {
+    for test in tests {
+        if !test.is_true(row, &context.eval())? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -1,5 +1,5 @@
-//! Runs a query: from a cached plan if it has one table or only key lookups, and otherwise in the
-//! query engine.
+//! Runs a query: from a cached plan if it has one table or joins few rows through indexes, and
+//! otherwise in the query engine.
 
 pub(crate) mod access;
 pub(crate) mod engine;
@@ -22,31 +22,69 @@ use super::continuous::read_views;
 use super::explain::PlanNode;
 use super::{Context, Rows};
 use crate::catalog::Catalog;
+use crate::foundation::Row;
+use crate::foundation::backoff::Backoff;
 
 /// A query and the engine that runs it.
 pub(crate) enum QueryPlan {
     Simple(Arc<Select>),
     Lookup(Box<Lookup>),
+    Generic(Box<GenericPlan>),
     General(Box<Query>),
+}
+
+/// A query that the engine plans for its first execution, and whenever the lookup gives up.
+pub(crate) struct GenericPlan {
+    pub(crate) lookup: Lookup,
+    query: Query,
+    attempts: Backoff,
+}
+
+impl GenericPlan {
+    async fn try_lookup(&self, context: &Context) -> Result<Option<Vec<Row>>> {
+        let settings = &context.settings;
+        let is_tried = settings
+            .forces_generic_plans
+            .unwrap_or_else(|| settings.uses_nested_loops && self.attempts.attempt());
+        if !is_tried {
+            return Ok(None);
+        }
+        let rows = self.lookup.run(context).await?;
+        if rows.is_some() {
+            self.attempts.succeed();
+        }
+        Ok(rows)
+    }
 }
 
 impl QueryPlan {
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
-        Ok(match query.as_simple() {
-            Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple, query)?)),
-            None if let Some(lookup) = Lookup::new(catalog, query) => {
-                Self::Lookup(Box::new(lookup))
-            }
+        if let Some(simple) = query.as_simple() {
+            return Ok(Self::Simple(Arc::new(Select::new(catalog, simple, query)?)));
+        }
+        Ok(match Lookup::new(catalog, query) {
+            Some(lookup) if lookup.is_generic() => Self::Generic(Box::new(GenericPlan {
+                lookup,
+                query: query.clone(),
+                attempts: Backoff::from_second_execution(),
+            })),
+            Some(lookup) => Self::Lookup(Box::new(lookup)),
             None => Self::General(Box::new(query.clone())),
         })
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Rows> {
+        let at_most_one =
+            |rows: Option<Vec<Row>>| Rows::Ready(rows.expect("only a generic plan gives up"));
         let query = match self {
-            Self::Lookup(lookup) => return lookup.run(context).await.map(Rows::Ready),
+            Self::Lookup(lookup) => return lookup.run(context).await.map(at_most_one),
             Self::Simple(select) if let Some(lookup) = &select.lookup => {
-                return lookup.run(context).await.map(Rows::Ready);
+                return lookup.run(context).await.map(at_most_one);
             }
+            Self::Generic(generic) => match Box::pin(generic.try_lookup(context)).await? {
+                Some(rows) => return Ok(Rows::Ready(rows)),
+                None => &generic.query,
+            },
             Self::Simple(select) => match Box::pin(select.run(context)).await? {
                 Attempt::Done(rows) => return Ok(rows),
                 Attempt::TooLarge(query) => query,
@@ -86,6 +124,10 @@ impl QueryPlan {
                 return Ok(lookup.describe(context));
             }
             Self::Lookup(lookup) => return Ok(lookup.describe(context)),
+            Self::Generic(generic) if context.settings.forces_generic_plans == Some(true) => {
+                return Ok(generic.lookup.describe(context));
+            }
+            Self::Generic(generic) => &generic.query,
             Self::Simple(select) => match select.describe(context).await? {
                 Attempt::Done(plan) => return Ok(plan),
                 Attempt::TooLarge(query) => query,

@@ -2,11 +2,12 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use sql_planner::internal::{Budget, Expr};
 use sql_planner::metadata::TableKind;
-use sql_storage::{KeyRange, ScanOptions, View};
+use sql_storage::{KeyRange, ScanOptions, Search, Transaction, View};
 use sql_types::internal::{Datum, Result};
 
 use super::access::{AccessPath, Keys, Needs};
@@ -47,6 +48,8 @@ pub(crate) struct Cursor {
     open: VecDeque<(Option<Page>, sql_storage::Scan)>,
     /// Entries read from a secondary index whose rows have not been fetched.
     entries: VecDeque<(Bytes, Bytes)>,
+    /// The rows of the first entries, if one request has read both.
+    first_rows: Option<Page>,
     /// The keys of the rows found so far, if the path can find one twice.
     seen: Option<(HashSet<Bytes>, Budget)>,
     /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
@@ -75,6 +78,7 @@ impl Cursor {
             ranges: Default::default(),
             open: Default::default(),
             entries: Default::default(),
+            first_rows: None,
             seen: Default::default(),
             untested: VecDeque::new(),
             partitions: Default::default(),
@@ -95,6 +99,11 @@ impl Cursor {
                 None,
             )
         }
+    }
+
+    /// Includes those that the filter has rejected.
+    pub(crate) fn rows_read(&self) -> usize {
+        self.rows_read
     }
 
     /// The next rows that pass the filter, possibly none, or `None` at the end.
@@ -240,14 +249,20 @@ impl Cursor {
                     }
                 },
             }
+            if self.follows_entries() {
+                Box::pin(self.find_first_rows(context)).await?;
+            }
         }
         let is_indirect = self.path.is_secondary() || self.path.may_repeat();
-        let page = if is_indirect {
+        let page = if let Some(rows) = self.first_rows.take() {
+            Some(rows)
+        } else if is_indirect {
             Box::pin(self.next_indexed_rows(context)).await?
         } else {
             self.next_page(context).await?
         };
         self.rows_read += page.as_ref().map_or(0, Vec::len);
+        self.path.last_rows_read.store(self.rows_read, Relaxed);
         self.bytes_read += page
             .iter()
             .flatten()
@@ -264,6 +279,40 @@ impl Cursor {
         };
         page.map(|page| page.iter().map(decode).collect())
             .transpose()
+    }
+
+    fn follows_entries(&self) -> bool {
+        self.view == View::Statement
+            && self.path.is_secondary()
+            && self.path.has_plain_entries()
+            && (self.path.needs == Needs::Row || !self.exact)
+    }
+
+    /// Reads the first index entries together with their rows, if one request can.
+    async fn find_first_rows(&mut self, context: &Context) -> Result<()> {
+        let search = match self.ranges.make_contiguous() {
+            [] => Search::Keys(self.points.make_contiguous()),
+            [range] => Search::Range {
+                range,
+                reverse: self.path.is_backward(),
+                limit: match self.first_page {
+                    0 => Transaction::FOUND_KEYS_MAX,
+                    expected => expected,
+                },
+            },
+            _ => return Ok(()),
+        };
+        let table = Some(self.path.table().storage);
+        let Some(found) = context.transaction().find(search, table, None).await? else {
+            return Ok(());
+        };
+        self.points.clear();
+        self.ranges = found.rest.into_iter().collect();
+        match found.rows {
+            Some(rows) => self.first_rows = Some(rows),
+            None => self.entries = found.entries.into(),
+        }
+        Ok(())
     }
 
     async fn next_indexed_rows(&mut self, context: &Context) -> Result<Option<Page>> {

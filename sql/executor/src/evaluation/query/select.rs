@@ -5,9 +5,10 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, stream};
-use sql_planner::internal::{Budget, Expr, Query, SimpleSelect, SortKey, row_count};
+use sql_planner::internal::{Budget, Expr, ExprKind, Query, SimpleSelect, SortKey, row_count};
 use sql_planner::side_effects::SideEffects;
 use sql_storage::View;
 use sql_types::internal::{Datum, Result, quote_ident, sort_interruptibly};
@@ -115,7 +116,8 @@ impl Select {
         let lookup = path
             .is_primary_key_lookup()
             .then(|| Lookup::new(catalog, whole))
-            .flatten();
+            .flatten()
+            .filter(|lookup| !lookup.is_generic());
         let whole =
             ((blocks || filters_all) && !whole.plan.is_volatile()).then(|| Box::new(whole.clone()));
         Ok(Self {
@@ -153,6 +155,20 @@ impl Select {
                 .path
                 .as_ref()
                 .is_none_or(|path| path.is_primary_key_lookup())
+    }
+
+    /// Whether it returns one row of constants and parameters.
+    pub(crate) fn is_constant(&self) -> bool {
+        let is_given =
+            |expr: &Expr| matches!(expr.kind, ExprKind::Literal(_) | ExprKind::Parameter(_));
+        let query = &self.query;
+        query.table.is_none()
+            && query.filter.is_none()
+            && query.aggregates.is_empty()
+            && query.order.is_empty()
+            && query.limit.is_none()
+            && query.offset.is_none()
+            && query.output.iter().all(is_given)
     }
 
     pub(crate) fn as_expression(&self) -> Option<&Expr> {
@@ -207,6 +223,15 @@ impl Select {
 
     fn needs_sort(&self) -> bool {
         !self.query.order.is_empty() && self.path.as_ref().is_some_and(|path| !path.is_ordered())
+    }
+
+    /// Whether the last execution has read too few rows for the query engine. This one then needs
+    /// no request to count them. If the table has grown, the next one does.
+    fn was_small(&self, context: &Context) -> bool {
+        self.path.as_ref().is_some_and(|path| {
+            path.uses_index()
+                || (path.last_rows_read.load(Relaxed) as f64) < context.min_columnar_rows()
+        })
     }
 
     /// The query, if it would scan a table that is large enough for the query engine.
@@ -347,6 +372,7 @@ impl Select {
         context: &Context,
     ) -> Result<Attempt<'a, Rows>> {
         if self.whole.is_some()
+            && !self.was_small(context)
             && let Some(whole) = Box::pin(self.large_scan(context)).await?
         {
             return Ok(Attempt::TooLarge(whole));
@@ -513,14 +539,31 @@ impl Execution {
         let query = &self.select.query;
         let needed = self.skip.saturating_add(self.remaining);
         if let Some(path) = &select.path {
-            if let Some(request) = select.lock
-                && let Some(rows) = Box::pin(path.lock_directly(context, request)).await?
-            {
-                self.pending = rows.into();
-                return Ok(true);
-            }
             let stops_early =
                 query.limit.is_some() && query.aggregates.is_empty() && !select.needs_sort();
+            if let Some(request) = select.lock {
+                let mut rows = Box::pin(path.lock_directly(context, request)).await?;
+                if rows.is_none() && !self.is_row_wise && !select.needs_sort() {
+                    let limit = stops_early.then_some(needed);
+                    let mode = match query.lock.as_ref().map(|lock| lock.strength) {
+                        Some(sql_planner::locking::LockStrength::KeyShare) => {
+                            sql_storage::LockMode::KeyShare
+                        }
+                        Some(sql_planner::locking::LockStrength::Share) => {
+                            sql_storage::LockMode::Share
+                        }
+                        Some(sql_planner::locking::LockStrength::NoKeyUpdate) => {
+                            sql_storage::LockMode::NoKeyUpdate
+                        }
+                        _ => sql_storage::LockMode::Update,
+                    };
+                    rows = Box::pin(path.find_and_lock(context, mode, limit)).await?;
+                }
+                if let Some(rows) = rows {
+                    self.pending = rows.into();
+                    return Ok(true);
+                }
+            }
             let expected_rows = if select.reads_extreme {
                 Some(1)
             } else {
@@ -634,7 +677,7 @@ async fn next_rows(cursor: &mut Option<Cursor>, context: &Context) -> Result<Opt
     }
 }
 
-fn compare(order: &[SortKey], a: &[Datum], b: &[Datum]) -> Ordering {
+pub(super) fn compare(order: &[SortKey], a: &[Datum], b: &[Datum]) -> Ordering {
     let orderings = order.iter().zip(a.iter().zip(b)).map(|(key, (a, b))| {
         let reverse = if a.is_null() || b.is_null() {
             key.nulls_first

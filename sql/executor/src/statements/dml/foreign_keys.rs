@@ -489,6 +489,12 @@ impl Link {
     ) -> Result<()> {
         let transaction = context.transaction();
         let (keys, tables) = self.parent_keys(context, &values)?;
+        let row_tables = tables.iter().map(|table| Some(table.as_ref()?.storage));
+        if event == KeyEvent::Referenced
+            && transaction.assume_present(keys.iter().zip(row_tables))?
+        {
+            return Ok(());
+        }
         if event == KeyEvent::Referenced && tables.iter().any(Option::is_some) {
             // FOR UPDATE locks only the parent's row, not its index entries.
             let entries = transaction.get(&keys, View::Latest).await?;

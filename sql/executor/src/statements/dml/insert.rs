@@ -115,6 +115,11 @@ impl Insert {
             )
     }
 
+    /// Whether a key that is in use is an error, and so rare.
+    pub(crate) fn expects_new_keys(&self) -> bool {
+        self.upsert.is_none()
+    }
+
     /// For `EXPLAIN`: the table, and the query that supplies the rows.
     pub(crate) fn describe(&self) -> (&str, Input<'_>) {
         let input = match &self.source {

@@ -145,13 +145,7 @@ impl Modify {
             handoff,
             ..Returning::new(context, &self.returning)
         };
-        if let Source::Table(path) = &self.source
-            && self.rules.triggers.is_empty()
-            && !self.rules.is_row_wise
-            && let Some(rows) = path
-                .lock_directly(context, LockRequest::blocking(self.lock_mode()))
-                .await?
-        {
+        if let Some(rows) = self.lock_in_one_request(context).await? {
             self.change(context, rows, &mut target, &mut returning)
                 .await?;
         } else {
@@ -159,6 +153,24 @@ impl Modify {
         }
         target.finish().await?;
         Ok((returning.count, returning.rows))
+    }
+
+    /// Finds and locks all rows, unless that takes a scan and a recheck.
+    async fn lock_in_one_request(&self, context: &Context) -> Result<Option<Vec<Row>>> {
+        let Source::Table(path) = &self.source else {
+            return Ok(None);
+        };
+        // A trigger could change a row before the statement gets to it.
+        if !self.rules.triggers.is_empty() || self.rules.is_row_wise {
+            return Ok(None);
+        }
+        let request = LockRequest::blocking(self.lock_mode());
+        match path.lock_directly(context, request).await? {
+            None if !self.is_row_wise => {
+                Box::pin(path.find_and_lock(context, self.lock_mode(), None)).await
+            }
+            rows => Ok(rows),
+        }
     }
 
     /// Runs one statement on a table and on those that inherit from it.

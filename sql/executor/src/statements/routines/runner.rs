@@ -268,7 +268,9 @@ impl Interpreter<'_> {
     ) -> Result<Executed> {
         let context = self.context();
         // The calling statement can be restarted until its catalog has been verified.
-        context.wait(context.transaction().finish_statement())?;
+        if !context.transaction().is_statement_finished() {
+            context.wait(context.transaction().finish_statement())?;
+        }
         if let Statement::Utility(Utility::Do(body)) = &sql.statement
             && self.can_write
         {
@@ -292,7 +294,10 @@ impl Interpreter<'_> {
                 if restarts > 0 {
                     scope.refresh_catalog().await?;
                 }
-                let error = match self.attempt(&mut scope, sql, values, consumer).await {
+                let error = match self
+                    .attempt(&mut scope, sql, values, consumer, restarts == 0)
+                    .await
+                {
                     Ok(done) => return Ok(Some(done)),
                     Err(error) => error,
                 };
@@ -357,6 +362,7 @@ impl Interpreter<'_> {
         sql: &Sql,
         values: Values<'_>,
         consumer: Consumer,
+        is_first: bool,
     ) -> Result<(Executed, Option<Arc<Plan>>)> {
         let is_query = matches!(
             sql.statement,
@@ -417,9 +423,16 @@ impl Interpreter<'_> {
                         )
                     });
                 }
+                // A short statement sends one request at a time anyway.
+                let _blocking = plan.is_short.then(|| context.transaction().block_thread());
                 match consumer {
                     _ if let Destination::Explain(options) = destination => {
                         Box::pin(Outcome::explained(&plan, &context, *options)).await?
+                    }
+                    _ if is_first && let Some(assuming) = plan.start_assuming(&context) => {
+                        let outcome = plan.run_assuming(&context).await?;
+                        plan.confirmed(assuming.confirm().await)?;
+                        outcome
                     }
                     Consumer::FirstRows(count) => {
                         plan.run_for(&context, Demand::First(count)).await?

@@ -66,8 +66,12 @@ impl State {
                 serialization_failure("the table's definition changed")
             });
         }
+        self.hold_guard(key);
+        Ok(())
+    }
+
+    pub(in crate::transaction) fn hold_guard(&mut self, key: Bytes) {
         self.pending_guards.retain(|(_, pending)| *pending != key);
         self.held_guards.insert(key, self.savepoints);
-        Ok(())
     }
 }

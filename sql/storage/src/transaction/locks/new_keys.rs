@@ -3,7 +3,7 @@
 //! Two transactions that insert the same key both lock it while it is absent. The second waits, and
 //! then finds the key in use, or free again after a rollback.
 
-use super::request::{KeyLock, Policy};
+use super::request::{KeyLock, KeyReply, Policy};
 use super::{LockMode, LockWait, Locked};
 use crate::place::STORAGE_ID_BYTES;
 use crate::range::successor;
@@ -24,6 +24,9 @@ impl Transaction {
     /// the `fallback` mode.
     #[doc(hidden)]
     pub async fn lock_new_keys(&self, keys: &[Bytes], fallback: LockMode) -> Result<Vec<Locked>> {
+        if self.assume_absent(keys)? {
+            return Ok(self.with_own_writes(keys, vec![KeyReply::default(); keys.len()]));
+        }
         let request = if self.0.database.is_level_4() {
             (LockMode::NoKeyUpdate, Policy::NewKey)
         } else {
@@ -38,7 +41,8 @@ impl Transaction {
     /// Those keys are free, and are removed from the list.
     #[doc(hidden)]
     pub async fn lock_vacant_keys(&self, keys: &mut Vec<Bytes>) -> Result<()> {
-        if keys.len() < RUN_KEYS_MIN || !self.0.database.is_level_4() {
+        let is_assuming = self.state().assumptions.is_some();
+        if keys.len() < RUN_KEYS_MIN || !self.0.database.is_level_4() || is_assuming {
             return Ok(());
         }
         // A run is a request of its own, which does not carry them.

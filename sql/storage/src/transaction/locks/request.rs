@@ -189,12 +189,6 @@ impl<'a> KeyLock<'a> {
     }
 
     fn append_to(&self, args: Args) -> Args {
-        let mode = match self.mode {
-            LockMode::KeyShare => "KEYSHARE",
-            LockMode::Share => "SHARE",
-            LockMode::NoKeyUpdate => "NOKEYUPDATE",
-            LockMode::Update => "UPDATE",
-        };
         let policy = match self.policy {
             Policy::Key(LockWait::Block) => "WAIT",
             Policy::Key(LockWait::NoWait) => "NOWAIT",
@@ -206,7 +200,18 @@ impl<'a> KeyLock<'a> {
             Policy::NewKey => "NEW",
             Policy::Run => "RUN",
         };
-        args.arg(mode).arg(policy).arg(self.key)
+        args.arg(self.mode.keyword()).arg(policy).arg(self.key)
+    }
+}
+
+impl LockMode {
+    pub(in crate::transaction) fn keyword(self) -> &'static str {
+        match self {
+            LockMode::KeyShare => "KEYSHARE",
+            LockMode::Share => "SHARE",
+            LockMode::NoKeyUpdate => "NOKEYUPDATE",
+            LockMode::Update => "UPDATE",
+        }
     }
 }
 

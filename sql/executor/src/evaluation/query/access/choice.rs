@@ -36,7 +36,7 @@ pub(super) struct Choice {
     /// Set if the index yields the requested order; true if it must be read backward.
     pub(super) backward: Option<bool>,
     /// A full scan costs 1.
-    cost: f64,
+    pub(super) cost: f64,
 }
 
 pub(super) struct IndexSearch {

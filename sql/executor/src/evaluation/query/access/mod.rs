@@ -11,6 +11,7 @@ mod selectivity;
 mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub(crate) struct AccessPath {
     choice: Choice,
     /// The paths through the partitions that executions have chosen.
     partitions: Mutex<BTreeMap<Oid, Arc<AccessPath>>>,
+    /// How many rows the last execution has read, before the filter.
+    pub(crate) last_rows_read: AtomicUsize,
 }
 
 /// What is needed of each row that a secondary index finds.
@@ -117,46 +120,50 @@ impl AccessPath {
     fn with_choice(
         rules: Arc<Rules>,
         filter: Option<Expr>,
-        mut columns: BTreeSet<usize>,
+        columns: BTreeSet<usize>,
         choice: Choice,
     ) -> Self {
-        if let [
-            IndexSearch {
-                method: Method::Nearest(search),
-                ..
-            },
-        ] = &choice.searches[..]
-        {
-            columns.extend(search.distance.columns());
-            columns.insert(rules.table.key_position());
-        }
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
         let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
-        let mut read: BTreeSet<_> = rest
-            .iter()
-            .flat_map(Expr::columns)
-            .chain(columns.iter().copied())
-            .collect();
-        read.remove(&rules.table.key_position());
-        let needs = match &choice.searches[..] {
-            _ if read.is_empty() => Needs::Key,
-            [search] if read.is_subset(&rules.indexes[search.index].covered) => Needs::Entry,
-            _ => Needs::Row,
-        };
-        columns.extend(filter.iter().flat_map(Expr::columns));
-        let wanted = (0..=rules.table.key_position())
-            .map(|position| columns.contains(&position))
-            .collect();
-        Self {
+        let mut path = Self {
             residual: (!rest.is_empty()).then(|| Expr::and(rest)),
             rules,
             filter,
-            wanted,
-            needs,
+            wanted: Vec::new(),
+            needs: Needs::Row,
             choice,
             partitions: Mutex::default(),
+            last_rows_read: AtomicUsize::new(usize::MAX),
+        };
+        path.set_columns(columns);
+        path
+    }
+
+    /// Chooses the columns that the caller reads.
+    pub(crate) fn set_columns(&mut self, mut columns: BTreeSet<usize>) {
+        let key_position = self.rules.table.key_position();
+        if let Some((_, search)) = self.nearest() {
+            columns.extend(search.distance.columns());
+            columns.insert(key_position);
         }
+        let mut read = columns.clone();
+        read.extend(self.residual.iter().flat_map(Expr::columns));
+        read.remove(&key_position);
+        self.needs = match &self.choice.searches[..] {
+            _ if read.is_empty() => Needs::Key,
+            [search] if read.is_subset(&self.rules.indexes[search.index].covered) => Needs::Entry,
+            _ => Needs::Row,
+        };
+        columns.extend(self.filter.iter().flat_map(Expr::columns));
+        self.wanted = (0..=key_position)
+            .map(|position| columns.contains(&position))
+            .collect();
+    }
+
+    /// Relative to a scan of the whole table.
+    pub(crate) fn cost(&self) -> f64 {
+        self.choice.cost
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -226,13 +233,25 @@ impl AccessPath {
 
     /// Whether the filter only names the row's primary key.
     pub(crate) fn is_primary_key_lookup(&self) -> bool {
+        self.finds_one_row() && !self.is_secondary() && self.residual.is_none()
+    }
+
+    /// Whether it reads one key of a unique index.
+    pub(crate) fn finds_one_row(&self) -> bool {
         let [search] = &self.choice.searches[..] else {
             return false;
         };
         let index = &self.rules.indexes[search.index];
-        index.definition.primary
-            && self.residual.is_none()
-            && matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
+        matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
+    }
+
+    /// Whether it reads one B-tree whose keys are rows, or whose values are just the keys of rows.
+    pub(crate) fn has_plain_entries(&self) -> bool {
+        matches!(
+            &self.choice.searches[..],
+            [IndexSearch { index, method: Method::Btree(_) }]
+                if self.rules.indexes[*index].covered.is_empty()
+        )
     }
 
     /// Whether every index is searched by equality on one of these columns.
