@@ -166,6 +166,7 @@ def services(server: Job) -> list[Job]:
         Job("rstmdb/failover", "python3 ci/rcp/failover.py", rstmdb),
         suites.sdk_test("100_workers", server),
         *suites.connect(server, connectors),
+        Job("connect/chart", "flock target/chart.lock python3 ci/package/chart_connectors.py", (server, connectors)),
         Job("connect/postgres_18", "python3 ci/connect/full/postgres_18.py", (server, connectors, *postgres_18)),
     ]
 
