@@ -75,6 +75,11 @@ impl TransactionId {
         KeyRange::prefix(&self.with_prefix(STAGED))
     }
 
+    /// The row of one of them.
+    pub(crate) fn part(self, index: u64) -> Vec<u8> {
+        [&self.with_prefix(STAGED)[..], &index.to_be_bytes()].concat()
+    }
+
     /// Its encoding after `prefix`. That is the key of its row of that kind.
     pub(crate) fn with_prefix(self, prefix: &[u8]) -> Vec<u8> {
         let client = self.client.to_be_bytes();

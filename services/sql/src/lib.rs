@@ -11,7 +11,7 @@
 //! | Locks and deadlocks | `locks`, `lock_table`, `leases`; `rows` and `moves` for changed rows |
 //! | A whole statement in one request | `program` |
 //! | A commit in one store | `commit`, `validation`, `apply` |
-//! | A commit that is too large for one request | `staging`, `large_commit` |
+//! | A commit that is too large for one request | `staging`, `large_commit`, `overlay` |
 //! | A commit in several stores | `two_phase`, `pending`, `recovery`; `home` for its timestamp |
 //!
 //! Each command is one transaction of its store. An error after a write rolls that back, and also
@@ -31,6 +31,7 @@ mod locks;
 mod maintenance;
 mod moves;
 mod operation;
+mod overlay;
 mod pending;
 mod prefetch;
 mod program;

@@ -9,6 +9,7 @@
 use crate::layout::{PENDING, TransactionId, number, pack, pack_args, unpack};
 use crate::lock_table::END_TRANSACTION;
 use crate::operation::{self, Operation};
+use crate::overlay::PartIndex;
 use crate::state::{release_locks, state};
 use crate::timeline::Timestamp;
 use crate::validation::Ranges;
@@ -47,6 +48,8 @@ pub(crate) struct Pending {
     /// Zero if it was prepared under an earlier leader, which makes it look old enough to resolve.
     pub(crate) prepared_ms: u64,
     pub(crate) writes: Ranges,
+    /// While it is applied, this lets readers go on.
+    pub(crate) parts: Option<PartIndex>,
 }
 
 impl Pending {
@@ -61,6 +64,7 @@ impl Pending {
                 Phase::Marked | Phase::Logged => 0,
             },
             prepared_ms: 0,
+            parts: None,
             writes: Ranges::written_by(operations),
         }
     }
@@ -219,7 +223,8 @@ pub(crate) fn log_applying(
     }
     let arguments = Args::new(&arguments);
     let remaining = operation::parse(arguments)?;
-    let pending = Pending::new(Phase::Applying(timestamp), UNUSED_PRIMARY, &remaining);
+    let mut pending = Pending::new(Phase::Applying(timestamp), UNUSED_PRIMARY, &remaining);
+    pending.parts = state(ctx).part_indexes.take(id);
     log(ctx, id, pending, arguments)
 }
 

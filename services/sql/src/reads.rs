@@ -2,6 +2,7 @@
 
 use crate::args::{flag, key_range, list};
 use crate::layout::pack;
+use crate::overlay::{self, Writes};
 use crate::request::{Request, View};
 use crate::state::state;
 use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
@@ -17,18 +18,19 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let view = View::parse(args)?;
     let keys = list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))?;
     request.take_snapshot(ctx)?;
-    request.check_pending(ctx, view, |pending| {
-        keys.iter().any(|key| pending.writes_key(key))
-    })?;
 
     let mut values = Vec::new();
     let mut bytes = 0;
     for key in keys {
+        let staged = overlay::read_key(ctx, &mut request, view, key)?;
         let revision = match view {
             View::Snapshot => request.snapshot_revision(ctx, key),
             View::Latest => request.latest_revision(key),
         };
-        let value = request.read(ctx, key, revision)?.map(|entry| entry.value);
+        let value = match &staged {
+            Some(value) => value.as_deref(),
+            None => request.read(ctx, key, revision)?.map(|entry| entry.value),
+        };
         values.push(Value::from(value));
         bytes += value.map_or(0, <[u8]>::len);
         if bytes >= REPLY_BYTES {
@@ -45,7 +47,13 @@ pub(crate) fn read_row(
     key: &[u8],
     page: &mut Page,
 ) -> Result<bool> {
-    request.check_pending(ctx, View::Snapshot, |pending| pending.writes_key(key))?;
+    if let Some(staged) = overlay::read_key(ctx, request, View::Snapshot, key)? {
+        if let Some(value) = &staged {
+            pack(&mut page.rows, key);
+            pack(&mut page.rows, value);
+        }
+        return Ok(staged.is_some());
+    }
     let revision = request.snapshot_revision(ctx, key);
     let Some(entry) = request.read(ctx, key, revision)? else {
         return Ok(false);
@@ -86,8 +94,8 @@ impl Page {
     }
 
     /// Returns whether it takes more keys.
-    fn add(&mut self, key: &[u8], entry: Option<Entry<'_>>) -> bool {
-        if let Some(entry) = entry {
+    fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        if let Some(value) = value {
             // The other rows are probably as large as the first. Allow a quarter more.
             if self.found == 1 {
                 let expected_rows = BATCH_KEYS_MAX.min(self.rows_max as usize);
@@ -95,7 +103,7 @@ impl Page {
                 self.rows.reserve(expected_bytes.min(REPLY_BYTES));
             }
             pack(&mut self.rows, key);
-            pack(&mut self.rows, entry.value);
+            pack(&mut self.rows, value);
             self.found += 1;
         }
         self.examined += 1;
@@ -131,7 +139,13 @@ pub(crate) fn read_page(
     reverse: bool,
     limit: u64,
 ) -> Result<Page> {
-    request.check_pending(ctx, view, |pending| pending.writes_within(range))?;
+    let overlay = overlay::read_range(ctx, request, view, range, reverse)?;
+    let range = overlay.as_ref().map_or(range, |(window, _)| &window.range);
+    let no_writes = Writes::new();
+    let mut staged = Staged::new(
+        overlay.as_ref().map_or(&no_writes, |(_, writes)| writes),
+        reverse,
+    );
     let mut page = Page {
         rows_max: limit,
         ..Page::default()
@@ -147,21 +161,70 @@ pub(crate) fn read_page(
     };
     // The scan also visits keys that were created after `revision`, so it finds the late ones.
     let visit = |key: &[u8], entry: Option<Entry<'_>>| {
+        match staged.add_through(Some(key), &mut page) {
+            _ if page.last_key.is_some() => return false,
+            true => return true,
+            false => {}
+        }
         if last_late.is_some()
             && let Some(late) = request.visible.late_change(ctx, key)
             && let Ok(late_entry) = ctx.get_at(key, late)
         {
-            return page.add(key, late_entry);
+            return page.add(key, late_entry.map(|entry| entry.value));
         }
-        page.add(key, entry)
+        page.add(key, entry.map(|entry| entry.value))
     };
     if reverse {
         ctx.scan_back_at(range, revision, visit)?;
     } else {
         ctx.scan_at(range, revision, visit)?;
     }
+    staged.add_through(None, &mut page);
+    if let Some((window, _)) = &overlay {
+        page.last_key = page.last_key.or_else(|| window.last_key.clone());
+    }
     request.show_range(ctx, range, last_late.unwrap_or(revision));
     Ok(page)
+}
+
+/// The unapplied writes that a scan has yet to reach, with the next one last.
+struct Staged<'a> {
+    writes: Vec<(&'a Vec<u8>, &'a Option<Vec<u8>>)>,
+    is_reverse: bool,
+}
+
+impl<'a> Staged<'a> {
+    fn new(writes: &'a Writes, is_reverse: bool) -> Staged<'a> {
+        let mut writes = Vec::from_iter(writes);
+        if !is_reverse {
+            writes.reverse();
+        }
+        Staged { writes, is_reverse }
+    }
+
+    /// Adds those up to a stored key, or all, until the page is full. Returns whether one has
+    /// replaced that key.
+    fn add_through(&mut self, stored: Option<&[u8]>, page: &mut Page) -> bool {
+        let is_reverse = self.is_reverse;
+        let is_due = |key: &[u8]| {
+            stored.is_none_or(|stored| {
+                if is_reverse {
+                    key >= stored
+                } else {
+                    key <= stored
+                }
+            })
+        };
+        while page.last_key.is_none()
+            && let Some((key, value)) = self.writes.pop_if(|(key, _)| is_due(key))
+        {
+            page.add(key, value.as_deref());
+            if stored == Some(key) {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 /// `SQL.COUNT` is an estimate for the planner: it includes commits that are not yet visible or
@@ -205,9 +268,13 @@ pub(crate) fn changes(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
     let since = args.unsigned("since")?;
     let examined = args.unsigned("examined")?;
     request.take_snapshot(ctx)?;
+    let revision = request.base_revision(&range.start);
+    // No revision stands for such contents, and a cache may have them from a later snapshot.
+    if overlay::is_overlaid(ctx, &range) {
+        return request.reply(ctx, array![revision, Value::Null, Value::Null, true]);
+    }
     request.check_pending(ctx, View::Snapshot, |pending| pending.writes_within(&range))?;
 
-    let revision = request.base_revision(&range.start);
     // With timestamps, either side of the comparison may include late revisions.
     let has_timestamps = state(ctx).timeline.highest_seen() > 0;
     let newest = if has_timestamps {

@@ -11,7 +11,7 @@ use crate::layout::{CATALOG, FORMAT, TransactionId, create_store, number};
 use crate::leases::expire_leases;
 use crate::pending::{Pending, Phase};
 use crate::state::{load, state};
-use crate::timeline::{Timestamp, Visible, is_timestamp};
+use crate::timeline::{Visible, is_timestamp};
 use crate::{BATCH_KEYS_MAX, home};
 use std::cell::Cell;
 use store::{Args, Context, Entry, Error, KeyRange, Result, Revision, Store, Value, array};
@@ -186,15 +186,7 @@ impl Request {
         view: View,
         overlaps: impl Fn(&Pending) -> bool,
     ) -> Result<()> {
-        let sees_through = match view {
-            View::Latest => Timestamp::MAX,
-            View::Snapshot if is_timestamp(self.snapshot) => self.snapshot,
-            // Any pending commit may have been acknowledged to its client already.
-            View::Snapshot if self.has_new_snapshot => Timestamp::MAX,
-            // A pending commit will get a later revision.
-            View::Snapshot => return Ok(()),
-        };
-        let is_in_the_way = |pending: &Pending| pending.after < sees_through && overlaps(pending);
+        let is_in_the_way = |pending: &Pending| self.may_see(view, pending) && overlaps(pending);
         let found = state(ctx)
             .pending
             .iter()
@@ -202,6 +194,18 @@ impl Request {
         match found {
             Some((id, _)) => Err(self.blocked_by(ctx, id)),
             None => Ok(()),
+        }
+    }
+
+    /// Whether a commit may belong in what the request reads. For one that is being applied, that
+    /// is certain.
+    pub(crate) fn may_see(&self, view: View, pending: &Pending) -> bool {
+        match view {
+            View::Latest => true,
+            View::Snapshot if is_timestamp(self.snapshot) => pending.after < self.snapshot,
+            // Any pending commit may have been acknowledged to its client already. It will get a
+            // later revision than an earlier snapshot has.
+            View::Snapshot => self.has_new_snapshot,
         }
     }
 

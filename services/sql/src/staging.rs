@@ -5,10 +5,11 @@
 //! left the lock table.
 
 use crate::args::{self, HEADER_ARGS};
-use crate::layout::{STAGED, TransactionId, pack_args, unpack};
+use crate::layout::{TransactionId, pack_args, unpack};
 use crate::maintenance::Task;
 use crate::operation::{self, Operation};
 use crate::request::Request;
+use crate::state::state;
 use store::limits::Allocation;
 use store::{Args, Context, Error, Result, Store, Value};
 
@@ -48,10 +49,17 @@ pub(crate) fn force_stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<
         ));
     }
 
-    let key = [&request.id.with_prefix(STAGED)[..], &index.to_be_bytes()].concat();
+    let key = request.id.part(index);
     let mut part = Vec::new();
     pack_args(&mut part, *args)?;
     ctx.put_row(&key, &part)?;
+    let cache_bytes_max = ctx.cache_bytes_max();
+    let state = state(ctx);
+    if state.clock.is_some() || state.timeline.highest_seen() > 0 {
+        state
+            .part_indexes
+            .add_part(request.id, index, &operations, cache_bytes_max);
+    }
     // That task starts the deletion of abandoned parts.
     Task::Compact.schedule(ctx)?;
     request.reply(ctx, Value::Null)

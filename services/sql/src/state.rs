@@ -10,6 +10,7 @@ use crate::layout::{HIGHEST_TIMESTAMP, TransactionId, number};
 use crate::leases::Leases;
 use crate::lock_table::{END_TRANSACTION, LockTable};
 use crate::moves::Moves;
+use crate::overlay::PartIndexes;
 use crate::pending::PendingTable;
 use crate::recovery::AbortedTransactions;
 use crate::timeline::Timeline;
@@ -27,6 +28,7 @@ pub(crate) struct State {
     pub(crate) timeline: Timeline,
     pub(crate) pending: PendingTable,
     pub(crate) footprints: Footprints,
+    pub(crate) part_indexes: PartIndexes,
     pub(crate) aborted: AbortedTransactions,
     /// Only the home store of a distributed database has one.
     pub(crate) clock: Option<Clock>,
@@ -89,6 +91,7 @@ pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint:
     if savepoint == END_TRANSACTION {
         let now = ctx.revision().max(state(ctx).timeline.highest_seen());
         state(ctx).footprints.note_end(id, now);
+        state(ctx).part_indexes.take(id);
     }
     state(ctx).locks.release(id, savepoint);
     ctx.raise(id.signal());
