@@ -9,6 +9,7 @@ pub mod cluster;
 mod commands;
 mod compat;
 mod condition;
+mod connectors;
 pub mod exec;
 pub mod groups;
 pub mod indexes;

@@ -143,6 +143,7 @@ pub struct SharedState {
     pub groups: Groups,
     /// The state of links and sinks.
     pub(crate) region_reports: regions::status::Reports,
+    pub(crate) connector_reports: crate::connectors::Reports,
     /// Hot restart state.
     pub succession: HotRestart,
     /// The imports that have suspended expiry.
@@ -270,6 +271,7 @@ impl SharedState {
             cluster: ClusterState::default(),
             groups: Groups::default(),
             region_reports: Default::default(),
+            connector_reports: Default::default(),
             succession: HotRestart::default(),
             importers: Importers::default(),
             counter_floor: Arc::default(),

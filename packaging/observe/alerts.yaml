@@ -119,6 +119,43 @@ groups:
         annotations:
           summary: "Sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind"
           description: "Unsent keys cannot be evicted. Start its connector, or drop the sink."
+      - alert: CorewheelSinkDown
+        expr: >-
+          max by (job, namespace, sink) (corewheel_sink_lag_seconds) > 60 and on (job, namespace, sink)
+          label_replace(max by (job, namespace, name) (corewheel_connector_up{kind="sink"}) == 0, "sink", "$1", "name", "(.*)")
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Sink {{ $labels.sink }} has unsent changes and no working connector"
+          description: "Start its connector, or check its log and its database."
+      - alert: CorewheelMirrorDown
+        expr: max by (job, namespace, name) (corewheel_connector_up{kind="mirror"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.name }} has no running connector"
+          description: "Clients read outdated data, and its slot retains WAL. Start it, or run CONNECTOR DROP if it is retired."
+      - alert: CorewheelMirrorBehind
+        expr: max by (job, namespace, mirror) (corewheel_mirror_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind"
+          description: "`corewheel doctor` shows its last error."
+      - alert: CorewheelMirrorCopying
+        expr: max by (job, namespace, mirror) (corewheel_mirror_copying_tables) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has been copying for an hour"
+          description: "The keys of those tables may be outdated. The connector's log shows its progress, or what it waits for."
+      - alert: CorewheelMirrorRejectsRows
+        expr: max by (job, namespace, mirror) (corewheel_mirror_rejected_rows) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has set {{ $value }} rows aside"
+          description: "They have no keys. The connector's log names each row and the cause."
       - alert: CorewheelLoginsFail
         expr: rate(corewheel_access_denied_total{reason="login"}[5m]) > 1
         for: 5m

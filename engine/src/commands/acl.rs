@@ -364,6 +364,7 @@ fn is_level_6(name: &str) -> bool {
             "@bloom"
                 | "clusterscan"
                 | "commandlog"
+                | "connector"
                 | "increx"
                 | "json.numpowby"
                 | "xcfgset"

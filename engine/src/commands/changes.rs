@@ -3,6 +3,7 @@
 
 use super::CommandContext;
 use super::groups::json_reply;
+use crate::connectors::{Kind, Report};
 use crate::mesh::scatter_gather::{CoreQuery, CoreResponse};
 use base::request::Request;
 use netio::Kernel;
@@ -152,7 +153,6 @@ fn named_sink<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request) -> Outc
     sink.ok_or_else(|| format!("NOSINK this namespace has no sink {}", edits::quoted(name)))
 }
 
-/// Replies once the definition is durable and in force on every core.
 fn edit<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     request: &Request,
@@ -174,11 +174,16 @@ fn edit<K: Kernel>(
         catalog.edit_changes(request.db, |known| known.edited(now, entropy, change))
     });
     edited.map_err(|why| format!("ERR {why}"))?;
+    reply_when_defined(ctx);
+    Ok(())
+}
+
+/// Replies once the catalog is durable and in force on every core.
+pub(super) fn reply_when_defined<K: Kernel>(ctx: &mut CommandContext<'_, K>) {
     ctx.scatter(
         CoreQuery::Settings(ctx.settings().clone()),
         Box::new(|_, _, reply| reply.ok()),
     );
-    Ok(())
 }
 
 /// `REGION RESUME NOTHING-LOST`
@@ -199,10 +204,7 @@ fn resume<K: Kernel>(
     ctx.shared()
         .catalog
         .change(|catalog| catalog.resume(request.db, now));
-    ctx.scatter(
-        CoreQuery::Settings(ctx.settings().clone()),
-        Box::new(|_, _, reply| reply.ok()),
-    );
+    reply_when_defined(ctx);
     Ok(())
 }
 
@@ -270,6 +272,11 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
         cursor: cursor.encode(),
     };
     let now = ctx.now_ms();
+    let id = (request.db, Kind::Sink, sink.name.clone());
+    let shared = ctx.shared();
+    shared
+        .connector_reports
+        .record(&shared.catalog.get(), id, Report::of_sink(), now);
     let page = |response| {
         if let CoreResponse::SinkPage(page) = response {
             Some(*page)

@@ -51,6 +51,9 @@ pub(super) fn exposition<K: Kernel>(
         ctx.settings(),
         &mut out,
     );
+    if super::connector::receives_reports(ctx) {
+        crate::connectors::collect(&super::connector::list(ctx), &mut out);
+    }
     ctx.shared().sql.collect(&mut out);
     ctx.shared().custom_metrics.collect(&mut out);
     ctx.shared().shares.collect(gateway, &mut out);

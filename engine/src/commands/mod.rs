@@ -14,6 +14,7 @@ mod commandlog;
 mod compression;
 mod config;
 mod connection;
+mod connector;
 mod context;
 mod debug;
 mod failover;
@@ -251,6 +252,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
             search::handle
         }
         _ if name.starts_with("region|") || name.starts_with("sink|") => changes::handle,
+        _ if name.starts_with("connector|") => connector::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
         _ => return None,

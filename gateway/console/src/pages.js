@@ -7,6 +7,7 @@ export const pages = [
   { id: "overview", title: "Overview", icon: "M3 12h4l3-8 4 16 3-8h4" },
   { id: "cluster", title: "Cluster", icon: "M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3" },
   { id: "regions", title: "Regions", icon: "M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0M3 12h18M12 3c5 5 5 13 0 18M12 3c-5 5-5 13 0 18" },
+  { id: "connectors", title: "Connectors", icon: "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0zM12 18v3" },
   { id: "data", title: "Data", icon: "M4 6a8 3 0 0 0 16 0A8 3 0 0 0 4 6v12a8 3 0 0 0 16 0V6M4 12a8 3 0 0 0 16 0" },
   { id: "search", title: "Search", icon: "M4 5h16l-6 7.5V20l-4-2v-5.5z" },
   { id: "coordination", title: "Coordination", icon: "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2" },

@@ -1,5 +1,5 @@
-//! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links
-//! and sinks, which all cores share and which are persisted as system records.
+//! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links,
+//! sinks and mirrors, which all cores share and which are persisted as system records.
 
 use crate::records::fork::Fork;
 use crate::records::{FORMAT_VERSION, SystemRecordError};
@@ -10,7 +10,7 @@ use shards::change_index::{Definition, Definitions, Sink};
 use shards::number::parse_u64;
 use shards::stores::{STORES_MAX, StoreCounts};
 use shards::system::Records;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use wire::ServerError;
@@ -27,6 +27,10 @@ const LEXICON_PREFIX: &[u8] = b"index/words/";
 pub(crate) const STORES_PREFIX: &[u8] = b"machine-stores/";
 /// The start of the record of a namespace's links, counters and sinks.
 pub(crate) const CHANGES_PREFIX: &[u8] = b"changes/";
+/// The start of a mirror's record name.
+pub(crate) const MIRRORS_PREFIX: &[u8] = b"mirror/";
+/// Mirrors in one namespace.
+const MIRRORS_MAX: usize = 256;
 /// Aliases in one namespace.
 const ALIASES_MAX: usize = 256;
 
@@ -38,6 +42,7 @@ pub struct Catalog {
     lexicons: BTreeMap<(Db, Vec<u8>), Arc<Lexicon>>,
     store_counts: BTreeMap<Db, u8>,
     changes: Definitions,
+    mirrors: BTreeSet<(Db, String)>,
     fork: Fork,
 }
 
@@ -188,7 +193,32 @@ impl Catalog {
             .map(|next| _ = self.changes.insert(db, Arc::new(next)))
     }
 
+    /// The mirrors whose connectors should be running.
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> impl Iterator<Item = (Db, &str)> {
+        self.mirrors.iter().map(|(db, name)| (*db, name.as_str()))
+    }
+
+    #[doc(hidden)]
+    pub fn add_mirror(&mut self, db: Db, name: &str) -> Result<(), String> {
+        let others = self
+            .mirrors()
+            .filter(|other| other.0 == db && other.1 != name);
+        if others.count() >= MIRRORS_MAX {
+            return Err(format!("more than {MIRRORS_MAX} mirrors in a namespace"));
+        }
+        self.mirrors.insert((db, name.into()));
+        Ok(())
+    }
+
+    /// Returns whether it existed.
+    #[doc(hidden)]
+    pub fn remove_mirror(&mut self, db: Db, name: &str) -> bool {
+        self.mirrors.remove(&(db, name.into()))
+    }
+
     pub fn clear(&mut self, db: Db) {
+        self.mirrors.retain(|(other, _)| *other != db);
         if let Some(definition) = self
             .changes
             .get_mut(&db)
@@ -216,7 +246,14 @@ impl Catalog {
                 changes.encode(),
             )
         });
-        self.search_records().chain(stores).chain(changes)
+        let mirrors = self.mirrors().map(|(db, name)| {
+            let suffix = format!("{}/{name}", db.0);
+            ([MIRRORS_PREFIX, suffix.as_bytes()].concat(), Vec::new())
+        });
+        self.search_records()
+            .chain(stores)
+            .chain(changes)
+            .chain(mirrors)
     }
 
     /// Those of the [`Catalog::records`] that hold indexes, aliases, synonyms and dictionaries.
@@ -316,6 +353,18 @@ impl Catalog {
                 .zip(Definition::decode(&value[1..]))
                 .ok_or_else(|| SystemRecordError::Version(record.clone()))?;
             catalog.changes.insert(Db(db), Arc::new(definition));
+        }
+        for record in stored
+            .keys()
+            .filter(|name| name.starts_with(MIRRORS_PREFIX))
+        {
+            let parse = || {
+                let suffix = str::from_utf8(&record[MIRRORS_PREFIX.len()..]).ok()?;
+                let (db, name) = suffix.split_once('/')?;
+                Some((Db(db.parse().ok()?), name.to_owned()))
+            };
+            let invalid = || SystemRecordError::Invalid(record.clone(), "invalid name".into());
+            catalog.mirrors.insert(parse().ok_or_else(invalid)?);
         }
         Ok(catalog)
     }

@@ -15,6 +15,7 @@
 //! - `machine-stores/NUMBER` → How many stores that namespace has for its state machines
 //! - `changes/NUMBER` → That namespace's links, counters and sinks, in the binary form of
 //!   `shards::change_index`
+//! - `mirror/NUMBER/NAME` → Empty. From feature level 6, a mirror that should be running
 //! - `setting/NAME` → In a replica set, a setting that affects replay. Also the counter floor, and
 //!   the times of a [fork]
 //! - `feature-level` → One byte, in format version 2; see `level`
@@ -97,7 +98,8 @@ pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError
                 None
             }
             None if name.starts_with(catalog::STORES_PREFIX)
-                || name.starts_with(catalog::CHANGES_PREFIX) =>
+                || name.starts_with(catalog::CHANGES_PREFIX)
+                || name.starts_with(catalog::MIRRORS_PREFIX) =>
             {
                 None
             }

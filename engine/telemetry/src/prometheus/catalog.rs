@@ -122,6 +122,16 @@ metrics! {
         "Age of the oldest change that the sink has not acknowledged.";
     SINK_PENDING_CHANGES: Gauge "corewheel_sink_pending_changes" [namespace, sink]
         "Changed keys that the sink has not acknowledged.";
+    CONNECTOR_UP: Gauge "corewheel_connector_up" [namespace, kind, name]
+        "1 if the connector of a mirror or sink is in contact with this leader.";
+    MIRROR_LAG_SECONDS: Gauge "corewheel_mirror_lag_seconds" [namespace, mirror]
+        "Time since the mirror last had all of PostgreSQL's commits.";
+    MIRROR_LAG_BYTES: Gauge "corewheel_mirror_lag_bytes" [namespace, mirror]
+        "PostgreSQL's WAL that the mirror has yet to apply.";
+    MIRROR_COPYING_TABLES: Gauge "corewheel_mirror_copying_tables" [namespace, mirror]
+        "Tables with an unfinished copy, whose keys may be missing or outdated.";
+    MIRROR_REJECTED_ROWS: Gauge "corewheel_mirror_rejected_rows" [namespace, mirror]
+        "Rows that the mirror has set aside.";
     SPILL_CAPACITY_BYTES: Gauge "corewheel_spill_capacity_bytes" []
         "What cold data may take of disk-limit. Absent without that setting.";
     SPILL_LIVE_BYTES: Gauge "corewheel_spill_live_bytes" [] "Cold data on disk.";

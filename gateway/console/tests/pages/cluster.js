@@ -52,6 +52,15 @@ test("cluster, backups and regions", async (context) => {
   await row("archive").getByText("<b>*").waitFor();
   await audit("regions");
 
+  await cluster.call("CONNECTOR", "ADD", "shop");
+  const report = { state: "failed", timeout_ms: 1000, rejected_rows: 77, error: "<i>the table is gone" };
+  await cluster.call("CONNECTOR", "REPORT", "shop", JSON.stringify(report));
+  await open("/connectors", cluster);
+  await row("archive").getByText("down").waitFor();
+  await row("failed").getByRole("cell", { name: "77", exact: true }).waitFor();
+  await see("shop: <i>the table is gone");
+  await audit("connectors");
+
   // Every member counts an expiry.
   await cluster.call("SET", "brief", "x", "PX", "1");
   await waitFor("every member to expire the key", async () => {

@@ -1,11 +1,14 @@
 //! Table rows of the commands that consume the change index: links between regions, and sinks.
+//! Also those that monitor connectors.
 
 use super::Group;
 use super::row::Row;
+use crate::Db;
 use crate::acl::Reach;
-use crate::command::Flags;
 use crate::command::Handler::Engine;
 use crate::command::properties::{Action, Attribute};
+use crate::command::{Category, Flags};
+use wire::Args;
 
 pub(super) const GROUP: Group = Group {
     name: "server",
@@ -15,12 +18,42 @@ pub(super) const GROUP: Group = Group {
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
+    Row::container("connector", "7.4.0", CONNECTOR)
+        .docs("", "Monitors the mirrors and sinks of `corewheel connect`."),
     Row::container("region", "7.4.0", REGION)
         .docs("", "Manages the selected namespace's active-active links."),
     Row::container("sink", "7.4.0", SINK).docs(
         "",
         "Follows the changes of a key prefix, for `corewheel connect sink`.",
     ),
+];
+
+const CONNECTOR: &[Row] = &[
+    mirror("connector|add", 3)
+        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
+        .docs(
+            "mirror",
+            "Records that a mirror's connector should be running.",
+        ),
+    mirror("connector|drop", 3)
+        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
+        .docs(
+            "mirror",
+            "Stops monitoring a retired mirror. Its keys stay.",
+        ),
+    Row::help("connector|help", "7.4.0"),
+    mirror("connector|report", 4)
+        .attributes(&[Attribute::NeedsLeader])
+        .docs(
+            "mirror json",
+            "Takes a mirror's state and lag. Returns 0 if the mirror has not been added.",
+        ),
+    operator("connector|status", -2)
+        .databases(selected_or_all)
+        .docs(
+            "[ALL]",
+            "Describes the connectors of this namespace or of all, as JSON.",
+        ),
 ];
 
 const REGION: &[Row] = &[
@@ -49,13 +82,7 @@ const REGION: &[Row] = &[
          none of its writes.",
     ),
     operator("region|status", -2)
-        .databases(|args, db| {
-            vec![if args.len() > 2 {
-                Reach::All
-            } else {
-                Reach::Current(db)
-            }]
-        })
+        .databases(selected_or_all)
         .docs(
             "[ALL]",
             "Describes the links, counters and sinks of this namespace or of all, as JSON.",
@@ -88,6 +115,23 @@ const fn operator(name: &'static str, arity: i16) -> Row {
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI])
         .databases(|_, db| vec![Reach::Current(db)])
+}
+
+/// A mirror's user has `@write`, but no administrative commands.
+const fn mirror(name: &'static str, arity: i16) -> Row {
+    Row::new(name, arity, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::NOSCRIPT, Flags::NO_MULTI])
+        .categories(&[Category::Write])
+        .databases(|_, db| vec![Reach::Current(db)])
+}
+
+fn selected_or_all(args: Args<'_>, db: Db) -> Vec<Reach> {
+    vec![if args.len() > 2 {
+        Reach::All
+    } else {
+        Reach::Current(db)
+    }]
 }
 
 const fn definition(name: &'static str, arity: i16) -> Row {

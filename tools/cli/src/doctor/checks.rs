@@ -77,6 +77,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     });
     now.chain(checks.iter().filter_map(|check| check(facts)))
         .chain(super::regions::examine(facts))
+        .chain(super::connectors::examine(facts))
         .chain(machine(facts))
         .collect()
 }

@@ -31,6 +31,8 @@ pub(super) struct Facts {
     pub(super) open_users: Vec<String>,
     /// The reply to `REGION STATUS ALL`; null if it is unavailable.
     pub(super) namespaces: serde_json::Value,
+    /// The reply to `CONNECTOR STATUS ALL`; null if it is unavailable.
+    pub(super) connectors: serde_json::Value,
     pub(super) compression: Option<super::compression::Estimate>,
     /// Whether the server runs on this host.
     pub(super) is_local: bool,
@@ -77,14 +79,16 @@ impl Facts {
         let config = link.ask("CONFIG GET *").unwrap_or(Value::Null);
         let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
         let facts = Facts::from_replies(&info, &config, &acl, endpoint.is_local());
+        let is_corewheel = facts.info.get("corewheel_version").is_some();
+        let status = |request| {
+            let reply = is_corewheel.then(|| json_status(endpoint, login, request));
+            reply.flatten().unwrap_or_default()
+        };
         Ok(Facts {
             requires_password: requires_password(endpoint, login),
             compression: super::compression::estimate(link, &facts.info),
-            namespaces: facts
-                .info
-                .get("corewheel_version")
-                .and_then(|_| region_status(endpoint, login))
-                .unwrap_or_default(),
+            namespaces: status("REGION STATUS ALL"),
+            connectors: status("CONNECTOR STATUS ALL"),
             ..facts
         })
     }
@@ -117,9 +121,9 @@ impl Facts {
 }
 
 /// Uses its own connection, because the request times out while a group has no leader.
-fn region_status(endpoint: &Endpoint, login: &Login) -> Option<serde_json::Value> {
+fn json_status(endpoint: &Endpoint, login: &Login, request: &str) -> Option<serde_json::Value> {
     let mut link = Link::connect(endpoint, login, NAME, WaitPolicy::short()).ok()?;
-    serde_json::from_str(&text(&link.ask("REGION STATUS ALL").ok()?)?).ok()
+    serde_json::from_str(&text(&link.ask(request).ok()?)?).ok()
 }
 
 /// Tests with an unauthenticated connection, because ACL users, files and settings all affect the

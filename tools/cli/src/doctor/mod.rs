@@ -6,6 +6,7 @@
 mod bundle;
 mod checks;
 mod compression;
+mod connectors;
 mod facts;
 mod redaction;
 mod regions;
