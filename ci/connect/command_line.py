@@ -38,8 +38,8 @@ def invalid_arguments(source: Source) -> None:
             (Mirror(source, server, name="a'b"), "--help"),
             (Mirror(source, server, cacert="ca.crt"), "rediss://"),
             (Mirror(source, server, password_file="missing"), "missing"),
-            (Mirror(source.dsn() + "?sslmode=prefer", server), "sslmode must be"),
-            (Mirror(source.dsn() + "?sslmod=require", server), "takes only"),
+            (Mirror(source.dsn() + "?sslmode=preferred", server), "sslmode must be"),
+            (Mirror(source.dsn() + "?sslmod=require", server), "unsupported option sslmod"),
         ]:
             mirror.refuses(cause, status=2)
 

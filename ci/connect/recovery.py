@@ -92,7 +92,7 @@ def rows_must_not_be_evicted_or_rejected(source: Source) -> None:
         call(server, "NAMESPACE", "CONFIG", 0, "eviction", "noeviction", "default-ttl", 10)
         Mirror(source, server).refuses("must not expire")
         call(server, "NAMESPACE", "CONFIG", 0, "default-ttl", 0)
-        with Mirror(source, server) as mirror:
+        with Mirror(source, server, rejected_rows_max=0) as mirror:
             mirror.wait_log()
             call(server, "NAMESPACE", "CONFIG", 0, "eviction", "default")
             mirror.wait_failure("requires noeviction")
@@ -101,7 +101,7 @@ def rows_must_not_be_evicted_or_rejected(source: Source) -> None:
             mirror.start()
             mirror.wait_equal(source, server)
             source.fill(1, 8000, first=77)
-            mirror.wait_failure("(key t:77)")
+            mirror.wait_failure('key "t:77"')
 
 
 def deposed_connector_cannot_write(source: Source) -> None:

@@ -50,14 +50,31 @@ def a_table_is_replaced_during_its_lookup(source: Source) -> None:
 
 def harmless_changes_need_no_copy(source: Source) -> None:
     source.fill(10)
+    source.sql("CREATE TYPE mood AS ENUM ('a'); ALTER TABLE t ADD m mood")
     source.sql("CREATE TABLE child () INHERITS (t); INSERT INTO child VALUES (99)")
-    with corewheel() as server, Mirror(source, server) as mirror:
+    source.sql("CREATE TABLE e (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE unrelated (n int)")
+    with corewheel() as server, Mirror(source, server, "t", "e") as mirror, source.connect() as batch:
         mirror.wait_log()
-        for statement in ["CREATE INDEX ON t (n)", "VACUUM ANALYZE t", "ALTER TABLE t ALTER n SET DEFAULT 1", "UPDATE t SET n = 2"]:
+        # A new slot would wait for it.
+        batch.execute("BEGIN; INSERT INTO unrelated VALUES (1)")
+        for statement in [
+            "CREATE INDEX ON t (n)",
+            "VACUUM ANALYZE t",
+            "ALTER TABLE t ALTER n SET DEFAULT 1",
+            "CREATE TABLE e1 PARTITION OF e FOR VALUES FROM (1) TO (2); INSERT INTO e VALUES (1)",
+            "ALTER TABLE t ADD extra text",
+            "ALTER TYPE mood ADD VALUE 'b'",
+            "UPDATE t SET extra = 'x', m = 'b' WHERE id < 5",
+            "ALTER TABLE t REPLICA IDENTITY FULL; UPDATE t SET n = 2",
+        ]:
             source.sql(statement)
             source.wait_confirmed()
         mirror.wait_equal(source, server, table="ONLY t")
+        mirror.wait_equal(source, server, table="e", prefix="e:")
         assert mirror.copies() == 1
+        source.sql("ALTER TABLE e ADD n int DEFAULT 1")
+        mirror.wait_equal(source, server, table="e", prefix="e:")
+        assert mirror.log().count("public.t: copied") == 1
 
 
 def partitioned_tables(source: Source) -> None:
@@ -75,7 +92,7 @@ def partitioned_tables(source: Source) -> None:
         ]:
             source.sql(statement)
             mirror.wait_equal(source, server)
-        assert mirror.copies() == 4
+        assert mirror.copies() == 1
         Mirror(source, server, "t", "low", name="other").refuses("public.low twice")
 
 

@@ -1,5 +1,6 @@
 """A mirror resumes from every version of its stored state, and writes the current one. See ci/fixtures/mirror."""
 
+import json
 import re
 import shlex
 from pathlib import Path
@@ -11,7 +12,7 @@ from judge.server import Server
 from judge.suite import run_functions, with_fixture
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/mirror"
-CURRENT_VERSION = 2
+CURRENT_VERSION = 3
 # The mirrors' names, in the order of their formats' numbers.
 NAMES = ("hash", "json")
 CRC_64_XZ_POLYNOMIAL = 0xC96C5795D7870F42
@@ -37,6 +38,11 @@ def create_source(source: Source) -> dict[str, object]:
             parameters = {"prefix": f"{name}:", "publication": f"corewheel_{name}"}
             [(schema,)] = connection.execute((FIXTURES / "digest.sql").read_text(), parameters).fetchall()
         values |= {f"{name}_lsn": lsn, f"{name}_digest": crc_64_xz(bytes([number]) + schema)}
+        with source.connect() as connection:
+            cursor = connection.execute((FIXTURES / "manifest.sql").read_text(), parameters)
+            catalog = dict(zip((column.name for column in cursor.description or []), cursor.fetchall()[0], strict=True))
+        values |= catalog | {f"{name}_membership": catalog["membership"]}
+        values[f"{name}_source_digest"] = crc_64_xz(f"{number} {catalog['source']}".encode())
     return values
 
 
@@ -51,10 +57,12 @@ def mirror(source: Source, server: Server, name: str) -> Mirror:
 
 
 def contents(server: Server) -> Contents:
-    """All keys, without the fields of a state that change at every checkpoint."""
+    """All keys, without the fields of a state that change at every checkpoint or copy."""
     found = keys(server)
     for key, (kind, value, expires_at) in found.items():
-        if kind == "string":
+        if key.endswith(b":tables"):
+            found[key] = (kind, json.loads(value) | {"copied_at": None}, expires_at)
+        elif kind == "string":
             state = re.fullmatch(rb"\d+-\d+ \d+ [0-9A-F]+/[0-9A-F]+ 0 (.*)", value)
             assert state, (key, value)
             found[key] = (kind, state[1], expires_at)
@@ -66,7 +74,7 @@ def every_start_leads_to_the_current_version(source: Source) -> None:
     with corewheel(durable=False) as server:
         load(server, CURRENT_VERSION, values)
         expected = contents(server)
-        for version in (1, 2, None):
+        for version in (1, 2, 3, None):
             call(server, "FLUSHALL")
             if version:
                 load(server, version, values | current_positions(source))
@@ -122,9 +130,9 @@ def a_later_version_is_refused(source: Source) -> None:
     with corewheel(durable=False) as server:
         load(server, CURRENT_VERSION, create_source(source))
         key = "corewheel:mirror:hash:{0}"
-        call(server, "SET", key, call(server, "GET", key).removesuffix(b"2") + b"3")
+        call(server, "SET", key, call(server, "GET", key).removesuffix(b"3") + b"4")
         before = keys(server)
-        mirror(source, server, "hash").refuses('state has version "3"')
+        mirror(source, server, "hash").refuses('state has version "4"')
         assert keys(server) == before
 
 

@@ -17,7 +17,7 @@ from .polling import TIMEOUT_S, wait_for
 from .program import COREWHEEL
 from .replica_set import Node
 from .server import Server
-from .sql import Postgres
+from .sql import LOCALE, POSTGRES_BIN, Postgres
 
 # Removed, so that `corewheel connect` looks beside itself.
 CONNECT = os.environ.pop("COREWHEEL_CONNECT")
@@ -29,10 +29,13 @@ TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int, body text); ALTER TABLE t AL
 
 
 class Source(Postgres):
-    """PostgreSQL with logical replication."""
+    """PostgreSQL with logical replication. `SOURCE_POSTGRES_BIN` names the programs of another version than Debian's."""
 
-    def __init__(self, *settings: str) -> None:
-        super().__init__("wal_level=logical", *settings)
+    def __init__(self, *settings: str, locale: str | None = LOCALE) -> None:
+        super().__init__("wal_level=logical", *settings, locale=locale, programs=Path(os.environ.get("SOURCE_POSTGRES_BIN", POSTGRES_BIN)))
+
+    def major_version(self) -> int:
+        return int(self.sql("SHOW server_version_num")[0][0]) // 10_000
 
     def sql(self, statement: str, *parameters: object) -> list[tuple[Any, ...]]:
         with self.connect() as connection:
@@ -90,6 +93,11 @@ def crash(server: Server | Node) -> None:
 def call(server: Server | Node, *arguments: object) -> Any:
     with server.client() as client:
         return checked(client.call(*arguments))
+
+
+def connector_status(server: Server | Node, name: str) -> dict[str, Any]:
+    """Empty if the server does not know the connector."""
+    return next((status for status in json.loads(call(server, "CONNECTOR", "STATUS", "ALL")) if status["name"] == name), {})
 
 
 def checked(reply: Any) -> Any:

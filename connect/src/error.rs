@@ -1,6 +1,7 @@
 //! Errors, classified by how a connector recovers from them.
 
-use std::time::Duration;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -13,7 +14,7 @@ pub(crate) enum Error {
     Transient(String),
     /// The lock or the stored state is no longer ours. Start again by taking the lock.
     Fenced(String),
-    /// Applying changes cannot bring the data up to date. It needs a new copy.
+    /// Applying changes cannot bring the data up to date. The mirror needs a new slot.
     Stale(String),
     /// PostgreSQL rejected a value for its type.
     InvalidValue(String),
@@ -57,6 +58,15 @@ impl From<io::Error> for Error {
     }
 }
 
+/// The last error that any thread has retried.
+static LAST_RETRY: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+
+/// The cause of the last retry, if it came after `time`.
+pub(crate) fn retried_since(time: Instant) -> Option<String> {
+    let (at, cause) = LAST_RETRY.lock().expect("no holder panics").clone()?;
+    (at > time).then_some(cause)
+}
+
 /// Exponential backoff, from 10 ms to about a second.
 #[derive(Default)]
 pub(crate) struct Backoff {
@@ -71,6 +81,7 @@ impl Backoff {
         if message != self.last_message || self.failures.is_multiple_of(50) {
             log!("retrying: {message}");
         }
+        *LAST_RETRY.lock().expect("no holder panics") = Some((Instant::now(), message.clone()));
         std::thread::sleep(Duration::from_millis(10 << self.failures.min(7)));
         *self = Backoff {
             failures: self.failures + 1,

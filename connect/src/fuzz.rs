@@ -5,6 +5,9 @@ use crate::config_file;
 use crate::corewheel::dump::Value;
 use crate::corewheel::resp::Reply;
 use crate::mirror::key;
+use crate::mirror::template::Template;
+use crate::postgres::channel_binding::end_point_hash;
+use crate::postgres::passfile;
 use crate::postgres::pgoutput::{self, Datum, Event, Lsn};
 use crate::sink::page::Page;
 use crate::sink::value;
@@ -65,6 +68,22 @@ fn keys() {
 }
 
 #[test]
+fn templates() {
+    for_each_case(|rng, texts| {
+        let text = format!("{{{{{}}}}}{{id}}:{{\"A b\"}}", texts[0]);
+        let template = Template::parse(&text).unwrap();
+        let key = template.render(|_| texts.last().copied()).unwrap();
+        assert_eq!(
+            key,
+            format!("{{{}}}{1}:{1}", texts[0], texts[texts.len() - 1])
+        );
+        assert!(template.can_produce(key.as_bytes(), |_, _| true));
+        assert!(!template.can_produce(&key.as_bytes()[1..], |_, _| true));
+        let _ = Template::parse(&String::from_utf8_lossy(&corrupt(rng, text.as_bytes())));
+    });
+}
+
+#[test]
 fn urls() {
     for_each_case(|_, texts| {
         let url = format!(
@@ -79,6 +98,33 @@ fn urls() {
             texts[0]
         );
         let _ = Url::parse(&texts.concat(), &["a"], 1);
+    });
+}
+
+#[test]
+fn password_files() {
+    for_each_case(|_, texts| {
+        let escaped = texts[0].replace(':', "\\:");
+        let line = format!("{escaped}:*:d:*:x{escaped}");
+        let found = passfile::password_in(&line, [texts[0], "1", "d", "u"]);
+        assert_eq!(found, Some(format!("x{}", texts[0])));
+        assert_eq!(
+            passfile::password_in(&line, [texts[0], "1", "e", "u"]),
+            None
+        );
+    });
+}
+
+#[test]
+fn certificates() {
+    let rsa_sha256 = b"\x30\x81\x0f\x30\x00\x30\x0b\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0b";
+    assert_eq!(end_point_hash(rsa_sha256).unwrap().len(), 32);
+    for_each_case(|rng, _| {
+        assert_eq!(
+            end_point_hash(&rsa_sha256[..rng.usize(..rsa_sha256.len())]),
+            None
+        );
+        let _ = end_point_hash(&corrupt(rng, rsa_sha256));
     });
 }
 
@@ -208,8 +254,11 @@ fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Even
             }
         }
         b'B' => {
-            put(&[&lsn_bytes, &[0; 12]]);
-            Event::Begin { commit: Lsn(lsn) }
+            put(&[&lsn_bytes, &[0; 8], &oid_bytes]);
+            Event::Begin {
+                commit: Lsn(lsn),
+                xid: oid,
+            }
         }
         b'C' => {
             put(&[&[0; 9], &lsn_bytes, &[0; 8]]);

@@ -8,11 +8,14 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme, SupportedProtocolVersion,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-#[derive(clap::Args, Default, PartialEq)]
+#[derive(clap::Args, Clone, Default, PartialEq)]
 pub(crate) struct TlsFiles {
     /// Trusted CA certificates (PEM) [default: the system trust store]
     #[arg(long, value_name = "FILE")]
@@ -35,8 +38,50 @@ pub(crate) enum Verify {
     ChainAndName,
 }
 
+/// The files are read for each connection, so that renewed ones need no restart.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    files: TlsFiles,
+    verify: Verify,
+    /// Server Name Indication.
+    pub(crate) sends_name: bool,
+    pub(crate) allows_1_2: bool,
+    pub(crate) allows_1_3: bool,
+}
+
+impl Tls {
+    pub(crate) fn new(files: TlsFiles, verify: Verify) -> Tls {
+        Tls {
+            files,
+            verify,
+            sends_name: true,
+            allows_1_2: true,
+            allows_1_3: true,
+        }
+    }
+
+    pub(crate) fn load(&self) -> Result<ClientConfig> {
+        let allowed = [(self.allows_1_2, &TLS12), (self.allows_1_3, &TLS13)];
+        let versions = allowed.into_iter().filter(|(is_allowed, _)| *is_allowed);
+        let versions: Vec<_> = versions.map(|(_, version)| version).collect();
+        let mut config = self.files.load(self.verify, &versions)?;
+        config.enable_sni = self.sends_name;
+        Ok(config)
+    }
+
+    /// The files were valid at startup, so a renewal may be replacing them.
+    pub(crate) fn reload(&self) -> Result<ClientConfig> {
+        self.load()
+            .map_err(|error| Error::Transient(error.to_string()))
+    }
+}
+
 impl TlsFiles {
-    pub(crate) fn load(&self, verify: Verify) -> Result<Arc<ClientConfig>> {
+    fn load(
+        &self,
+        verify: Verify,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<ClientConfig> {
         let mut roots = RootCertStore::empty();
         if let Some(path) = &self.cacert {
             roots.add_parsable_certificates(load_chain(path)?);
@@ -45,7 +90,7 @@ impl TlsFiles {
             let found = rustls_native_certs::load_certs_from_paths(None, Some(dir));
             roots.add_parsable_certificates(found.certs);
         }
-        if self.cacert.is_none() && self.cacertdir.is_none() {
+        if self.cacert.is_none() && self.cacertdir.is_none() && verify != Verify::Nothing {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         if roots.is_empty() && verify != Verify::Nothing {
@@ -58,19 +103,18 @@ impl TlsFiles {
             algorithms: provider.signature_verification_algorithms,
         });
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("ring supports them");
+            .with_protocol_versions(versions)
+            .map_err(|_| Error::Usage("the options allow no version of TLS".into()))?;
         let builder = builder
             .dangerous()
             .with_custom_certificate_verifier(verifier);
         let Some(cert) = &self.cert else {
-            return Ok(Arc::new(builder.with_no_client_auth()));
+            return Ok(builder.with_no_client_auth());
         };
         let chain = load_chain(cert)?;
         let key = load_key(self.key.as_ref().unwrap_or(cert))?;
         builder
             .with_client_auth_cert(chain, key)
-            .map(Arc::new)
             .map_err(|error| invalid(cert, error))
     }
 }

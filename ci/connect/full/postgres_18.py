@@ -1,12 +1,16 @@
-"""PostgreSQL 18 refuses updates if the replica identity has an unpublished generated column. Its `initdb` must be on the PATH."""
+"""Generated columns in a replica identity, and failover slots. The `initdb` of PostgreSQL 18 must be on the PATH."""
 
+import contextlib
+import os
 import shutil
+import signal
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
-from judge import sql
 from judge.connectors import Mirror, Source, corewheel, new_source
-from judge.suite import run_functions, with_fixture
+from judge.polling import wait_for
+from judge.suite import run_functions, temporary_directory, with_fixture
 
 ORDINARY_COLUMNS = "(SELECT id, n FROM t) t"
 GENERATED = "g int GENERATED ALWAYS AS (n + 1)"
@@ -58,13 +62,75 @@ def virtual_columns_need_the_default_identity(source: Source) -> None:
             mirror.wait_equal(source, server)
 
 
+@contextlib.contextmanager
+def standby_of(primary: Source) -> Iterator[Source]:
+    """Configured as the manual says, except for `synchronized_standby_slots`."""
+    standby = Source(locale=None)
+    user = "postgres" if os.geteuid() == 0 else None
+    with temporary_directory() as folder:
+        if user:
+            shutil.chown(folder, user)
+        backup = [f"{primary.programs}/pg_basebackup", "-d", primary.dsn(), "-D", f"{folder}", "-RNC", "--slot=standby", "-cfast"]
+        subprocess.run(backup, user=user, cwd="/", check=True)
+        settings = [*standby.settings, "sync_replication_slots=on", "hot_standby_feedback=on", "wal_receiver_status_interval=1"]
+        command = [f"{primary.programs}/postgres", "-D", f"{folder}", "-p", str(standby.port), *(f"--{each}" for each in settings)]
+        with subprocess.Popen(command, user=user, cwd="/", stderr=subprocess.DEVNULL) as standby.process:
+            try:
+                standby.wait_ready().close()
+                yield standby
+            finally:
+                standby.process.send_signal(signal.SIGQUIT)
+
+
+def check_failover(loses_a_change: bool) -> None:
+    def is_slot_ready() -> bool:
+        # The standby keeps a slot only once the primary's has advanced far enough.
+        primary.sql("UPDATE t SET n = n + 1")
+        primary.sql("SELECT pg_log_standby_snapshot()")
+        return bool(standby.sql("SELECT 1 FROM pg_replication_slots WHERE synced AND NOT temporary"))
+
+    with Source(locale=None) as primary, standby_of(primary) as standby, corewheel() as server:
+        primary.sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)")
+        if not loses_a_change:
+            primary.sql("ALTER SYSTEM SET synchronized_standby_slots = standby")
+            primary.sql("SELECT pg_reload_conf()")
+        with Mirror(f"postgres://postgres@127.0.0.1:{standby.port},127.0.0.1:{primary.port}/postgres", server) as mirror:
+            mirror.wait_log()
+            assert ("synchronized_standby_slots is empty" in mirror.log()) == loses_a_change
+            wait_for("the standby's slot", is_slot_ready)
+            if loses_a_change:
+                standby.sql("ALTER SYSTEM SET primary_conninfo = ''")
+                standby.sql("SELECT pg_reload_conf()")
+                wait_for("the disconnection", lambda: not standby.sql("SELECT 1 FROM pg_stat_wal_receiver"))
+            primary.sql("INSERT INTO t VALUES (2, 0)")
+            mirror.wait_equal(primary, server)
+            mirror.stop()
+            primary.process.send_signal(signal.SIGQUIT)
+            standby.sql("SELECT pg_promote()")
+            # The new timeline passes the mirror's position.
+            standby.sql("CREATE TABLE filler AS SELECT generate_series(1, 20000); INSERT INTO t VALUES (3, 0)")
+            mirror.start()
+            mirror.wait_equal(standby, server)
+            assert ("lost changes in a failover" in mirror.log()) == loses_a_change
+            assert mirror.copies() == 1 + loses_a_change
+
+
+def a_failover_slot_saves_the_copy() -> None:
+    check_failover(loses_a_change=False)
+
+
+def a_failover_that_loses_a_mirrored_change_leads_to_a_copy() -> None:
+    check_failover(loses_a_change=True)
+
+
 if __name__ == "__main__":
     initdb = shutil.which("initdb")
     assert initdb and " 18." in subprocess.check_output([initdb, "--version"], text=True), "PostgreSQL 18 is not on the PATH"
-    sql.POSTGRES_BIN = Path(initdb).parent
+    os.environ["SOURCE_POSTGRES_BIN"] = str(Path(initdb).parent)
     cases = [
         stored_columns_need_no_further_copy,
         a_publication_is_replaced_once_it_blocks_writes,
         virtual_columns_need_the_default_identity,
     ]
-    run_functions(with_fixture(new_source, cases))
+    failovers = [a_failover_slot_saves_the_copy, a_failover_that_loses_a_mirrored_change_leads_to_a_copy]
+    run_functions([*with_fixture(new_source, cases), *failovers])

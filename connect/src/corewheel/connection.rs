@@ -2,12 +2,11 @@
 
 use super::resp::Reply;
 use crate::error::{Error, Result};
-use crate::stream::{Address, Stream};
-use crate::tls::{TlsFiles, Verify};
-use crate::url::Url;
+use crate::stream::{Address, Keepalive, Stream};
+use crate::tls::{Tls, TlsFiles, Verify};
+use crate::url::{Password, Url};
 use std::io::{self, BufReader, IsTerminal};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 use wire::{ArgList, Code, ServerError};
 
@@ -75,23 +74,29 @@ pub(crate) struct ServerOptions {
 pub(crate) struct Config {
     pub(crate) seeds: Vec<Address>,
     pub(crate) namespace: String,
-    auth: Option<ArgList>,
-    tls: Option<Arc<rustls::ClientConfig>>,
+    user: String,
+    password: Password,
+    tls: Option<Tls>,
     sni: Option<String>,
 }
 
 impl ServerOptions {
     pub(crate) fn resolve(&self) -> Result<Config> {
         let mut url = Url::parse(&self.server_url, &["redis", "rediss"], 6379)?;
-        url.address = Address {
-            host: self.host.clone().unwrap_or(url.address.host),
-            port: self.port.unwrap_or(url.address.port),
+        let [address] = &url.addresses[..] else {
+            return Err(Error::Usage(
+                "a Corewheel URL has one host; list others in --seeds".into(),
+            ));
+        };
+        let address = Address {
+            host: self.host.as_ref().unwrap_or(&address.host).clone(),
+            port: self.port.unwrap_or(address.port),
         };
         url.user = self.user.clone().or(url.user);
         let typed = self.askpass.then(ask_password).transpose()?;
         url.password = typed.or(self.password.clone()).or(url.password);
         let is_tls = self.use_tls || url.scheme == "rediss";
-        let password = url.find_password(self.password_file.as_deref(), &PASSWORD_VARIABLES)?;
+        let password = url.password(self.password_file.as_deref(), &PASSWORD_VARIABLES)?;
         if !url.parameters.is_empty() {
             return Err(Error::Usage("a Corewheel URL takes no parameters".into()));
         }
@@ -109,22 +114,23 @@ impl ServerOptions {
                 "TLS options require --tls or a rediss:// URL".into(),
             ));
         }
-        if url.user.is_some() && password.is_none() {
+        if url.user.is_some() && password.read()?.is_none() {
             return Err(Error::Usage(
                 "a username requires a password: use --password-file or COREWHEEL_PASSWORD".into(),
             ));
         }
+        let tls = is_tls.then(|| Tls::new(self.tls.clone(), verify));
+        tls.as_ref().map(Tls::load).transpose()?;
         Ok(Config {
-            seeds: [&[url.address], &self.seeds[..]].concat(),
+            seeds: [&[address], &self.seeds[..]].concat(),
             namespace: self
                 .namespace
                 .clone()
                 .or(url.database)
                 .unwrap_or("0".into()),
-            auth: password.map(|password| {
-                ArgList::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])
-            }),
-            tls: is_tls.then(|| self.tls.load(verify)).transpose()?,
+            user: url.user.unwrap_or("default".into()),
+            password,
+            tls,
             sni: self.sni.clone(),
         })
     }
@@ -149,18 +155,20 @@ impl Connection {
     pub(crate) fn open(config: &Config, address: &Address) -> Result<Connection> {
         let label = format!("Corewheel at {address}");
         let failed = |error| Error::from(error).about(&label);
-        let mut stream = Stream::connect(address, LOGIN_TIMEOUT).map_err(failed)?;
+        let mut stream =
+            Stream::connect(address, Some(LOGIN_TIMEOUT), &Keepalive::default()).map_err(failed)?;
         if let Some(tls) = &config.tls {
             stream
-                .start_tls(tls, config.sni.as_ref().unwrap_or(&address.host))
+                .start_tls(tls.reload()?, config.sni.as_ref().unwrap_or(&address.host))
                 .map_err(|error| Error::from(error).about("TLS").about(&label))?;
         }
         let mut connection = Connection {
             input: BufReader::new(stream),
             label,
         };
-        if let Some(auth) = &config.auth {
-            connection.call(auth)?;
+        if let Some(password) = config.password.read()? {
+            let login = connection.call(&ArgList::of(&["AUTH", &config.user, &password]));
+            config.password.judge_login(login)?;
         }
         connection
             .call(&ArgList::of(&["SELECT", &config.namespace]))
@@ -198,8 +206,7 @@ impl Connection {
         Reply::read(&mut self.input).map_err(|error| Error::from(error).about(&self.label))
     }
 
-    /// Turns an error reply into an error. `FENCED` and `STALE` come from a connector's own
-    /// scripts.
+    /// Turns an error reply into an error. `FENCED` comes from a connector's own scripts.
     pub(crate) fn check(&self, reply: Reply) -> Result<Reply> {
         let Reply::Error(text) = reply else {
             return Ok(reply);
@@ -211,7 +218,6 @@ impl Connection {
         let kind = match Code::of(&text) {
             Code::Other if wire::error::split(&text).0 == "FENCED" => Error::Fenced,
             Code::NoLease => Error::Fenced,
-            Code::Stale => Error::Stale,
             // Another node may serve the request.
             Code::Moved
             | Code::CrossSlot

@@ -1,9 +1,16 @@
 -- Applies one group's part of a batch; see target.rs.
--- KEYS: the state key of each partition, then the ownership set of each, then one key per operation.
+-- KEYS: the state key of each partition, then the ownership set of each, then the set-aside rows of each, then one key per operation.
 -- ARGV: the number of partitions; the old and new state of each; whether other clients' keys may be replaced; then for each operation,
 -- the index of its partition, its name, the number of its arguments, and those.
+-- Reply: each partition's numbers of deferred and rejected rows; then the key and the cause of each new rejection.
 local call = redis.call
 local operations = {}
+-- The scores of set-aside rows.
+local DEFERRED, REJECTED = 0, 1
+local MISSING = {err = 'MISSING the row that an update refers to'}
+local rejections = {}
+-- By the key of a partition's set-aside rows. Most have none, and then a write has none to remove.
+local has_aside = {}
 
 -- Makes way for a value of this type. An update of only some columns needs the existing row.
 local function prepare(key, wanted, is_partial)
@@ -11,7 +18,7 @@ local function prepare(key, wanted, is_partial)
   if found == wanted then
     call('PERSIST', key)
   elseif is_partial then
-    error({err = 'STALE a mirrored row is missing'})
+    error(MISSING)
   elseif found ~= 'none' then
     call('UNLINK', key)
   end
@@ -54,21 +61,64 @@ local function is_row(key, first, last)
 end
 
 local function check_owner(name, key, owned)
-  if name ~= 'adopt' and call('SISMEMBER', owned, key) == 0 and call('EXISTS', key) == 1 then
+  local is_change = operations[name] or name == 'delete'
+  if is_change and call('SISMEMBER', owned, key) == 0 and call('EXISTS', key) == 1 then
     error({err = 'OCCUPIED a row needs a key that this mirror did not write; remove the key, change the prefix, or pass --replace'})
   end
 end
 
--- A row is in the set for as long as it exists, even if the script fails between two calls.
-local function apply(name, key, owned, first, last)
-  if name == 'delete' then
-    call('UNLINK', key)
-    call('SREM', owned, key)
-  elseif name == 'adopt' then
-    if is_row(key, first, last) then call('SADD', owned, key) end
-  else
+local function remove(key, owned)
+  call('UNLINK', key)
+  call('SREM', owned, key)
+end
+
+local function set_aside(key, aside, score)
+  call('ZADD', aside, score, key)
+  has_aside[aside] = true
+end
+
+-- Errors with a code of their own, such as OOM, concern the server and not the row.
+local function is_about_value(message)
+  local code = message:match('^(%u+) ')
+  return (code == nil or code == 'ERR') and not message:find('^ERR ACL ')
+end
+
+-- A row is in the ownership set for as long as it exists, even if the script fails between two calls.
+local function store(name, key, owned, aside, first, last)
+  call('SADD', owned, key)
+  local ok, failure = pcall(operations[name], key, first, last)
+  if ok then
+    local is_whole = name == 'document' or (name == 'hash' and ARGV[first] == '0')
+    if is_whole and has_aside[aside] then call('ZREM', aside, key) end
+    return
+  end
+  local message = failure.err or failure
+  local is_missing = message == MISSING.err
+  if not is_missing and not is_about_value(message) then error(failure, 0) end
+  set_aside(key, aside, is_missing and DEFERRED or REJECTED)
+  -- No key is better than an outdated one.
+  remove(key, owned)
+  if not is_missing then table.insert(rejections, {key, message}) end
+end
+
+local function apply(name, key, owned, aside, first, last)
+  if operations[name] then
+    store(name, key, owned, aside, first, last)
+  elseif name == 'delete' or name == 'discard' then
+    if name == 'delete' or call('SISMEMBER', owned, key) == 1 then remove(key, owned) end
+    if has_aside[aside] then call('ZREM', aside, key) end
+  elseif name == 'defer' then
+    set_aside(key, aside, DEFERRED)
+  elseif name == 'reject' then
+    set_aside(key, aside, REJECTED)
+    if call('SISMEMBER', owned, key) == 1 then remove(key, owned) end
+    table.insert(rejections, {key, ARGV[first]})
+  elseif name == 'retry' then
+    for _, row in ipairs(call('ZRANGEBYSCORE', aside, REJECTED, REJECTED)) do set_aside(row, aside, DEFERRED) end
+  elseif name == 'record' then
+    call('SET', key, ARGV[first])
+  elseif is_row(key, first, last) then
     call('SADD', owned, key)
-    operations[name](key, first, last)
   end
 end
 
@@ -77,6 +127,8 @@ local may_replace = ARGV[2 * partitions + 2] == 'true'
 local is_due = {}
 for index = 1, partitions do
   local state = call('GET', KEYS[index]) or ''
+  local aside = KEYS[2 * partitions + index]
+  has_aside[aside] = call('EXISTS', aside) == 1
   is_due[index] = state ~= ARGV[2 * index + 1]
   if is_due[index] and state ~= ARGV[2 * index] then
     return {err = 'FENCED another connector has taken over, or the server has lost data'}
@@ -87,11 +139,12 @@ end
 local passes = may_replace and {apply} or {check_owner, apply}
 for _, pass in ipairs(passes) do
   local at = 2 * partitions + 3
-  for index = 2 * partitions + 1, #KEYS do
+  for index = 3 * partitions + 1, #KEYS do
     local partition = tonumber(ARGV[at])
     local last = at + 2 + ARGV[at + 2]
     if is_due[partition] then
-      local ok, failure = pcall(pass, ARGV[at + 1], KEYS[index], KEYS[partitions + partition], at + 3, last)
+      local owned, aside = KEYS[partitions + partition], KEYS[2 * partitions + partition]
+      local ok, failure = pcall(pass, ARGV[at + 1], KEYS[index], owned, aside, at + 3, last)
       if not ok then
         return {err = (failure.err or failure) .. ' (key ' .. KEYS[index]:sub(1, 200):gsub('%c', '?') .. ')'}
       end
@@ -100,10 +153,14 @@ for _, pass in ipairs(passes) do
   end
 end
 
+local counts = {}
 for index = 1, partitions do
+  local aside = KEYS[2 * partitions + index]
   if is_due[index] then
     -- A default-ttl that was briefly in force must not make the mirror forget its keys later.
     call('PERSIST', KEYS[partitions + index])
     call('SET', KEYS[index], ARGV[2 * index + 1])
   end
+  counts[index] = has_aside[aside] and {call('ZCOUNT', aside, DEFERRED, DEFERRED), call('ZCOUNT', aside, REJECTED, REJECTED)} or {0, 0}
 end
+return {counts, rejections}

@@ -1,23 +1,32 @@
 //! Reads a table's definition, and checks that it can be mirrored. The queries lock no table, so
 //! DDL does not block them.
 
+use super::definition::Definition;
+use super::filter::{self, Filter};
 use super::key;
-use super::options::Mapping;
+use super::options::{Mapping, Options};
+use super::row::Format;
+use super::template::Template;
 use crate::error::{Error, Result};
 use crate::postgres::connection::Connection;
 use crate::postgres::pgoutput::Datum;
 use postgres_protocol::escape::escape_identifier;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::str::FromStr;
 
 /// The table, then its partitions. Polymorphic functions are qualified, because another user's
-/// overload could take precedence.
+/// overload could take precedence. `attachment` changes if a partition or one of its ancestors is
+/// detached and attached again.
 const RELATIONS: &str = "
-    WITH RECURSIVE tree(oid, depth) AS (
-        SELECT $1::oid, 0
+    WITH RECURSIVE tree(oid, depth, attachment) AS (
+        SELECT $1::oid, 0, ''
         UNION ALL
-        SELECT inhrelid, depth + 1 FROM tree JOIN pg_inherits ON inhparent = tree.oid
+        SELECT inhrelid, depth + 1, attachment || ' ' || i.xmin::text
+        FROM tree JOIN pg_inherits i ON inhparent = tree.oid
         WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
     SELECT c.oid, pg_catalog.format('%s.%I', relnamespace::regnamespace, relname), relkind, \
-    relfilenode, CASE
+    relfilenode, attachment, relreplident, relnatts, CASE
         WHEN relkind NOT IN ('r', 'p') OR relpersistence <> 'p' THEN 'it is not a logged table'
         WHEN indrelid IS NULL THEN 'it has no primary key'
         WHEN NOT indimmediate THEN 'its primary key is deferrable'
@@ -31,158 +40,261 @@ const RELATIONS: &str = "
     WHERE c.oid = ANY (ARRAY(SELECT oid FROM tree))
     ORDER BY depth, c.oid";
 
-/// The last column is only for the table's version: a column can be replaced by one of the same
-/// name, and an enum's labels renamed.
+/// `$2` lists the table and its partitions. A column has a missing value if it was added with a
+/// default, which the older rows then show without having been rewritten.
 const COLUMNS: &str = "
-    SELECT attname, atttypid, format_type(atttypid, -1), typoutput, \
-    pg_catalog.array_position(conkey, attnum), attgenerated,
-        (attnum, ARRAY(SELECT enumlabel FROM pg_enum e WHERE enumtypid IN (t.oid, typelem, \
-    typbasetype) ORDER BY e.oid))
-    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_constraint ON conrelid = attrelid \
-    AND contype = 'p'
+    SELECT attnum, attname, atttypid, format_type(atttypid, -1), typoutput,
+        pg_catalog.array_position(conkey, attnum), attgenerated,
+        nullif(attcollation, 0)::regcollation,
+        attname IN (SELECT attname FROM pg_attribute WHERE attrelid = ANY ($2::oid[])
+            AND atthasmissing)
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+    JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
     ORDER BY attnum";
 
-/// For the table's version: the attributes of composite types, and the labels of the enums that
-/// `COLUMNS` does not reach.
-/// A table without such types gets no rows, so the digest that release 0.2.0 stored for it stays
-/// valid.
+/// The enum labels and composite attributes on which the text of the types `$1` depends. Each row
+/// has the type in `$1`, whether the label is one of that type's own, an OID and a name.
 /// With joins in place of the subqueries, PostgreSQL would scan whole catalogs at every checkpoint.
-const NESTED_TYPES: &str = "
-    WITH RECURSIVE direct AS (
-        SELECT t.oid, typelem, typbasetype FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
-    WHERE attrelid = $1 AND attnum > 0),
-    used(oid) AS (
-        SELECT oid FROM direct
+const TYPE_PARTS: &str = "
+    WITH RECURSIVE used(root, oid) AS (
+        SELECT oid, oid FROM pg_catalog.unnest($1::oid[]) oid
         UNION
-        SELECT pg_catalog.unnest((
-            SELECT ARRAY(VALUES (typelem), (typbasetype) UNION ALL SELECT atttypid FROM \
-    pg_attribute WHERE attrelid = typrelid)
+        SELECT root, pg_catalog.unnest((
+            SELECT ARRAY(VALUES (typelem), (typbasetype)
+                UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid)
             FROM pg_type WHERE oid = used.oid))
         FROM used)
-    SELECT attrelid, attnum::text FROM pg_type JOIN pg_attribute ON attrelid = typrelid
-    WHERE oid = ANY (ARRAY(SELECT oid FROM used)) AND attnum > 0 AND NOT attisdropped
-    UNION ALL
-    SELECT oid, enumlabel::text FROM pg_enum WHERE enumtypid = ANY (ARRAY(SELECT oid FROM used))
-    AND NOT EXISTS (SELECT FROM direct WHERE enumtypid IN (direct.oid, typelem, typbasetype))
-    ORDER BY 1, 2";
+    SELECT root, part.* FROM used, LATERAL (
+        SELECT false, attrelid, attnum::text FROM pg_attribute
+        WHERE attrelid = (SELECT typrelid FROM pg_type WHERE oid = used.oid)
+        AND attnum > 0 AND NOT attisdropped
+        UNION ALL
+        SELECT root = used.oid, oid, enumlabel::text FROM pg_enum WHERE enumtypid = used.oid
+        OFFSET 0) part
+    ORDER BY 1, 3, 4";
+
+/// The table's entry in the publication `$2`, if that has all rows and the columns `$3`. Also a
+/// search path that finds the comparisons of the primary key's index, which may be an extension's.
+const MEMBERSHIP_AND_SEARCH_PATH: &str = "
+    SELECT (
+        SELECT r.oid FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid
+        WHERE prrelid = $1 AND pubname = $2 AND prqual IS NULL
+        AND (prattrs IS NULL OR prattrs::int2[] OPERATOR(pg_catalog.@>) $3::int2[])), (
+        SELECT pg_catalog.concat_ws(', ', nullif(current_setting('search_path'), ''),
+            string_agg(opcnamespace::regnamespace::text, ', '))
+        FROM pg_index JOIN pg_opclass o ON o.oid = ANY (indclass)
+        WHERE indrelid = $1 AND indisprimary AND opcnamespace <> 'pg_catalog'::regnamespace)";
 
 pub(super) struct Table {
     pub(super) oid: u32,
     /// Qualified and quoted.
     pub(super) name: String,
     pub(super) prefix: String,
-    /// In pgoutput's order, without generated columns.
+    /// Those that are stored, or that the filter or a template uses. A row has a value for each.
     pub(super) columns: Vec<Column>,
-    pub(super) generated_columns: Vec<String>,
+    /// The others, including generated ones.
+    pub(super) unused_columns: Vec<String>,
+    pub(super) has_column_list: bool,
     /// Indexes into `columns`.
     pub(super) primary_key: Vec<usize>,
-    pub(super) partition_oids: Vec<u32>,
-    /// Changes whenever rows may have changed without replication messages. A rewrite, as by
-    /// `ALTER TYPE ... USING`, shows as a new file.
-    pub(super) version: String,
-    is_partitioned: bool,
+    pub(super) filter: Option<Rc<Filter>>,
+    /// The table and its partitions at all levels.
+    pub(super) relation_oids: BTreeSet<u32>,
+    pub(super) search_path: String,
+    pub(super) definition: Definition,
+    pub(super) is_partitioned: bool,
 }
 
 pub(super) struct Column {
+    /// `attnum`, which is never reused.
+    pub(super) number: u16,
     pub(super) name: String,
     pub(super) type_oid: u32,
     /// In SQL syntax.
     pub(super) type_name: String,
+    /// In SQL syntax, or empty.
+    pub(super) collation: String,
     /// Identifies the base type, also for a domain.
     pub(super) output_function: String,
+    pub(super) is_stored: bool,
+    /// Whether the rows from before the column was added must be written again.
+    pub(super) changes_old_rows: bool,
+    /// `None` unless its type is an enum.
+    pub(super) labels: Option<BTreeSet<String>>,
 }
 
 impl Table {
-    pub(super) fn describe(connection: &mut Connection, mapping: &Mapping) -> Result<Table> {
-        let refuse =
-            |name: &str, reason: &str| Err(Error::Fatal(format!("cannot mirror {name}: {reason}")));
-        let parse_oid = |text: &str| {
-            text.parse()
-                .map_err(|_| Error::Fatal(format!("invalid OID {text:?}")))
-        };
-        let replaced = || {
-            Error::Transient(format!(
-                "{} was replaced while its definition was being read",
-                mapping.table
-            ))
-        };
-        // This needs a statement of its own: `to_regclass` also finds a table that is newer than
-        // its statement's snapshot.
-        let [oid] = &connection.query_one("SELECT to_regclass($1)::oid", &[&mapping.table])?;
-        if oid.is_empty() {
-            let is_folded =
-                mapping.table.contains(char::is_uppercase) && !mapping.table.contains('"');
-            let hint = if is_folded {
-                "; as in SQL, a name keeps its upper-case letters only in double quotes"
-            } else {
-                ""
-            };
-            return refuse(&mapping.table, &format!("it does not exist{hint}"));
-        }
-        let relations = connection.query::<5>(RELATIONS, &[oid])?;
-        let [_, name, kind, ..] = relations.first().ok_or_else(replaced)?;
+    pub(super) fn describe(
+        connection: &mut Connection,
+        mapping: &Mapping,
+        options: &Options,
+    ) -> Result<Table> {
+        let oid = find(connection, &mapping.table)?;
+        let relations = connection.query::<8>(RELATIONS, &[&oid])?;
+        let [_, name, kind, _, _, _, attributes, _] =
+            relations.first().ok_or_else(|| replaced(&mapping.table))?;
         if let Some([_, name, .., problem]) =
             relations.iter().find(|[.., problem]| !problem.is_empty())
         {
-            return refuse(name, problem);
+            return Err(refusal(name, problem));
         }
-        let attributes = connection.query::<7>(COLUMNS, &[oid])?;
-        if attributes.is_empty() {
-            return Err(replaced());
-        }
-        let nested_types = connection.query::<2>(NESTED_TYPES, &[oid])?;
-        let parts = relations
-            .iter()
-            .flatten()
-            .chain(attributes.iter().flatten())
-            .chain(nested_types.iter().flatten())
-            .chain([&mapping.prefix]);
-        let version = parts.flat_map(|part| [part, "\0"]).collect();
-        let mut columns = Vec::new();
-        let mut generated_columns = Vec::new();
-        let mut primary_key = std::collections::BTreeMap::new();
-        for [
-            column,
-            type_oid,
-            type_name,
-            output_function,
-            key_position,
-            generated,
-            _,
-        ] in attributes
-        {
-            if let Ok(position) = key_position.parse::<u32>() {
-                if !generated.is_empty() {
-                    return refuse(name, "its primary key has a generated column");
-                }
-                primary_key.insert(position, columns.len());
-            }
-            if generated.is_empty() {
-                columns.push(Column {
-                    name: column,
-                    type_oid: parse_oid(&type_oid)?,
-                    type_name,
-                    output_function,
-                });
-            } else {
-                generated_columns.push(column);
-            }
-        }
-        Ok(Table {
-            oid: parse_oid(oid)?,
+        let oids = relations.iter().map(|[oid, ..]| parse_number(oid));
+        let mut table = Table {
+            oid: parse_number(&oid)?,
             name: name.clone(),
             prefix: mapping.prefix.clone(),
-            columns,
-            generated_columns,
-            primary_key: primary_key.into_values().collect(),
-            partition_oids: relations[1..]
-                .iter()
-                .map(|[oid, ..]| parse_oid(oid))
-                .collect::<Result<_>>()?,
-            version,
+            columns: Vec::new(),
+            unused_columns: Vec::new(),
+            has_column_list: mapping.columns.is_some(),
+            primary_key: Vec::new(),
+            filter: None,
+            relation_oids: oids.collect::<Result<_>>()?,
+            search_path: String::new(),
+            definition: Definition::default(),
             is_partitioned: kind == "p",
-        })
+        };
+        table.definition.attributes = parse_number(attributes)?;
+        table.read_columns(connection, mapping, options)?;
+        table.read_types(connection)?;
+        for [oid, name, kind, file, attachment, identity, ..] in &relations {
+            if kind == "r" {
+                table.check_identity(name, identity, mapping)?;
+                let version = format!("{file}{attachment}");
+                table.definition.storage.insert(parse_number(oid)?, version);
+            }
+        }
+        let numbers = array(table.columns.iter().map(|column| column.number));
+        let parameters = [oid.as_str(), &options.postgres_name(), &numbers];
+        [table.definition.membership, table.search_path] =
+            connection.query_one(MEMBERSHIP_AND_SEARCH_PATH, &parameters)?;
+        if let Some(condition) = &mapping.filter {
+            table.filter = Some(Filter::compile(connection, &table, condition)?.into());
+            table.definition.filter.clone_from(condition);
+        }
+        Ok(table)
+    }
+
+    fn read_columns(
+        &mut self,
+        connection: &mut Connection,
+        mapping: &Mapping,
+        options: &Options,
+    ) -> Result<()> {
+        let parameters = [&self.oid.to_string()[..], &array(&self.relation_oids)];
+        let mut primary_key = BTreeMap::new();
+        for row in connection.query(COLUMNS, &parameters)? {
+            let [
+                number,
+                name,
+                type_oid,
+                type_name,
+                output_function,
+                key_position,
+                generated,
+                collation,
+                has_missing,
+            ] = row;
+            let key_position = key_position.parse::<u32>().ok();
+            let is_listed = mapping
+                .columns
+                .as_ref()
+                .is_none_or(|list| list.contains(&name));
+            let is_stored = is_listed || key_position.is_some();
+            let is_used = is_stored
+                || template_columns(mapping).any(|used| used == name)
+                || mapping
+                    .filter
+                    .as_ref()
+                    .is_some_and(|condition| filter::may_use(condition, &name));
+            if key_position.is_some() && !generated.is_empty() {
+                return Err(refusal(
+                    &self.name,
+                    "its primary key has a generated column",
+                ));
+            }
+            if !is_used || !generated.is_empty() {
+                self.unused_columns.push(name);
+                continue;
+            }
+            primary_key.extend(key_position.map(|position| (position, self.columns.len())));
+            let column = Column {
+                number: parse_number(&number)?,
+                name,
+                type_oid: parse_number(&type_oid)?,
+                type_name,
+                collation,
+                output_function,
+                is_stored,
+                // A document has a member for NULL, but a hash has no field.
+                changes_old_rows: has_missing == "t" || options.format == Format::Json,
+                labels: None,
+            };
+            self.definition.add_column(&column, key_position);
+            self.columns.push(column);
+        }
+        self.primary_key = primary_key.into_values().collect();
+        if self.primary_key.is_empty() {
+            return Err(replaced(&mapping.table));
+        }
+        let listed = mapping.columns.iter().flatten().map(String::as_str);
+        match listed
+            .chain(template_columns(mapping))
+            .find(|name| self.column_index(name).is_none())
+        {
+            Some(name) => Err(refusal(
+                &self.name,
+                &format!("its column {name:?} does not exist or is generated"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn read_types(&mut self, connection: &mut Connection) -> Result<()> {
+        let types = array(self.columns.iter().map(|column| column.type_oid));
+        for [root, is_own_label, oid, name] in connection.query(TYPE_PARTS, &[&types])? {
+            if is_own_label != "t" {
+                self.definition.nested_types.insert(format!("{oid} {name}"));
+                continue;
+            }
+            let root: u32 = parse_number(&root)?;
+            for column in self
+                .columns
+                .iter_mut()
+                .filter(|column| column.type_oid == root)
+            {
+                column.labels.get_or_insert_default().insert(name.clone());
+            }
+            self.definition.labels.insert(parse_number(&oid)?, name);
+        }
+        Ok(())
+    }
+
+    /// PostgreSQL sends a row's former values only for the columns of its replica identity.
+    fn check_identity(&self, relation: &str, identity: &str, mapping: &Mapping) -> Result<()> {
+        let is_in_key = |name| self.key_columns().any(|column| column.name == name);
+        match template_columns(mapping).find(|name| !is_in_key(*name)) {
+            Some(name) if identity != "f" => Err(refusal(
+                relation,
+                &format!(
+                    "to invalidate by {name:?}, which is not in the primary key, its replica \
+                 identity must be FULL"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn is_published(&self) -> bool {
+        !self.definition.membership.is_empty()
+    }
+
+    pub(super) fn column_index(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|column| column.name == name)
+    }
+
+    pub(super) fn key_columns(&self) -> impl Iterator<Item = &Column> + Clone {
+        self.primary_key.iter().map(|index| &self.columns[*index])
     }
 
     /// The table in a statement: with its partitions, but without tables that inherit from it.
@@ -206,21 +318,60 @@ impl Table {
         key::decode(&self.prefix, key).filter(|values| values.len() == self.primary_key.len())
     }
 
-    pub(super) fn key_of(&self, row: &[Datum<'_>]) -> Result<String> {
-        let value = |index: &usize| match row.get(*index) {
-            Some(Datum::Text(text)) if row.len() == self.columns.len() => Ok(*text),
-            _ => Err(Error::Stale(format!(
-                "a row of {} does not match its definition",
-                self.name
-            ))),
-        };
-        Ok(key::encode(
+    /// `None` if the row lacks a value of the primary key, because it predates that key.
+    pub(super) fn key_of(&self, row: &[Datum<'_>]) -> Option<String> {
+        let values = self.primary_key.iter().map(|index| row[*index].text());
+        Some(key::encode(
             &self.prefix,
-            self.primary_key
-                .iter()
-                .map(value)
-                .collect::<Result<Vec<_>>>()?
-                .into_iter(),
+            values.collect::<Option<Vec<_>>>()?.into_iter(),
         ))
     }
+}
+
+/// Returns the OID. This needs a statement of its own: `to_regclass` also finds a table that is
+/// newer than its statement's snapshot.
+fn find(connection: &mut Connection, table: &str) -> Result<String> {
+    let [oid] = connection.query_one("SELECT to_regclass($1)::oid", &[table])?;
+    if !oid.is_empty() {
+        return Ok(oid);
+    }
+    let is_folded = table.contains(char::is_uppercase) && !table.contains('"');
+    let hint = if is_folded {
+        "; as in SQL, a name keeps its upper-case letters only in double quotes"
+    } else {
+        ""
+    };
+    Err(refusal(table, &format!("it does not exist{hint}")))
+}
+
+fn template_columns(mapping: &Mapping) -> impl Iterator<Item = &str> {
+    mapping
+        .keys
+        .iter()
+        .chain(&mapping.tags)
+        .flat_map(Template::columns)
+}
+
+fn refusal(table: &str, reason: &str) -> Error {
+    Error::Fatal(format!("cannot mirror {table}: {reason}"))
+}
+
+fn replaced(table: &str) -> Error {
+    Error::Transient(format!(
+        "{table} was replaced while its definition was being read"
+    ))
+}
+
+/// The text of an array of numbers.
+pub(super) fn array(numbers: impl IntoIterator<Item = impl ToString>) -> String {
+    let texts: Vec<_> = numbers
+        .into_iter()
+        .map(|number| number.to_string())
+        .collect();
+    format!("{{{}}}", texts.join(","))
+}
+
+pub(super) fn parse_number<T: FromStr>(text: &str) -> Result<T> {
+    text.parse()
+        .map_err(|_| Error::Fatal(format!("PostgreSQL sent the invalid number {text:?}")))
 }

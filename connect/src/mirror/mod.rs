@@ -1,46 +1,74 @@
-//! `corewheel connect mirror`: takes the lock, then resumes from the stored position or makes a new
-//! copy.
+//! `corewheel connect mirror`: takes the lock, then resumes from the stored position or starts over
+//! with a new slot.
 //!
 //! All state is in the two servers, so recovery from any error is the same as a start.
 
 mod catalog;
 mod copy;
+mod deferred;
+mod definition;
+mod filter;
+mod invalidate;
 pub(crate) mod key;
+mod legacy_digest;
+mod manifest;
 mod options;
+mod reader;
 mod replay;
 mod row;
 mod source;
+mod status;
+mod store;
 mod sweep;
 mod target;
+pub(crate) mod template;
+mod tracker;
 mod upgrade;
+mod visibility;
 mod watchdog;
+mod writer;
 
 pub(crate) use options::Options;
 
-use crate::corewheel::cluster::Cluster;
 use crate::corewheel::lock::{self, Lock};
 use crate::error::{Backoff, Error, Result};
-use crate::postgres::config::Config;
+use crate::postgres::pgoutput::Lsn;
+use definition::Work;
+use invalidate::Invalidator;
+use manifest::Manifest;
+use options::Setup;
+use replay::{Destination, Start};
 use source::Source;
+use status::Status;
 use std::convert::Infallible;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
-use target::Target;
+use store::Store;
+use target::{Position, Target, Version};
 use watchdog::Watchdog;
 
 /// A session that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
+/// PostgreSQL takes a while to notice that the slot's connection has closed.
+const SLOT_RELEASE_ATTEMPTS: usize = 10;
 
 pub(crate) fn run(options: &Options) -> Result<Infallible> {
-    let (postgres, cluster) = options.resolve()?;
-    let prefix = options.state_prefix();
-    lock::release_on_signal(cluster.clone())?;
+    let setup = options.resolve()?;
+    lock::release_on_signal(setup.cluster.clone())?;
+    let status = Status::start(&setup);
     let mut backoff = Backoff::default();
     loop {
         let started = Instant::now();
-        let Err(error) = session(options, &postgres, &cluster, &format!("{prefix}lock"));
-        if !matches!(error, Error::Transient(_) | Error::Fenced(_)) {
+        let Err(error) = session(&setup, &status);
+        if !matches!(
+            error,
+            Error::Transient(_) | Error::Fenced(_) | Error::Stale(_)
+        ) {
+            status.fail(&error);
             return Err(error);
         }
+        status.set_active(false);
         if started.elapsed() > STABLE_AFTER {
             backoff = Backoff::default();
         }
@@ -48,33 +76,140 @@ pub(crate) fn run(options: &Options) -> Result<Infallible> {
     }
 }
 
-fn session(
-    options: &Options,
-    postgres: &Config,
-    cluster: &Cluster,
-    lock_name: &str,
-) -> Result<Infallible> {
+fn session(setup: &Setup<'_>, status: &Status) -> Result<Infallible> {
     // A connector that cannot use PostgreSQL must not take the lock from one that can.
-    Source::open(options, postgres)?.schema()?;
-    let _watchdog = Watchdog::start(postgres.clone(), options.postgres_name());
+    Source::open(setup)?.schema()?;
+    status.set_active(false);
+    let _watchdog = Watchdog::start(setup.postgres.clone(), setup.options.postgres_name());
+    if setup.options.invalidate {
+        invalidate_keys(setup, status)
+    } else {
+        store_rows(setup, status)
+    }
+}
+
+fn store_rows(setup: &Setup<'_>, status: &Status) -> Result<Infallible> {
+    let options = setup.options;
+    let lock_name = format!("{}lock", options.state_prefix());
     let lock = Lock::acquire(
-        cluster.clone(),
-        lock_name,
+        setup.cluster.clone(),
+        &lock_name,
         Duration::from_secs(options.lock_ttl),
     )?;
+    status.set_active(true);
+    let claim = || Target::claim(setup.cluster.clone(), &lock, options);
+    let mut has_new_slot = false;
     loop {
-        let mut target = Target::claim(cluster.clone(), &lock, options)?;
-        if target.needs_upgrade() {
-            let schema = Source::open(options, postgres)?.schema()?;
-            upgrade::run(&schema.tables, &mut target)?;
-        }
-        let Err(error) = replay::run(&mut Source::open(options, postgres)?, &mut target);
+        let Err(error) = resume(setup, status, claim()?);
         let Error::Stale(reason) = error else {
+            if has_new_slot && !status.has_streamed() && matches!(error, Error::Fatal(_)) {
+                abandon_slot(setup);
+            }
             return Err(error);
         };
         log!("copying: {reason}");
+        status.set_new_slot();
         // The failed batch may have been applied in some groups, so read the state again.
-        let mut target = Target::claim(cluster.clone(), &lock, options)?;
-        copy::run(&mut Source::open(options, postgres)?, &mut target)?;
+        let mut target = claim()?;
+        // From here on, a crash leads to another slot.
+        target.reset(Lsn::default(), 0)?;
+        let mut source = Source::open(setup)?;
+        let (digest, start) = source.create_slot()?;
+        has_new_slot = true;
+        target.save_manifest(&Manifest::new(digest, source.timeline).encode())?;
+        target.reset(start, digest)?;
     }
+}
+
+fn resume(setup: &Setup<'_>, status: &Status, mut target: Target<'_>) -> Result<Infallible> {
+    let mut source = Source::open(setup)?;
+    if target.oldest_version() != Version::V3 {
+        upgrade::run(&mut source, &mut target)?;
+    }
+    let digest = source.schema()?.digest;
+    let from = target.resume_from(digest)?;
+    let text = manifest::read_text(&mut target.cluster)?.unwrap_or_default();
+    let manifest = Manifest::parse(&text, digest)
+        .filter(|manifest| manifest.copied_at <= from.0)
+        .ok_or_else(|| Error::Stale("Corewheel has no complete copy".into()))?;
+    let shared_end = Position {
+        lsn: source.end_of_timeline(manifest.timeline)?,
+        step: 0,
+    };
+    if target.furthest() > shared_end {
+        return Err(Error::Stale(
+            "PostgreSQL has lost changes in a failover".into(),
+        ));
+    }
+    let start = Start {
+        from,
+        digest,
+        manifest,
+        first_work: Work::whole_table(),
+    };
+    replay::run(&mut source, &mut Store::open(target, setup)?, status, start)
+}
+
+/// The connector is about to exit without a complete copy, so the slot would only retain WAL.
+fn abandon_slot(setup: &Setup<'_>) {
+    let mut outcome = Ok(());
+    for _ in 0..SLOT_RELEASE_ATTEMPTS {
+        outcome = Source::open(setup).and_then(|mut source| source.drop_slot());
+        if !matches!(outcome, Err(Error::Transient(_))) {
+            break;
+        }
+        sleep(STANDBY_INTERVAL);
+    }
+    if let Err(error) = outcome {
+        log!("warning: cannot drop the slot, which retains WAL: {error}");
+    }
+}
+
+/// The lock is PostgreSQL's, because a cache with asynchronous replication has none.
+fn invalidate_keys(setup: &Setup<'_>, status: &Status) -> Result<Infallible> {
+    let mut source = Source::open(setup)?;
+    if !source.try_lock()? {
+        log!("standing by: another connector holds the lock");
+        while !source.try_lock()? {
+            sleep(STANDBY_INTERVAL);
+        }
+    }
+    status.set_active(true);
+    let mut invalidator = Invalidator::new(setup.cluster.clone());
+    let text = manifest::read_text(&mut setup.cluster.clone())?;
+    let digest = source.schema()?.digest;
+    let slot = source.slot()?;
+    let is_first_start = text.is_none() && slot.is_none();
+    let manifest = text.and_then(|text| Manifest::parse(&text, digest));
+    let start = match manifest.zip(slot.and_then(|slot| slot.position().ok())) {
+        Some((manifest, from)) => Start {
+            from,
+            digest,
+            manifest,
+            first_work: Work::default(),
+        },
+        None => {
+            let mut first_work = Work::default();
+            if !is_first_start {
+                log!(
+                    "the slot, the publication or the manifest was lost, so changes may be missing"
+                );
+                // A crash from here on must not pass for a first start, or for a clean one.
+                invalidator.save_manifest("lost")?;
+                first_work = Work::whole_table();
+            }
+            let (digest, from) = source.create_slot()?;
+            Start {
+                from,
+                digest,
+                manifest: Manifest::new(digest, source.timeline),
+                first_work,
+            }
+        }
+    };
+    let Err(error) = replay::run(&mut source, &mut invalidator, status, start);
+    if matches!(error, Error::Stale(_)) {
+        invalidator.save_manifest("lost")?;
+    }
+    Err(error)
 }

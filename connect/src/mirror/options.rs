@@ -1,6 +1,7 @@
 //! The flags of `corewheel connect mirror`.
 
 use super::row::Format;
+use super::template::{Template, parse_identifier, split_unquoted};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::connection::ServerOptions;
 use crate::error::{Error, Result};
@@ -14,6 +15,10 @@ const EXAMPLES: &str = "Examples:
   corewheel connect mirror postgres://app@localhost/shop --name shop --table users
   corewheel connect mirror postgres://app@db/shop --name shop --table sales.orders=order: --format \
     json --to rediss://cache/shop
+  corewheel connect mirror postgres://app@db/shop --name shop --table users --columns \
+    users=name,email --where users=active
+  corewheel connect mirror postgres://app@db/shop --name shop --table users --invalidate \
+    --invalidate-tag 'users=user:{id}'
 
 The mirror changes only keys that it wrote. It stops if a row needs another client's key, unless \
     you pass --replace.";
@@ -21,8 +26,8 @@ The mirror changes only keys that it wrote. It stops if a row needs another clie
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Options {
-    /// postgres://user@host:port/database, optionally with sslmode, sslrootcert, sslcert and sslkey
-    pub(super) url: String,
+    /// postgres://user@host:port/database, optionally with libpq's options
+    url: String,
     /// Names the slot, publication and lock; must be unique on both servers
     #[arg(long, value_parser = parse_name)]
     pub(super) name: String,
@@ -33,7 +38,27 @@ pub(crate) struct Options {
         required = true,
         value_parser = parse_mapping
     )]
-    pub(super) tables: Vec<Mapping>,
+    tables: Vec<Mapping>,
+    /// Store only these columns of a table, and its primary key
+    #[arg(long, value_name = "TABLE=COLUMN,...", value_parser = parse_table_option)]
+    columns: Vec<(String, String)>,
+    /// Store only the rows of a table for which this SQL condition is true
+    #[arg(long = "where", value_name = "TABLE=CONDITION", value_parser = parse_table_option)]
+    filters: Vec<(String, String)>,
+    /// Store no rows; delete the keys or tags of those that change
+    #[arg(long, conflicts_with_all = ["format", "replace", "filters", "rejected_rows_max"])]
+    pub(super) invalidate: bool,
+    /// A key to delete, such as users=user:{id} [default: the row's key, if the table has no tag]
+    #[arg(long, value_name = "TABLE=TEMPLATE", value_parser = parse_table_option)]
+    #[arg(requires = "invalidate")]
+    invalidate_key: Vec<(String, String)>,
+    /// A tag to invalidate, such as users=team:{team_id}
+    #[arg(long, value_name = "TABLE=TEMPLATE", value_parser = parse_table_option)]
+    #[arg(requires = "invalidate")]
+    invalidate_tag: Vec<(String, String)>,
+    /// Exit if Corewheel rejects more rows than this
+    #[arg(long, value_name = "ROWS", default_value_t = 10_000)]
+    pub(super) rejected_rows_max: u64,
     /// How rows are stored
     #[arg(long, default_value = "hash")]
     pub(super) format: Format,
@@ -42,7 +67,7 @@ pub(crate) struct Options {
     pub(super) replace: bool,
     /// File whose first line is PostgreSQL's password [default: the URL's, or $PGPASSWORD]
     #[arg(long, value_name = "FILE")]
-    pub(super) postgres_password_file: Option<PathBuf>,
+    postgres_password_file: Option<PathBuf>,
     /// How long a standby waits after the active connector has failed
     #[arg(
         long,
@@ -60,23 +85,80 @@ pub(crate) struct Options {
     )]
     pub(super) checkpoint_ms: u64,
     #[command(flatten)]
-    pub(super) server: ServerOptions,
+    server: ServerOptions,
 }
 
-#[derive(Clone)]
+/// The options of one table.
+#[derive(Clone, Default)]
 pub(super) struct Mapping {
     /// In SQL syntax.
     pub(super) table: String,
     pub(super) prefix: String,
+    /// `None` for all.
+    pub(super) columns: Option<Vec<String>>,
+    pub(super) filter: Option<String>,
+    pub(super) keys: Vec<Template>,
+    pub(super) tags: Vec<Template>,
+}
+
+/// The options after validation.
+pub(crate) struct Setup<'a> {
+    pub(super) options: &'a Options,
+    pub(super) mappings: Vec<Mapping>,
+    pub(super) postgres: Config,
+    pub(super) cluster: Cluster,
 }
 
 impl Options {
     /// Validates the options and reads the files that they name, without connecting.
-    pub(crate) fn resolve(&self) -> Result<(Config, Cluster)> {
+    pub(crate) fn resolve(&self) -> Result<Setup<'_>> {
         self.check_prefixes()?;
-        let postgres = Config::parse(&self.url, self.postgres_password_file.as_deref())?;
-        let cluster = Cluster::new(self.server.resolve()?, &self.state_prefix());
-        Ok((postgres, cluster))
+        Ok(Setup {
+            options: self,
+            mappings: self.mappings().map_err(Error::Usage)?,
+            postgres: Config::parse(&self.url, self.postgres_password_file.as_deref())?,
+            cluster: Cluster::new(self.server.resolve()?, &self.state_prefix()),
+        })
+    }
+
+    fn mappings(&self) -> std::result::Result<Vec<Mapping>, String> {
+        let mut mappings = self.tables.clone();
+        let index_of = |table: &String| {
+            let found = self.tables.iter().position(|known| known.table == *table);
+            found.ok_or_else(|| format!("{table} is not spelled like any --table"))
+        };
+        for (table, list) in &self.columns {
+            let columns = mappings[index_of(table)?].columns.get_or_insert_default();
+            let mut rest = list.as_str();
+            while let Some((first, others)) = split_unquoted(rest, ',') {
+                columns.push(parse_identifier(first)?);
+                rest = others;
+            }
+            columns.push(parse_identifier(rest)?);
+        }
+        for (table, condition) in &self.filters {
+            if mappings[index_of(table)?]
+                .filter
+                .replace(condition.clone())
+                .is_some()
+            {
+                return Err(format!(
+                    "{table} has two conditions; join them with AND or OR"
+                ));
+            }
+        }
+        for (table, text) in &self.invalidate_key {
+            let template = Template::parse(text)?;
+            // Otherwise a TRUNCATE could delete every key of the namespace.
+            if template.prefix().is_empty() {
+                return Err(format!("the key {text:?} must start with fixed text"));
+            }
+            mappings[index_of(table)?].keys.push(template);
+        }
+        for (table, text) in &self.invalidate_tag {
+            mappings[index_of(table)?].tags.push(Template::parse(text)?);
+        }
+        Ok(mappings)
     }
 
     /// The start of this mirror's own keys and of its lock's name.
@@ -123,20 +205,21 @@ fn parse_name(text: &str) -> std::result::Result<String, &'static str> {
 }
 
 fn parse_mapping(text: &str) -> std::result::Result<Mapping, &'static str> {
-    let mut is_quoted = false;
-    let separator = |character| {
-        is_quoted ^= character == '"';
-        character == '=' && !is_quoted
+    let (table, prefix) = match split_unquoted(text, '=') {
+        Some(("", _) | (_, "")) => return Err("the table and the prefix must not be empty"),
+        Some((table, prefix)) => (table, prefix.to_owned()),
+        None => (text, format!("{}:", text.replace('"', ""))),
     };
-    match text.split_once(separator) {
-        Some(("", _) | (_, "")) => Err("the table and the prefix must not be empty"),
-        Some((table, prefix)) => Ok(Mapping {
-            table: table.to_owned(),
-            prefix: prefix.to_owned(),
-        }),
-        None => Ok(Mapping {
-            table: text.to_owned(),
-            prefix: format!("{}:", text.replace('"', "")),
-        }),
+    Ok(Mapping {
+        table: table.to_owned(),
+        prefix,
+        ..Mapping::default()
+    })
+}
+
+fn parse_table_option(text: &str) -> std::result::Result<(String, String), &'static str> {
+    match split_unquoted(text, '=') {
+        None | Some(("", _) | (_, "")) => Err("expected a table, = and a value"),
+        Some((table, value)) => Ok((table.to_owned(), value.to_owned())),
     }
 }

@@ -2,7 +2,6 @@
 //! it.
 
 use super::catalog::{Column, Table};
-use crate::corewheel::resp::Reply;
 use crate::postgres::pgoutput::Datum;
 use std::borrow::Cow;
 use wire::ArgList;
@@ -18,7 +17,7 @@ pub(super) enum Format {
 
 /// A column's value in its stored form.
 #[derive(PartialEq)]
-pub(super) enum Field<'a> {
+enum Field<'a> {
     Absent,
     Unchanged,
     Value(Cow<'a, str>),
@@ -30,13 +29,52 @@ pub(super) struct Operation {
 }
 
 impl Operation {
-    pub(super) const DELETE: &str = "delete";
-
+    /// Fails if the key is another client's.
     pub(super) fn delete() -> Operation {
+        Operation::without_args("delete")
+    }
+
+    /// Deletes the key if it is the mirror's.
+    pub(super) fn discard() -> Operation {
+        Operation::without_args("discard")
+    }
+
+    /// Records that the row must be read from PostgreSQL.
+    pub(super) fn defer() -> Operation {
+        Operation::without_args("defer")
+    }
+
+    /// Sets the row aside, and deletes its key if that is the mirror's.
+    pub(super) fn reject(cause: &str) -> Operation {
         Operation {
-            name: Operation::DELETE,
+            name: "reject",
+            args: ArgList::of(&[cause]),
+        }
+    }
+
+    /// Defers all rejected rows of the key's partition.
+    pub(super) fn retry() -> Operation {
+        Operation::without_args("retry")
+    }
+
+    /// Sets one of the mirror's own keys.
+    pub(super) fn record(value: &str) -> Operation {
+        Operation {
+            name: "record",
+            args: ArgList::of(&[value]),
+        }
+    }
+
+    fn without_args(name: &'static str) -> Operation {
+        Operation {
+            name,
             args: ArgList::default(),
         }
+    }
+
+    /// The other operations must pass on a full server.
+    pub(super) fn stores_row(&self) -> bool {
+        matches!(self.name, "hash" | "document" | "members" | "adopt")
     }
 
     /// Records the key as the mirror's if it holds a row with this primary key.
@@ -56,8 +94,9 @@ impl Operation {
 }
 
 impl Format {
-    pub(super) fn fields<'a>(self, table: &Table, row: &[Datum<'a>]) -> Vec<Field<'a>> {
+    fn fields<'a>(self, table: &Table, row: &[Datum<'a>]) -> Vec<Field<'a>> {
         let field = |(column, datum): (&Column, &Datum<'a>)| match (self, *datum) {
+            _ if !column.is_stored => Field::Absent,
             (_, Datum::Unchanged) => Field::Unchanged,
             (Format::Hash, Datum::Null) => Field::Absent,
             (Format::Hash, Datum::Text(text)) => Field::Value(text.into()),
@@ -67,7 +106,8 @@ impl Format {
         table.columns.iter().zip(row).map(field).collect()
     }
 
-    pub(super) fn write(self, table: &Table, fields: &[Field<'_>]) -> Operation {
+    pub(super) fn write(self, table: &Table, row: &[Datum<'_>]) -> Operation {
+        let fields = &self.fields(table, row);
         let named = || {
             table
                 .columns
@@ -109,27 +149,6 @@ impl Format {
             }
         };
         Operation { name, args }
-    }
-
-    /// The request for one stored field.
-    pub(super) fn read(self, key: &str, column: &Column) -> ArgList {
-        match self {
-            Format::Hash => ArgList::of(&["HGET", key, &column.name]),
-            Format::Json => ArgList::of(&["JSON.GET", key, &json_path(&column.name)]),
-        }
-    }
-
-    /// The field in the reply to [`Format::read`], if it exists.
-    pub(super) fn parse(self, reply: &Reply) -> Option<Field<'static>> {
-        let value = match self {
-            Format::Hash => Some(reply.text()).filter(|_| *reply != Reply::Null),
-            Format::Json => reply
-                .text()
-                .strip_prefix('[')?
-                .strip_suffix(']')
-                .filter(|value| !value.is_empty()),
-        };
-        value.map(|value| Field::Value(value.to_owned().into()))
     }
 }
 

@@ -1,118 +1,100 @@
-//! Deletes the keys that the mirror wrote for a table and that have no row in a snapshot.
+//! Deletes the keys that the mirror wrote for a table and that no longer have a row.
 //!
 //! Each page of keys is looked up in PostgreSQL, so memory is constant.
 
-use super::catalog::Table;
 use super::key;
+use super::reader::TableReader;
 use super::row::Operation;
 use super::target::{Target, ownership_set};
+use crate::corewheel::cluster::Cluster;
 use crate::corewheel::{partition, scan};
-use crate::error::{Error, Result};
-use crate::postgres::connection::Connection;
+use crate::error::Result;
 use std::collections::HashSet;
 use wire::ArgList;
 
-const LOOKUP_KEYS_MAX: usize = 200;
+pub(super) const LOOKUP_KEYS_MAX: usize = 200;
+/// Bounds a step that finds only other tables' keys.
+const PAGES_PER_STEP: usize = 32;
 
-/// Returns the number of deleted keys.
-pub(super) fn run(
-    snapshot: &mut Connection,
-    table: &Table,
-    target: &mut Target<'_>,
-    mut progress: impl FnMut(usize),
-) -> Result<usize> {
-    let pattern = scan::prefix_pattern(&table.prefix, 0);
-    let mut cluster = target.cluster.clone();
-    let mut deleted = 0;
-    let mut sweep = |pending: &mut Vec<String>| -> Result<()> {
-        for keys in std::mem::take(pending).chunks(LOOKUP_KEYS_MAX) {
-            let candidates: Vec<_> = keys
-                .iter()
-                .filter_map(|key| table.primary_key_of(key.as_bytes()))
-                .collect();
-            let existing = look_up(snapshot, table, &candidates)?;
-            progress(keys.len());
-            for key in keys.iter().filter(|key| !existing.contains(*key)) {
-                deleted += 1;
-                target.push(key.clone().into(), Operation::delete(), None)?;
-            }
-        }
-        Ok(())
-    };
-    // Small partitions share a query.
-    let mut pending = Vec::new();
-    for partition in 0..partition::COUNT {
-        let set = ownership_set(&cluster.partition_keys[partition]);
-        // A cursor is valid on one node, so a retry starts the set again. Errors of `sweep` are
-        // nested, so that they end the retries.
-        cluster.retry(|cluster| {
-            let mut cursor = Some("0".to_owned());
-            while let Some(from) = cursor {
-                let page = cluster.owner(partition)?.call(&ArgList::of(&[
-                    "SSCAN", &set, &from, "MATCH", &pattern, "COUNT", "1000",
-                ]))?;
-                pending.extend(page.item(1).items().iter().map(|key| key.text().to_owned()));
-                if pending.len() >= LOOKUP_KEYS_MAX
-                    && let Err(error) = sweep(&mut pending)
-                {
-                    return Ok(Err(error));
-                }
-                cursor = Some(page.item(0).text().to_owned()).filter(|next| next != "0");
-            }
-            Ok(Ok(()))
-        })??;
-    }
-    sweep(&mut pending)?;
-    target.flush()?;
-    Ok(deleted)
+pub(super) struct Sweep {
+    /// A cursor is valid on one node, so the sweep must see every failure of its connections.
+    cluster: Cluster,
+    partition: usize,
+    /// `None` at the start of a partition's set.
+    cursor: Option<String>,
+    /// Scanned, but not yet looked up.
+    keys: Vec<String>,
+    pub(super) checked: usize,
+    pub(super) deleted: usize,
 }
 
-/// Returns the keys of the rows with these primary keys. A value that is invalid for its type fails
-/// the query, and is found by bisection.
-fn look_up(
-    snapshot: &mut Connection,
-    table: &Table,
-    candidates: &[Vec<String>],
-) -> Result<HashSet<String>> {
-    let mut existing = HashSet::new();
-    if candidates.is_empty() {
-        return Ok(existing);
-    }
-    let parameters: Vec<_> = candidates.iter().flatten().map(String::as_str).collect();
-    let types = table
-        .primary_key
-        .iter()
-        .map(|index| &table.columns[*index].type_name)
-        .cycle();
-    let placeholders: Vec<_> = (1..=parameters.len())
-        .zip(types)
-        .map(|(number, name)| format!("${number}::{name}"))
-        .collect();
-    let tuples: Vec<_> = placeholders
-        .chunks(table.primary_key.len())
-        .map(|tuple| format!("({})", tuple.join(", ")))
-        .collect();
-    let columns = table.column_list(table.primary_key.iter().copied());
-    let select = format!(
-        "SELECT {columns} FROM {} WHERE ({columns}) IN (VALUES {})",
-        table.reference(),
-        tuples.join(", ")
-    );
-    snapshot.execute("SAVEPOINT lookup")?;
-    let result = snapshot.for_each_row(&select, &parameters, |row| {
-        existing.insert(key::encode(&table.prefix, row.iter().flatten().copied()));
-        Ok(())
-    });
-    if !matches!(result, Err(Error::InvalidValue(_))) {
-        return result
-            .and_then(|()| snapshot.execute("RELEASE lookup"))
-            .map(|()| existing);
-    }
-    snapshot.execute("ROLLBACK TO lookup; RELEASE lookup")?;
-    if candidates.len() > 1 {
-        for half in candidates.chunks(candidates.len().div_ceil(2)) {
-            existing.extend(look_up(snapshot, table, half)?);
+impl Sweep {
+    pub(super) fn new(cluster: Cluster) -> Sweep {
+        Sweep {
+            cluster,
+            partition: 0,
+            cursor: None,
+            keys: Vec::new(),
+            checked: 0,
+            deleted: 0,
         }
     }
-    Ok(existing)
+
+    /// Returns whether the sweep is complete. It can be repeated after an error.
+    pub(super) fn step(
+        &mut self,
+        reader: &mut TableReader<'_>,
+        target: &mut Target<'_>,
+    ) -> Result<bool> {
+        let table = reader.table;
+        self.scan(&table.prefix)?;
+        let first = self.keys.len().saturating_sub(LOOKUP_KEYS_MAX);
+        let keys = &self.keys[first..];
+        let primary_keys: Vec<_> = keys
+            .iter()
+            .filter_map(|key| table.primary_key_of(key.as_bytes()))
+            .collect();
+        let mut existing = HashSet::new();
+        let columns = table.column_list(table.primary_key.iter().copied());
+        reader.look_up(&columns, &primary_keys, &mut |row| {
+            existing.insert(key::encode(
+                &table.prefix,
+                row.iter().filter_map(|value| value.text()),
+            ));
+            Ok(())
+        })?;
+        self.checked += keys.len();
+        for key in self
+            .keys
+            .drain(first..)
+            .filter(|key| !existing.contains(key))
+        {
+            self.deleted += 1;
+            target.push(key.into(), Operation::discard(), None)?;
+        }
+        Ok(self.partition == partition::COUNT && self.keys.is_empty())
+    }
+
+    fn scan(&mut self, prefix: &str) -> Result<()> {
+        let pattern = scan::prefix_pattern(prefix, 0);
+        for _ in 0..PAGES_PER_STEP {
+            if self.partition == partition::COUNT || self.keys.len() >= LOOKUP_KEYS_MAX {
+                break;
+            }
+            let set = ownership_set(&self.cluster.partition_keys[self.partition]);
+            let page = self.cluster.retry(|cluster| {
+                // A retry starts the set again.
+                let from = self.cursor.take().unwrap_or("0".into());
+                let request = ["SSCAN", &set, &from, "MATCH", &pattern, "COUNT", "1000"];
+                cluster.owner(self.partition)?.call(&ArgList::of(&request))
+            })?;
+            self.keys
+                .extend(page.item(1).items().iter().map(|key| key.text().to_owned()));
+            match page.item(0).text() {
+                "0" => self.partition += 1,
+                next => self.cursor = Some(next.to_owned()),
+            }
+        }
+        Ok(())
+    }
 }

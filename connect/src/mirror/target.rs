@@ -1,7 +1,7 @@
 //! Writes rows to Corewheel in fenced batches.
 //!
 //! Each partition has a state key with the lock's holder, a batch number, the position up to which
-//! the partition has all changes, and the digest of the schema. It fails over, moves and is
+//! the partition has all changes, and the digest of the source. It fails over, moves and is
 //! restored together with the partition's rows. A batch is one script per group, which compares the
 //! state keys, writes the rows and replaces the state keys:
 //!
@@ -16,14 +16,18 @@
 //!
 //! Each partition also has an ownership set with the keys that the mirror wrote. The script
 //! maintains it, and refuses to change other keys.
+//!
+//! A row that the script cannot write is set aside in its partition. It is *deferred* if the change
+//! lacks some of its values, and *rejected* if Corewheel refuses them.
 
-use super::catalog::Column;
+use super::manifest;
 use super::options::Options;
-use super::row::{Field, Format, Operation};
+use super::row::Operation;
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::lock::Lock;
 use crate::corewheel::namespace::Settings;
-use crate::corewheel::partition;
+use crate::corewheel::resp::Reply;
+use crate::corewheel::{describe_key, partition};
 use crate::error::{Error, Result};
 use crate::postgres::pgoutput::Lsn;
 use std::collections::BTreeMap;
@@ -38,13 +42,20 @@ const SCRIPT: &str = concat!("#!lua\n", include_str!("apply.lua"));
 /// Deletes and checkpoints must pass on a full server.
 const SCRIPT_ALLOW_OOM: &str = concat!("#!lua flags=allow-oom\n", include_str!("apply.lua"));
 
-/// The last field of a state. Release 0.2.0 omits it, also after a downgrade, which shows that the
-/// ownership sets are incomplete.
-const STATE_VERSION: &str = "2";
+/// The last field of a state. Release 0.2.0 omits it, also after a downgrade.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Version {
+    /// The ownership sets are incomplete.
+    V1 = 1,
+    /// There is no manifest, and the digest covers the tables' definitions.
+    V2 = 2,
+    #[default]
+    V3 = 3,
+}
 
-/// Covers the transactions that committed before `lsn`, and the first `step` writes of the one that
+/// Covers the transactions that committed before `lsn`, and the writes up to `step` of the one that
 /// commits there.
-/// The default means that there is no complete copy.
+/// The default means that the partition does not follow the slot.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) lsn: Lsn,
@@ -58,20 +69,24 @@ struct State {
     /// Includes the current batch.
     position: Position,
     digest: u64,
-    /// The partition may have rows that are not in its ownership set.
-    needs_upgrade: bool,
+    version: Version,
+    deferred_rows: u64,
+    rejected_rows: u64,
 }
 
 impl State {
     fn parse(stored: &str) -> Result<State> {
         let fields: Vec<_> = stored.split(' ').collect();
-        if let [_holder, _batch, _lsn, _step, _digest, version, ..] = fields[..]
-            && version != STATE_VERSION
-        {
-            return Err(Error::Fatal(format!(
-                "the mirror's state has version {version:?}, which needs a later release"
-            )));
-        }
+        let version = match fields[..] {
+            [_holder, _batch, _lsn, _step, _digest] => Version::V1,
+            [_, _, _, _, _, "2", ..] => Version::V2,
+            [_, _, _, _, _, version, ..] if version != "3" => {
+                return Err(Error::Fatal(format!(
+                    "the mirror's state has version {version:?}, which needs a later release"
+                )));
+            }
+            _ => Version::V3,
+        };
         let parse = || {
             let [_holder, _batch, lsn, step, digest, ..] = fields[..] else {
                 return None;
@@ -85,12 +100,12 @@ impl State {
             ))
         };
         let (position, digest) = parse().unwrap_or_default();
-        let needs_upgrade = matches!(fields[..], [_holder, _batch, _lsn, _step, _digest]);
         Ok(State {
             stored: stored.to_owned(),
             position,
             digest,
-            needs_upgrade,
+            version,
+            ..State::default()
         })
     }
 
@@ -99,10 +114,9 @@ impl State {
             "{stamp} {} {} {}",
             self.position.lsn, self.position.step, self.digest
         );
-        if self.needs_upgrade {
-            fields
-        } else {
-            format!("{fields} {STATE_VERSION}")
+        match self.version {
+            Version::V1 => fields,
+            version => format!("{fields} {}", version as u8),
         }
     }
 }
@@ -118,11 +132,12 @@ struct Batch {
 /// After an error, it must be claimed again.
 pub(super) struct Target<'a> {
     pub(super) cluster: Cluster,
-    pub(super) format: Format,
     may_replace: bool,
     lock: &'a Lock,
     states: Vec<State>,
     batch: Batch,
+    /// With its key.
+    pub(super) last_rejection: Option<String>,
 }
 
 impl<'a> Target<'a> {
@@ -131,11 +146,11 @@ impl<'a> Target<'a> {
     pub(super) fn claim(cluster: Cluster, lock: &'a Lock, options: &Options) -> Result<Target<'a>> {
         let mut target = Target {
             cluster,
-            format: options.format,
             may_replace: options.replace,
             lock,
             states: Vec::new(),
             batch: Batch::default(),
+            last_rejection: None,
         };
         target.check_settings()?;
         target.states = target.read_states()?;
@@ -145,17 +160,36 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    pub(super) fn needs_upgrade(&self) -> bool {
-        self.states.iter().any(|state| state.needs_upgrade)
+    pub(super) fn oldest_version(&self) -> Version {
+        let versions = self.states.iter().map(|state| state.version);
+        versions.min().unwrap_or_default()
     }
 
-    /// Records that the ownership sets are complete.
-    pub(super) fn finish_upgrade(&mut self) -> Result<()> {
-        self.flush()?;
+    /// Whether every partition of an earlier version has this digest.
+    pub(super) fn has_legacy_digest(&self, digest: u64) -> bool {
+        let is_current = |state: &State| state.version == Version::V3;
         self.states
+            .iter()
+            .all(|state| is_current(state) || state.digest == digest)
+    }
+
+    /// Gives the partitions of an earlier version the current one, with this digest.
+    pub(super) fn finish_upgrade(&mut self, digest: u64) -> Result<()> {
+        self.flush()?;
+        for state in self
+            .states
             .iter_mut()
-            .for_each(|state| state.needs_upgrade = false);
+            .filter(|state| state.version != Version::V3)
+        {
+            (state.version, state.digest) = (Version::V3, digest);
+        }
         self.write_states()
+    }
+
+    /// The last position that any partition has seen.
+    pub(super) fn furthest(&self) -> Position {
+        let positions = self.states.iter().map(|state| state.position);
+        positions.max().unwrap_or_default()
     }
 
     /// The position that all partitions have reached.
@@ -171,8 +205,7 @@ impl<'a> Target<'a> {
         }
         if self.states.iter().any(|state| state.digest != digest) {
             return Err(Error::Stale(
-                "the tables, the publication, the PostgreSQL server or the options have changed"
-                    .into(),
+                "the publication, the PostgreSQL server or the format has changed".into(),
             ));
         }
         Ok(lsn)
@@ -210,8 +243,34 @@ impl<'a> Target<'a> {
         }
     }
 
-    pub(super) fn has_reached(&self, key: &str, position: Position) -> bool {
-        self.states[partition::of_key(key.as_bytes())].position >= position
+    /// Returns once the manifest is committed, after all earlier operations.
+    pub(super) fn save_manifest(&mut self, text: &str) -> Result<()> {
+        self.flush()?;
+        self.push(
+            manifest::key(&self.cluster).into(),
+            Operation::record(text),
+            None,
+        )?;
+        self.flush()
+    }
+
+    pub(super) fn deferred_rows(&self, partition: usize) -> u64 {
+        self.states[partition].deferred_rows
+    }
+
+    pub(super) fn rejected_rows(&self) -> u64 {
+        self.states.iter().map(|state| state.rejected_rows).sum()
+    }
+
+    /// Defers the rejected rows, so that they are read and written again.
+    pub(super) fn retry_rejected(&mut self) -> Result<()> {
+        for partition in 0..partition::COUNT {
+            if self.states[partition].rejected_rows > 0 {
+                let key = aside_set(&self.cluster.partition_keys[partition]);
+                self.push(key.into(), Operation::retry(), None)?;
+            }
+        }
+        self.flush()
     }
 
     /// Adds an operation to the batch, unless its partition is already past `position`. The rows of
@@ -270,6 +329,9 @@ impl<'a> Target<'a> {
             for &partition in partitions {
                 keys.push(ownership_set(&state_keys[partition]));
             }
+            for &partition in partitions {
+                keys.push(aside_set(&state_keys[partition]));
+            }
             args.push(self.may_replace.to_string());
             for (index, partition) in (1..).zip(partitions) {
                 for (key, operation) in &batch[partition] {
@@ -278,7 +340,7 @@ impl<'a> Target<'a> {
                     args.push(operation.name);
                     args.push(operation.args.count().to_string());
                     args.append(&operation.args);
-                    if operation.name != Operation::DELETE {
+                    if operation.stores_row() {
                         script = SCRIPT;
                     }
                 }
@@ -288,36 +350,33 @@ impl<'a> Target<'a> {
             request.append(&args);
             request
         };
-        self.cluster.retry(|cluster| {
+        let replies = self.cluster.retry(|cluster| {
             self.lock
                 .check()
                 .and_then(|()| cluster.scatter(batch.keys().copied(), request))
         })?;
-        batch.into_keys().for_each(|partition| {
-            self.states[partition].stored = self.states[partition].encode(&stamp)
-        });
+        for (partitions, reply) in replies {
+            for (partition, counts) in partitions.into_iter().zip(reply.item(0).items()) {
+                let count = |index| counts.item(index).text().parse().unwrap_or(0);
+                let state = &mut self.states[partition];
+                state.stored = state.encode(&stamp);
+                state.deferred_rows = count(0);
+                state.rejected_rows = count(1);
+            }
+            reply
+                .item(1)
+                .items()
+                .iter()
+                .for_each(|rejection| self.log_rejection(rejection));
+        }
         Ok(())
     }
 
-    /// Reads a field as of the operations pushed so far.
-    pub(super) fn read_field(&mut self, key: &str, column: &Column) -> Result<Field<'static>> {
-        self.flush()?;
-        let partition = partition::of_key(key.as_bytes());
-        let requests = [
-            self.format.read(key, column),
-            ArgList::of(&["GET", &self.cluster.partition_keys[partition]]),
-        ];
-        let (field, state) = self.cluster.retry(|cluster| {
-            let connection = cluster.owner(partition)?;
-            connection.send(&requests.each_ref().map(ArgList::request).concat())?;
-            Ok((connection.receive()?, connection.receive()?))
-        })?;
-        if state.text() != self.states[partition].stored {
-            return Err(state_changed());
-        }
-        self.format
-            .parse(&field)
-            .ok_or_else(|| Error::Stale(format!("the mirrored row {key:?} is missing")))
+    fn log_rejection(&mut self, rejection: &Reply) {
+        let cause = rejection.item(1).text().escape_debug();
+        let text = format!("{}: {cause}", describe_key(rejection.item(0).bytes()));
+        log!("warning: set aside the row of {text}");
+        self.last_rejection = Some(text);
     }
 
     /// Fails if rows can be evicted or expire. Some may already be gone, so that also invalidates
@@ -369,6 +428,11 @@ fn state_changed() -> Error {
 /// It shares the state key's hash tag, and so its partition.
 pub(super) fn ownership_set(state_key: &str) -> String {
     format!("{state_key}:keys")
+}
+
+/// A sorted set of keys, whose scores are 0 for deferred rows and 1 for rejected ones.
+pub(super) fn aside_set(state_key: &str) -> String {
+    format!("{state_key}:aside")
 }
 
 fn settings_problem(cluster: &mut Cluster) -> Result<Option<String>> {

@@ -4,6 +4,7 @@
 //! trigger could react within its transaction, and that needs a superuser and runs in all DDL of
 //! the database. So a thread polls, whatever the rest of the connector is waiting for.
 
+use super::source::connect;
 use crate::error::{Backoff, Result};
 use crate::postgres::config::Config;
 use crate::postgres::connection::Connection;
@@ -63,7 +64,7 @@ impl Watchdog {
 
 fn poll(config: &Config, publication: &str, stopped: &Receiver<()>) -> Result<()> {
     // The planner overestimates a recursive query, and would scan whole catalogs.
-    let mut catalog = Connection::open(
+    let mut catalog = connect(
         config,
         &[("enable_hashjoin", "off"), ("enable_mergejoin", "off")],
     )?;
@@ -83,7 +84,7 @@ fn poll(config: &Config, publication: &str, stopped: &Receiver<()>) -> Result<()
     }
 }
 
-/// Drops the publication if it makes writes fail. That changes the schema's digest, so the mirror
+/// Drops the publication if it makes writes fail. That changes the mirror's digest, so the mirror
 /// copies before it goes on.
 pub(super) fn unblock_writes(
     catalog: &mut Connection,
@@ -96,7 +97,7 @@ pub(super) fn unblock_writes(
     };
     let statement = format!("DROP PUBLICATION IF EXISTS {publication}");
     // The role may not own the publication. That failure must leave `catalog` usable.
-    let dropped = Connection::open(config, &[])?.execute(&statement);
+    let dropped = connect(config, &[])?.execute(&statement);
     dropped.map_err(|error| {
         error.about(format!(
             "PostgreSQL refuses updates of {table} until you run {statement}"

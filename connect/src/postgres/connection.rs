@@ -1,19 +1,17 @@
 //! One PostgreSQL connection. Results are streamed, so it holds one row at a time.
 
 use super::config::Config;
+use super::login::{self, Settings};
 use crate::error::{Error, Result};
 use crate::stream::Stream;
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::IsNull;
-use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Header, Message};
 use postgres_protocol::message::frontend;
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
 /// The acknowledgements of this many statements fit into a socket buffer, so sending cannot
 /// deadlock.
@@ -23,101 +21,67 @@ const BINARY_FORMAT: i16 = 1;
 /// postgres-protocol does not parse this message.
 const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
-const SETTINGS: [(&str, &str); 14] = [
-    ("application_name", "corewheel-connect"),
-    // The text of a value must not depend on the defaults of a server or role.
-    ("client_encoding", "UTF8"),
-    ("DateStyle", "ISO, YMD"),
-    ("IntervalStyle", "postgres"),
-    ("TimeZone", "UTC"),
-    ("bytea_output", "hex"),
-    ("extra_float_digits", "3"),
-    ("lc_monetary", "C"),
-    // A policy that would hide rows becomes an error.
-    ("row_security", "off"),
-    ("statement_timeout", "0"),
-    ("lock_timeout", "0"),
-    ("idle_in_transaction_session_timeout", "0"),
-    ("idle_session_timeout", "0"),
-    // The cost of recursive catalog queries is overestimated, and compiling them takes far longer
-    // than running them.
-    ("jit", "off"),
-];
+/// The status in `ReadyForQuery` outside a transaction.
+const IDLE_STATUS: u8 = b'I';
 
+/// It stays usable after the server has refused a statement.
 pub(crate) struct Connection {
     stream: Stream,
     input: BytesMut,
     chunk: Vec<u8>,
+    major_version: u32,
+    is_in_transaction: bool,
 }
 
 impl Connection {
-    pub(crate) fn open(config: &Config, settings: &[(&str, &str)]) -> Result<Connection> {
-        let failed = |error: Error| error.about(format!("PostgreSQL at {}", config.address));
-        let mut connection = Connection {
-            stream: connect(config).map_err(failed)?,
-            input: BytesMut::new(),
-            chunk: vec![0; READ_BYTES],
-        };
-        let login = [
-            ("user", config.user.as_str()),
-            ("database", &config.database),
-        ];
-        connection.send(|out| {
-            frontend::startup_message([&login[..], &SETTINGS, settings].concat(), out)
-        })?;
-        connection.authenticate(config)?;
-        connection.read_rows(|_| Ok(()))?;
-        connection.stream.socket.set_read_timeout(None)?;
-        Ok(connection)
+    pub(crate) fn open(config: &Config, settings: Settings<'_>) -> Result<Connection> {
+        login::open(config, settings)
     }
 
-    fn authenticate(&mut self, config: &Config) -> Result<()> {
-        let fatal = |text: &str| Error::Fatal(format!("PostgreSQL {text}"));
-        let missing = || fatal("requires a password: use --postgres-password-file or PGPASSWORD");
-        let password = || {
-            config
-                .password
-                .as_deref()
-                .map(str::as_bytes)
-                .ok_or_else(missing)
-        };
-        let unexpected = || fatal("did not complete the authentication");
-        match self.receive()? {
-            Message::AuthenticationOk => return Ok(()),
-            Message::AuthenticationCleartextPassword if config.tls.is_some() => {
-                let password = password()?;
-                self.send(|out| frontend::password_message(password, out))?;
-            }
-            Message::AuthenticationMd5Password(body) => {
-                let hash = md5_hash(config.user.as_bytes(), password()?, body.salt());
-                self.send(|out| frontend::password_message(hash.as_bytes(), out))?;
-            }
-            Message::AuthenticationSasl(_) => {
-                let mut scram = ScramSha256::new(password()?, ChannelBinding::unsupported());
-                self.send(|out| {
-                    frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)
-                })?;
-                let Message::AuthenticationSaslContinue(body) = self.receive()? else {
-                    return Err(unexpected());
-                };
-                scram.update(body.data()).map_err(io_error)?;
-                self.send(|out| frontend::sasl_response(scram.message(), out))?;
-                let Message::AuthenticationSaslFinal(body) = self.receive()? else {
-                    return Err(unexpected());
-                };
-                scram.finish(body.data()).map_err(io_error)?;
-            }
-            _ => {
-                return Err(fatal(
-                    "asks for an unsupported authentication method; use scram-sha-256, md5, cert, \
-                     or password with TLS",
-                ));
+    pub(super) fn new(stream: Stream) -> Connection {
+        Connection {
+            stream,
+            input: BytesMut::new(),
+            chunk: vec![0; READ_BYTES],
+            major_version: 0,
+            is_in_transaction: false,
+        }
+    }
+
+    /// Reads what follows the authentication.
+    pub(super) fn finish_startup(&mut self) -> Result<()> {
+        loop {
+            match self.receive()? {
+                Message::ParameterStatus(body) if body.name()? == "server_version" => {
+                    let mut numbers = body.value()?.split(|digit: char| !digit.is_ascii_digit());
+                    self.major_version = numbers
+                        .next()
+                        .and_then(|major| major.parse().ok())
+                        .unwrap_or(0);
+                }
+                Message::ReadyForQuery(_) => {
+                    return Ok(self.stream.socket.set_read_timeout(None)?);
+                }
+                _ => {}
             }
         }
-        if matches!(self.receive()?, Message::AuthenticationOk) {
-            Ok(())
+    }
+
+    pub(crate) fn major_version(&self) -> u32 {
+        self.major_version
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.is_in_transaction
+    }
+
+    /// The settings, each to be set to 0, with which this server would end long statements and
+    /// transactions.
+    pub(crate) fn statement_timeouts(&self) -> &'static [&'static str] {
+        if self.major_version >= 17 {
+            &["statement_timeout", "transaction_timeout"]
         } else {
-            Err(unexpected())
+            &["statement_timeout"]
         }
     }
 
@@ -153,6 +117,12 @@ impl Connection {
 
     pub(crate) fn execute(&mut self, sql: &str) -> Result<()> {
         self.for_each_row(sql, &[], |_| Ok(()))
+    }
+
+    /// Parses and analyzes one statement without running it.
+    pub(crate) fn check_syntax(&mut self, sql: &str) -> Result<()> {
+        self.send_statement(sql, TEXT_FORMAT, &[])?;
+        self.read_rows(|_| Ok(()))
     }
 
     /// A replication connection takes no parameters. If `visit` fails, the connection is unusable.
@@ -236,23 +206,24 @@ impl Connection {
     }
 
     fn read_rows(&mut self, mut visit: impl FnMut(&DataRowBody) -> Result<()>) -> Result<()> {
+        let mut outcome = Ok(());
         loop {
-            match self.receive() {
+            match self.next_message() {
                 Ok(Message::DataRow(row)) => visit(&row)?,
-                Ok(Message::ReadyForQuery(_)) => return Ok(()),
-                Ok(_) => {}
-                // The only error after which callers go on using the connection.
-                Err(error @ Error::InvalidValue(_)) => {
-                    return self.read_rows(visit).and(Err(error));
+                Ok(Message::ErrorResponse(body)) => outcome = outcome.and(Err(server_error(&body))),
+                Ok(Message::ReadyForQuery(body)) => {
+                    self.is_in_transaction = body.status() != IDLE_STATUS;
+                    return outcome;
                 }
-                Err(error) => return Err(error),
+                Ok(_) => {}
+                // The server's error explains why it has closed the connection.
+                Err(error) => return outcome.and(Err(error)),
             }
         }
     }
 
-    /// Runs `START_REPLICATION`. From then on, [`Connection::fill`] waits for at most
-    /// `poll_interval`.
-    pub(crate) fn start_copy_both(&mut self, command: &str, poll_interval: Duration) -> Result<()> {
+    /// Runs `START_REPLICATION`.
+    pub(crate) fn start_copy_both(&mut self, command: &str) -> Result<()> {
         self.send(|out| frontend::query(command, out))?;
         loop {
             match Header::parse(&self.input)
@@ -261,7 +232,7 @@ impl Connection {
             {
                 Some(header) if header.tag() == COPY_BOTH_RESPONSE_TAG => {
                     self.input.advance(header.len() as usize + 1);
-                    return Ok(self.stream.socket.set_read_timeout(Some(poll_interval))?);
+                    return Ok(());
                 }
                 Some(_) => drop(self.buffered()?),
                 None => drop(self.fill()?),
@@ -289,8 +260,20 @@ impl Connection {
         self.send(|out| frontend::CopyData::new(data).map(|message| message.write(out)))
     }
 
+    /// Reads more of the replication stream. Returns false if there is none within `timeout`.
+    pub(crate) fn poll(&mut self, timeout: Duration) -> Result<bool> {
+        if !timeout.is_zero() {
+            self.stream.socket.set_read_timeout(Some(timeout))?;
+            return self.fill();
+        }
+        self.stream.socket.set_nonblocking(true)?;
+        let has_read = self.fill();
+        self.stream.socket.set_nonblocking(false)?;
+        has_read
+    }
+
     /// Reads more input. Returns false on a timeout.
-    pub(crate) fn fill(&mut self) -> Result<bool> {
+    fn fill(&mut self) -> Result<bool> {
         match self.stream.read(&mut self.chunk) {
             Ok(0) => return Err(io_error(ErrorKind::UnexpectedEof.into())),
             Ok(count) => self.input.extend_from_slice(&self.chunk[..count]),
@@ -301,9 +284,16 @@ impl Connection {
         Ok(true)
     }
 
-    fn receive(&mut self) -> Result<Message> {
+    pub(super) fn receive(&mut self) -> Result<Message> {
+        match self.next_message()? {
+            Message::ErrorResponse(body) => Err(server_error(&body)),
+            message => Ok(message),
+        }
+    }
+
+    fn next_message(&mut self) -> Result<Message> {
         loop {
-            match self.buffered()? {
+            match Message::parse(&mut self.input).map_err(io_error)? {
                 Some(Message::NoticeResponse(_)) => {}
                 Some(message) => return Ok(message),
                 None if self.fill()? => {}
@@ -319,7 +309,10 @@ impl Connection {
         }
     }
 
-    fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
+    pub(super) fn send(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+    ) -> Result<()> {
         let mut out = BytesMut::new();
         encode(&mut out)
             .and_then(|()| self.stream.send(&out))
@@ -336,27 +329,7 @@ impl Drop for Connection {
     }
 }
 
-fn connect(config: &Config) -> Result<Stream> {
-    let mut stream = Stream::connect(&config.address, LOGIN_TIMEOUT)?;
-    let Some(tls) = &config.tls else {
-        return Ok(stream);
-    };
-    let mut request = BytesMut::new();
-    let mut answer = [0];
-    frontend::ssl_request(&mut request);
-    stream.send(&request)?;
-    // Exactly one byte, so that no plaintext is mistaken for data from the TLS session.
-    stream.read_exact(&mut answer)?;
-    if answer != *b"S" {
-        return Err(Error::Fatal(
-            "the server does not offer TLS; add ?sslmode=disable to connect without it".into(),
-        ));
-    }
-    stream.start_tls(tls, &config.address.host)?;
-    Ok(stream)
-}
-
-fn io_error(error: io::Error) -> Error {
+pub(super) fn io_error(error: io::Error) -> Error {
     Error::from(error).about("PostgreSQL")
 }
 
@@ -376,8 +349,10 @@ fn server_error(body: &ErrorResponseBody) -> Error {
     let kind = match code.get(..2) {
         // Connection failures, deadlocks, exhausted resources and shutdowns.
         Some("08" | "40" | "53" | "57") => Error::Transient,
-        // The slot is in use, the server is a standby, or it ended an idle transaction.
-        _ if ["55006", "25006", "25P03"].contains(&code.as_str()) => Error::Transient,
+        // The slot is in use, the server is a standby, or a transaction or a lock wait timed out.
+        _ if ["55006", "25006", "25P03", "25P04", "55P03"].contains(&code.as_str()) => {
+            Error::Transient
+        }
         Some("22" | "23") => Error::InvalidValue,
         _ => Error::Fatal,
     };

@@ -38,12 +38,21 @@ pub(crate) enum Datum<'a> {
     Text(&'a str),
 }
 
+impl<'a> Datum<'a> {
+    pub(crate) fn text(self) -> Option<&'a str> {
+        match self {
+            Datum::Text(text) => Some(text),
+            Datum::Null | Datum::Unchanged => None,
+        }
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub(crate) enum Event<'a> {
     /// Every transaction that committed before `sent` has been sent.
     Keepalive { sent: Lsn, wants_reply: bool },
     /// `commit` is where the transaction's commit record starts.
-    Begin { commit: Lsn },
+    Begin { commit: Lsn, xid: u32 },
     /// `end` is where it ends.
     Commit { end: Lsn },
     /// The names and type OIDs of the columns in the following changes.
@@ -113,8 +122,11 @@ impl<'a> Reader<'a> {
         Some(match self.byte()? {
             b'B' => {
                 let commit = self.lsn()?;
-                let _time_and_xid = self.take(12)?;
-                Event::Begin { commit }
+                let _time = self.take(8)?;
+                Event::Begin {
+                    commit,
+                    xid: self.u32()?,
+                }
             }
             b'C' => {
                 let _flags_and_start = self.take(9)?;

@@ -13,20 +13,7 @@ mod retry;
 mod table;
 pub(crate) mod value;
 
+use crate::corewheel::describe_key;
 pub(crate) use options::{LoadOptions, SinkOptions};
 
 const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
-const KEY_BYTES_SHOWN: usize = 200;
-
-/// Names a key in a message, without control characters.
-fn describe_key(key: &[u8]) -> String {
-    let ellipsis = if key.len() > KEY_BYTES_SHOWN {
-        "..."
-    } else {
-        ""
-    };
-    format!(
-        "key \"{}\"{ellipsis}",
-        key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii()
-    )
-}

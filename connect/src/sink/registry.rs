@@ -16,7 +16,7 @@ pub(super) fn lock(
     wanted_name: Option<&str>,
 ) -> Result<Option<String>> {
     let dialect = table.database.dialect();
-    table.database.execute(dialect.begin_exclusive)?;
+    table.database.begin_exclusive()?;
     // PostgreSQL's IF NOT EXISTS would require the CREATE privilege at every start.
     if !table.database.has_table("corewheel_sinks")? {
         table.database.execute(&format!(
@@ -107,7 +107,7 @@ pub(super) fn cursor(table: &mut Table<'_>) -> Result<Vec<u8>> {
 /// Commits a page with its cursor. Returns false, and writes nothing, unless the stored cursor is
 /// the one that the page was read with.
 pub(super) fn commit(table: &mut Table<'_>, read_with: &[u8], page: &Page) -> Result<bool> {
-    table.database.execute(table.database.dialect().begin)?;
+    table.database.begin()?;
     let swap = format!(
         "UPDATE corewheel_sinks SET cursor = $4 WHERE {OWN_ROW} AND cursor = $3 RETURNING name"
     );

@@ -24,9 +24,6 @@ pub(super) struct Dialect {
     pub(super) has_prefix: &'static str,
     /// Returns a row if the table `$1` exists.
     pub(super) find_table: &'static str,
-    pub(super) begin: &'static str,
-    /// Starts a transaction that waits for all others of its kind.
-    pub(super) begin_exclusive: &'static str,
 }
 
 /// A connection. After an error it must be dropped, which rolls its transaction back.
@@ -35,6 +32,11 @@ pub(super) trait Database {
 
     /// Distinguishes this database from the others that this machine can reach.
     fn identity(&mut self) -> Result<String>;
+
+    fn begin(&mut self) -> Result<()>;
+
+    /// Starts a transaction that waits for all others of its kind.
+    fn begin_exclusive(&mut self) -> Result<()>;
 
     fn execute(&mut self, statements: &str) -> Result<()>;
 
@@ -77,7 +79,7 @@ pub(super) trait Database {
 }
 
 pub(super) enum Location {
-    Postgres(Config),
+    Postgres(Box<Config>),
     Sqlite(PathBuf),
 }
 
@@ -92,7 +94,7 @@ impl Location {
         };
         match url.split_once(':') {
             Some(("postgres" | "postgresql", _)) => {
-                Config::parse(url, password_file).map(Location::Postgres)
+                Config::parse(url, password_file).map(|config| Location::Postgres(config.into()))
             }
             Some(("sqlite", path)) if !path.contains('?') && !path.ends_with(":memory:") => {
                 let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path))

@@ -1,10 +1,12 @@
 //! A sink's connection to PostgreSQL.
+//!
+//! It keeps no session state, so that it works through a pooler in transaction mode: every
+//! statement runs in a transaction that first applies the settings.
 
 use super::{Cell, Database, Dialect, Visitor};
 use crate::error::Result;
 use crate::postgres::config::Config;
 use crate::postgres::connection::Connection;
-use crate::stream::Address;
 
 const DIALECT: Dialect = Dialect {
     bytes_type: "bytea",
@@ -19,29 +21,57 @@ const DIALECT: Dialect = Dialect {
     },
     has_prefix: "position($1 IN key) = 1",
     find_table: "SELECT '' WHERE to_regclass(quote_ident($1)) IS NOT NULL",
-    begin: "BEGIN",
-    begin_exclusive: "BEGIN; SELECT pg_advisory_xact_lock(hashtext('corewheel_sinks'))",
 };
 
-const SETTINGS: [(&str, &str); 3] = [
+const SETTINGS: [(&str, &str); 5] = [
     // Corewheel discards the changes before a committed cursor.
     ("synchronous_commit", "on"),
-    ("default_transaction_isolation", "read committed"),
     // Releases the locks of a frozen connector.
     ("idle_in_transaction_session_timeout", "60s"),
+    ("lock_timeout", "0"),
+    // A policy that would hide rows becomes an error.
+    ("row_security", "off"),
+    ("jit", "off"),
 ];
 
 pub(super) struct Postgres {
     connection: Connection,
-    address: Address,
+    /// The URL's first host, whichever is in use.
+    host: String,
+    /// Starts a transaction with the settings.
+    begin: String,
 }
 
 impl Postgres {
     pub(super) fn open(config: &Config) -> Result<Postgres> {
+        let connection = Connection::open(config, &[])?;
+        let timeouts = connection
+            .statement_timeouts()
+            .iter()
+            .map(|name| (*name, "0"));
+        let mut begin = "BEGIN ISOLATION LEVEL READ COMMITTED".to_owned();
+        for (name, value) in timeouts.chain(SETTINGS) {
+            begin += &format!("; SET LOCAL {name} = '{value}'");
+        }
         Ok(Postgres {
-            connection: Connection::open(config, &SETTINGS)?,
-            address: config.address.clone(),
+            connection,
+            host: config.hosts[0].to_string(),
+            begin,
         })
+    }
+
+    /// Runs `statements` in the current transaction, or else in one of their own.
+    fn in_transaction<T>(
+        &mut self,
+        statements: impl FnOnce(&mut Connection) -> Result<T>,
+    ) -> Result<T> {
+        if self.connection.is_in_transaction() {
+            return statements(&mut self.connection);
+        }
+        self.begin()?;
+        let result = statements(&mut self.connection)?;
+        self.connection.execute("COMMIT")?;
+        Ok(result)
     }
 }
 
@@ -51,18 +81,26 @@ impl Database for Postgres {
     }
 
     fn identity(&mut self) -> Result<String> {
-        let [schema] = self
-            .connection
-            .query_one("SELECT (current_database(), current_schema())", &[])?;
-        Ok(format!("{}/{schema}", self.address))
+        let query = "SELECT (current_database(), current_schema())";
+        let [schema] = self.in_transaction(|connection| connection.query_one(query, &[]))?;
+        Ok(format!("{}/{schema}", self.host))
+    }
+
+    fn begin(&mut self) -> Result<()> {
+        self.connection.execute(&self.begin)
+    }
+
+    fn begin_exclusive(&mut self) -> Result<()> {
+        self.begin()?;
+        self.execute("SELECT pg_advisory_xact_lock(hashtext('corewheel_sinks'))")
     }
 
     fn execute(&mut self, statements: &str) -> Result<()> {
-        self.connection.execute(statements)
+        self.in_transaction(|connection| connection.execute(statements))
     }
 
     fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
-        self.connection.run_binary(sql, runs, visit)
+        self.in_transaction(|connection| connection.run_binary(sql, runs, visit))
     }
 
     fn delete_selected(

@@ -15,8 +15,6 @@ const DIALECT: Dialect = Dialect {
     finish_table: |_| String::new(),
     has_prefix: "instr(CAST(key AS blob), CAST($1 AS blob)) = 1",
     find_table: "SELECT '' FROM sqlite_schema WHERE lower(name) = $1",
-    begin: "BEGIN IMMEDIATE",
-    begin_exclusive: "BEGIN IMMEDIATE",
 };
 
 pub(super) struct Sqlite {
@@ -51,6 +49,15 @@ impl Database for Sqlite {
 
     fn identity(&mut self) -> Result<String> {
         Ok(self.connection.path().unwrap_or_default().into())
+    }
+
+    fn begin(&mut self) -> Result<()> {
+        self.execute("BEGIN IMMEDIATE")
+    }
+
+    /// SQLite has one writer at a time.
+    fn begin_exclusive(&mut self) -> Result<()> {
+        self.begin()
     }
 
     /// In WAL mode, SQLite commits to a file that has been deleted. Such a commit must not be
