@@ -42,7 +42,7 @@ enum State {
     Down,
 }
 
-/// What a connector says about itself. Unknown fields are ignored, for later connectors.
+/// A connector's own account of its state. Unknown fields are ignored, for later connectors.
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(crate) struct Report {
     state: State,

@@ -61,7 +61,7 @@ impl Template {
         Some(text)
     }
 
-    /// Whether some values give `key`. `allows` says whether a column's text can contain a byte.
+    /// Whether some values give `key`. `allows` decides which bytes a column can contain.
     pub(crate) fn can_produce(&self, key: &[u8], allows: impl Fn(&str, u8) -> bool) -> bool {
         let Some(key) = key.strip_prefix(self.prefix.as_bytes()) else {
             return false;
