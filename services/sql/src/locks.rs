@@ -1,7 +1,7 @@
 //! The commands that take and release locks. Locks are not logged.
 //!
 //! A blocked request runs again from its start when the transaction that it waits for
-//! [signals](TransactionId::signal). The locks that it got before it blocked are still its own then.
+//! [signals](TransactionId::signal). The locks that it got before it blocked are still its own.
 //!
 //! After a leader change, commits that are logged but not applied have no locks, and nobody knows
 //! which they had. All lock requests wait for those commits instead.
