@@ -23,6 +23,7 @@ pub mod scram;
 mod simulation;
 mod sorted_rows;
 mod store;
+mod table_mode;
 mod transaction;
 mod workers;
 mod write_buffer;
@@ -37,6 +38,8 @@ pub use place::Place;
 pub use range::KeyRange;
 #[doc(hidden)]
 pub use sorted_rows::SortedRows;
+#[doc(hidden)]
+pub use table_mode::TableMode;
 #[doc(hidden)]
 pub use transaction::{Assuming, Blocking, Found, KeyCounts, RangeVersion, Search};
 pub use transaction::{

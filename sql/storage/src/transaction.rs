@@ -36,6 +36,7 @@ use crate::store::{Position, TIMESTAMP_MIN};
 use crate::write_buffer::{Operation, WriteBuffer};
 use crate::{Database, KeyRange, Place, SortedRows, lock};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use program::assumptions::{Assumptions, Drawn};
 use sql_types::{Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -49,6 +50,9 @@ pub(crate) const BATCH_KEYS_MAX: usize = 512;
 const PIPELINED_KEYS_MAX: usize = 64;
 const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
 
+/// Tells whether a table, given by its descriptor's key, can be used as the snapshot defines it.
+type GuardCheck = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Result<bool>> + Send + Sync>;
+
 /// An isolation level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
@@ -57,7 +61,7 @@ pub enum Isolation {
     ReadCommitted,
     /// Snapshot isolation.
     RepeatableRead,
-    /// Snapshot isolation, and a commit with writes fails if anything that it read has changed.
+    /// Snapshot isolation, and a commit fails if it could close a cycle of dependencies.
     Serializable,
 }
 
@@ -112,8 +116,9 @@ struct State {
     /// The version with which the statement was planned.
     expected_catalog: Option<u64>,
     writes: WriteBuffer,
-    /// What a serializable commit must find unchanged.
+    /// What a serializable commit validates.
     reads: ReadSet,
+    observations: commit::Observations,
     /// See [`Transaction::assume_empty`].
     empty_ranges: Vec<KeyRange>,
     /// The number of the newest savepoint.
@@ -123,6 +128,10 @@ struct State {
     pending_guards: Vec<(Place, Bytes)>,
     /// Each with the savepoint after which it was taken.
     held_guards: BTreeMap<Bytes, u64>,
+    /// The pending or held guards that only allow locking rows, each with its store.
+    locker_guards: BTreeMap<Bytes, Place>,
+    /// See [`Transaction::check_changed_guards_with`].
+    guard_check: Option<GuardCheck>,
     /// Rollbacks to a savepoint that got no reply. Such a request may still arrive and release
     /// locks that were taken after it, so the transaction must not commit writes.
     unanswered_releases: u32,
@@ -214,8 +223,11 @@ impl State {
     }
 
     fn note_read(&mut self, view: View, range: impl FnOnce() -> KeyRange) {
-        if self.isolation == Isolation::Serializable && view == View::Statement {
-            self.reads.add(&range());
+        if self.isolation == Isolation::Serializable {
+            match view {
+                View::Statement => self.reads.add(&range()),
+                View::Latest => self.observations.latest_reads.add(&range()),
+            }
         }
     }
 

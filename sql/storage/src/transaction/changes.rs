@@ -77,6 +77,14 @@ impl Drop for HistoryPin {
 
 #[doc(hidden)]
 impl Transaction {
+    /// Reverts [`Transaction::assume_empty`] for a table or index that other transactions are to
+    /// fill. This one must not have written to it.
+    pub fn stop_assuming_empty(&self, storage: u32) {
+        let prefix = storage.to_be_bytes();
+        let ranges = &mut self.state().empty_ranges;
+        ranges.retain(|range| !range.start.starts_with(&prefix));
+    }
+
     /// The revision or timestamp of the snapshot.
     pub async fn revision(&self) -> Result<u64> {
         self.take_snapshot().await.map(|()| self.state().snapshot)

@@ -14,10 +14,13 @@
 //! failover or an expired lease, is aborted.
 
 mod one_phase;
+mod serializable;
 mod small;
 mod staging;
 mod two_phase;
 
+pub(super) use self::serializable::Observations;
+use self::serializable::{Role, Validated};
 use super::Transaction;
 use super::savepoints::locks_in_doubt;
 use crate::link::Delivery;
@@ -39,8 +42,8 @@ const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Fails if the commit is cancelled.
 type CancelCheck<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
-/// The stores that must confirm the transaction's locks, each with the ranges in it that must be
-/// unchanged since the snapshot.
+/// The stores that must confirm the transaction's locks, each with the ranges in it that a
+/// serializable transaction has read.
 type Dependencies = BTreeMap<Place, Vec<KeyRange>>;
 
 impl Transaction {
@@ -67,12 +70,8 @@ impl Transaction {
         let writes = take(&mut self.open_state()?.writes);
         let result = if !writes.is_empty() {
             Box::pin(self.commit_writes(writes, check)).await
-        } else if self.state().used_sequence {
-            // Sequence values were returned before they were durable.
-            self.sync(Place::HOME, self.position_in(Place::HOME)).await
         } else {
-            // A read-only transaction is serialized at its snapshot, and needs no validation.
-            Ok(())
+            self.commit_without_writes().await
         };
 
         // After a success, this only releases the locks in the stores that were not written.
@@ -127,6 +126,18 @@ impl Transaction {
         }
     }
 
+    async fn commit_without_writes(&self) -> Result<()> {
+        if self.detects_pivots() {
+            Box::pin(self.validate_read_only()).await?;
+        }
+        // Sequence values were returned before they were durable.
+        if self.state().used_sequence {
+            self.sync(Place::HOME, self.position_in(Place::HOME))
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn commit_writes(&self, mut writes: WriteBuffer, check: CancelCheck<'_>) -> Result<()> {
         // Such a release may have arrived late, and freed locks that protect these writes.
         if self.state().unanswered_releases > 0 {
@@ -135,6 +146,7 @@ impl Transaction {
         writes.compose_moves();
         let database = &self.0.database;
         let reads = self.state().reads.take();
+        let role = self.role_of_writer(writes.changes_catalog()).await?;
         let frees_memory = writes.frees_memory();
 
         // A new catalog version goes to every store. The list cannot be outdated: the caller's
@@ -147,7 +159,8 @@ impl Transaction {
         // This comes after the listing, which may be the first to show a second store.
         if database.is_distributed() {
             let writes = writes.split(&catalog_places);
-            return Box::pin(self.commit_distributed(writes, reads, frees_memory, check)).await;
+            return Box::pin(self.commit_distributed(writes, reads, role, frees_memory, check))
+                .await;
         }
 
         // Only validation needs the snapshot, which may expire while the commit waits for a large
@@ -162,7 +175,14 @@ impl Transaction {
         if is_small && self.try_small_commit(&staged).await? {
             return Ok(());
         }
-        self.commit_in_one_phase(staged, &reads).await
+        self.commit_in_one_phase(
+            staged,
+            Validated {
+                role,
+                reads: &reads,
+            },
+        )
+        .await
     }
 
     /// Commits in a database of several stores, of which the transaction may have used only one.
@@ -170,6 +190,7 @@ impl Transaction {
         &self,
         writes: BTreeMap<Place, WriteBuffer>,
         reads: Vec<KeyRange>,
+        role: Option<Role>,
         frees_memory: bool,
         check: CancelCheck<'_>,
     ) -> Result<()> {
@@ -203,9 +224,17 @@ impl Transaction {
             && dependencies.keys().all(|place| *place == only.place)
         {
             let reads = dependencies.remove(&only.place).unwrap_or_default();
-            return self.commit_in_one_phase(staged.remove(0), &reads).await;
+            return self
+                .commit_in_one_phase(
+                    staged.remove(0),
+                    Validated {
+                        role,
+                        reads: &reads,
+                    },
+                )
+                .await;
         }
-        Box::pin(self.commit_in_two_phases(&staged, &dependencies)).await
+        Box::pin(self.commit_in_two_phases(&staged, &dependencies, role)).await
     }
 
     fn dependencies(
@@ -248,31 +277,6 @@ impl Transaction {
         Err(error.with_detail(detail).with_hint(hint))
     }
 
-    /// Sends a request that validates reads, until it has checked all changes since the snapshot.
-    ///
-    /// A store checks a bounded number per call. If more are left it changes nothing, and replies
-    /// with the revision up to which the reads are valid. The next call continues from there.
-    async fn call_until_validated(
-        &self,
-        place: Place,
-        command: &str,
-        args: &Args,
-        delivery: Delivery,
-    ) -> Result<()> {
-        const COMPLETE: u64 = 0;
-        let database = &self.0.database;
-        let mut position = self.position_in(place);
-        loop {
-            let response = database
-                .call(place, command, position, args, delivery)
-                .await?;
-            match response.result.unsigned()? {
-                COMPLETE => return Ok(()),
-                valid_through => position.snapshot = valid_through,
-            }
-        }
-    }
-
     /// Waits until a store has applied this transaction, and has made its log durable.
     async fn sync(&self, place: Place, position: Position) -> Result<()> {
         // The request reads nothing, so an expired snapshot must not fail it.
@@ -298,13 +302,6 @@ fn reads_by_store(reads: &[KeyRange], places: &[Place]) -> Dependencies {
         }
     }
     by_store
-}
-
-fn with_reads(mut args: Args, reads: &[KeyRange]) -> Args {
-    for range in reads {
-        args = args.arg("READ").arg(&range.start).arg(&range.end);
-    }
-    args
 }
 
 #[cfg(test)]

@@ -132,7 +132,10 @@ impl State {
             args = args.arg("CATALOG").number(version);
         }
         for key in guards {
-            args = args.arg("GUARD").arg("ROWEXCLUSIVE").arg(place.mirror(key));
+            args = args
+                .arg("GUARD")
+                .arg(self.guard_mode(key).keyword())
+                .arg(place.mirror(key));
         }
         args
     }

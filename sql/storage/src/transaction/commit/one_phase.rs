@@ -6,18 +6,18 @@
 //! If the connection breaks after the request was sent, the client gets SQLSTATE 08007. The store
 //! keeps no record by which to answer a repeated request, so none is sent.
 
+use super::serializable::Validated;
 use super::staging::Staged;
-use super::with_reads;
 use crate::link::Delivery;
 use crate::resp::Args;
-use crate::{KeyRange, Place, Transaction};
+use crate::{Place, Transaction};
 use sql_types::Result;
 
 impl Transaction {
     pub(super) async fn commit_in_one_phase(
         &self,
         staged: Staged,
-        reads: &[KeyRange],
+        validated: Validated<'_>,
     ) -> Result<()> {
         let place = staged.place;
         let command = if staged.frees_memory {
@@ -27,7 +27,6 @@ impl Transaction {
         };
         let is_registered = self.state().branch(place).is_registered;
         let mut args = Args::default().flag(is_registered).append(&staged.args);
-        args = with_reads(args, reads);
 
         // The home store issues timestamps, so it takes one for itself. Any other store needs one
         // that was issued after the transaction entered its lock table, and raises it above every
@@ -38,7 +37,7 @@ impl Transaction {
             args = args.arg("AT").number(timestamp);
         }
 
-        self.call_until_validated(place, command, &args, Delivery::AtMostOnce)
+        self.call_until_validated(place, command, args, validated, Delivery::AtMostOnce)
             .await?;
         // The store releases the locks itself, once it has applied the writes.
         self.state().branch(place).needs_release = false;

@@ -37,8 +37,9 @@
 //! - **A changes its leader after step 1.** A quorum had the debit before A replied, so the new
 //!   leader is in doubt too. It has lost the locks, and grants none until it knows the outcome.
 
+use super::Dependencies;
+use super::serializable::{Role, Validated};
 use super::staging::Staged;
-use super::{Dependencies, with_reads};
 use crate::database::Outcome;
 use crate::link::{Delivery, serialization_failure};
 use crate::resp::Args;
@@ -63,6 +64,7 @@ impl Transaction {
         &self,
         staged: &[Staged],
         dependencies: &Dependencies,
+        role: Option<Role>,
     ) -> Result<()> {
         let primary = staged
             .last()
@@ -74,7 +76,7 @@ impl Transaction {
         );
 
         let decision = match self
-            .prepare_and_validate(staged, primary.place, dependencies)
+            .prepare_and_validate(staged, primary.place, dependencies, role)
             .await
         {
             Ok(timestamp) => self.decide(primary, &places, timestamp).await,
@@ -109,6 +111,7 @@ impl Transaction {
         staged: &[Staged],
         primary: Place,
         dependencies: &Dependencies,
+        role: Option<Role>,
     ) -> Result<u64> {
         let prepares = staged.iter().map(|part| {
             // The primary has to log only once, together with the decision. If it loses the mark,
@@ -122,13 +125,22 @@ impl Transaction {
         // could read a store before its prepare arrives, and miss the writes.
         let timestamp = self.0.database.timestamp().await?;
 
-        let validations = dependencies.iter().map(|(&place, reads)| async move {
-            let is_registered = self.state().branch(place).is_registered;
-            let args = with_reads(Args::default().flag(is_registered).number(timestamp), reads);
-            self.call_until_validated(place, "SQL.VALIDATE", &args, Delivery::Immediate)
-                .await
-        });
-        try_join_all(validations).await?;
+        let validations = dependencies
+            .iter()
+            .map(|(&place, reads)| self.validate(place, timestamp, Validated { role, reads }));
+        let overwritten_at = try_join_all(validations).await?.into_iter().flatten().min();
+
+        // It is a pivot, so whether it may commit depends on who has read what it writes.
+        if let Some(time) = overwritten_at {
+            let pivot = Validated {
+                role: Some(Role::Pivot(time)),
+                reads: &[],
+            };
+            let validations = staged
+                .iter()
+                .map(|part| self.validate(part.place, timestamp, pivot));
+            try_join_all(validations).await?;
+        }
         Ok(timestamp)
     }
 

@@ -8,7 +8,7 @@ use crate::link::Delivery;
 use crate::resp::{Args, Reply};
 use crate::transaction::PIPELINED_KEYS_MAX;
 use crate::write_buffer::check_key;
-use crate::{Place, Transaction};
+use crate::{Place, TableMode, Transaction};
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
 
@@ -20,8 +20,12 @@ const LOCKED_KEYS_MAX: usize = 128;
 pub(super) enum Policy {
     /// The key, which need not exist.
     Key(LockWait),
-    /// The same, after any wait, and without its value in the reply.
-    Guard,
+    /// The same, in a table mode instead of the request's. It needs feature level 6.
+    Table(TableMode, LockWait),
+    /// The key after any wait, and without its value in the reply.
+    Guard(TableMode),
+    /// The key after any wait for its holders, but ahead of their queue. It needs feature level 6.
+    Reference,
     /// The row that has the key in the snapshot, wherever it is now.
     Row(LockWait),
     /// The key if it is free.
@@ -46,6 +50,21 @@ pub(super) struct KeyReply {
 }
 
 impl Transaction {
+    /// Locks and reads the keys to which foreign keys refer. As in PostgreSQL, that does not wait
+    /// behind a request that is itself waiting for such locks.
+    #[doc(hidden)]
+    pub async fn lock_referenced_keys(&self, keys: &[Bytes]) -> Result<Vec<Locked>> {
+        let policy = if self.0.database.is_level_6() {
+            Policy::Reference
+        } else {
+            Policy::Key(LockWait::Block)
+        };
+        let replies = self
+            .request_locks(keys, &|_| (LockMode::KeyShare, policy))
+            .await?;
+        Ok(self.with_own_writes(keys, replies))
+    }
+
     /// Locks keys in the given order, after the pending guards. `request` gives the mode and policy
     /// for the key at each position.
     pub(super) async fn request_locks(
@@ -65,7 +84,13 @@ impl Transaction {
 
         // Guards come first, so that no row is locked while the request waits for its table.
         let mirrors = Vec::from_iter(guards.iter().map(|(place, key)| place.mirror(key)));
-        let mut wanted = Vec::from_iter(mirrors.iter().map(KeyLock::guard));
+        let modes = guards.iter().map(|(_, key)| self.state().guard_mode(key));
+        let mut wanted = Vec::from_iter(
+            mirrors
+                .iter()
+                .zip(modes)
+                .map(|(key, mode)| KeyLock::guard(key, mode)),
+        );
         wanted.extend(contended.iter().map(|&index| {
             let (mode, policy) = request(index);
             let key = &keys[index];
@@ -83,13 +108,17 @@ impl Transaction {
         }
 
         let mut replies = replies.into_iter().map(KeyReply::parse);
-        let mut state = self.state();
         for ((_, key), reply) in guards.into_iter().zip(&mut replies) {
-            state.accept_guard(key, &reply?)?;
+            if reply?.locked.changed {
+                Box::pin(self.accept_changed_guard(key.clone())).await?;
+            }
+            self.state().hold_guard(key);
         }
+        let mut state = self.state();
         let mut results = vec![KeyReply::default(); keys.len()];
         for (index, reply) in contended.into_iter().zip(replies) {
             results[index] = reply?;
+            state.observations.has_seen_later_commit |= results[index].locked.changed;
         }
         Ok(results)
     }
@@ -101,7 +130,9 @@ impl Transaction {
         wanted: &[KeyLock<'_>],
     ) -> Result<Vec<Reply>> {
         debug_assert!(self.is_waiting_for_lock(), "the caller holds `locking`");
-        let has_only_guards = wanted.iter().all(|lock| lock.policy == Policy::Guard);
+        let has_only_guards = wanted
+            .iter()
+            .all(|lock| matches!(lock.policy, Policy::Guard(_)));
         let args = {
             let mut state = self.state();
             let savepoint = state.savepoints;
@@ -164,7 +195,7 @@ impl Transaction {
         let header = Args::default()
             .flag(is_registered)
             .number(BEFORE_ALL_SAVEPOINTS);
-        let args = KeyLock::guard(&catalog_version_key).append_to(header);
+        let args = KeyLock::guard(&catalog_version_key, TableMode::RowExclusive).append_to(header);
         let database = &self.0.database;
         let position = self.position_in(place);
         let response =
@@ -180,27 +211,34 @@ impl Transaction {
 }
 
 impl<'a> KeyLock<'a> {
-    fn guard(key: &'a Bytes) -> Self {
+    fn guard(key: &'a Bytes, mode: TableMode) -> Self {
         Self {
             mode: LockMode::KeyShare,
-            policy: Policy::Guard,
+            policy: Policy::Guard(mode),
             key,
         }
     }
 
     fn append_to(&self, args: Args) -> Args {
         let policy = match self.policy {
-            Policy::Key(LockWait::Block) => "WAIT",
-            Policy::Key(LockWait::NoWait) => "NOWAIT",
-            Policy::Key(LockWait::SkipLocked) => "SKIP",
-            Policy::Guard => "GUARD",
+            Policy::Key(LockWait::Block) | Policy::Table(_, LockWait::Block) => "WAIT",
+            Policy::Key(LockWait::NoWait) | Policy::Table(_, LockWait::NoWait) => "NOWAIT",
+            Policy::Key(LockWait::SkipLocked) | Policy::Table(_, LockWait::SkipLocked) => "SKIP",
+            Policy::Guard(_) => "GUARD",
+            Policy::Reference => "REFERENCE",
             Policy::Row(LockWait::Block) => "ROWWAIT",
             Policy::Row(LockWait::NoWait) => "ROWNOWAIT",
             Policy::Row(LockWait::SkipLocked) => "ROWSKIP",
             Policy::NewKey => "NEW",
             Policy::Run => "RUN",
         };
-        args.arg(self.mode.keyword()).arg(policy).arg(self.key)
+        let mode = match self.policy {
+            // An engine at any level takes a `KEYSHARE` guard for a writer's.
+            Policy::Guard(TableMode::RowExclusive) => self.mode.keyword(),
+            Policy::Table(mode, _) | Policy::Guard(mode) => mode.keyword(),
+            _ => self.mode.keyword(),
+        };
+        args.arg(mode).arg(policy).arg(self.key)
     }
 }
 

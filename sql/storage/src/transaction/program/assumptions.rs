@@ -52,7 +52,9 @@ impl Transaction {
         let mut state = self.state();
         // The second run would take the transaction's snapshot before it waits for its tables.
         let would_fix_snapshot = state.isolation != Isolation::ReadCommitted && state.snapshot == 0;
-        if would_fix_snapshot || !self.can_run_programs(&state) {
+        // Its commit must know whether a lock has found a version that is newer than the snapshot.
+        let is_serializable = state.isolation == Isolation::Serializable;
+        if would_fix_snapshot || is_serializable || !self.can_run_programs(&state) {
             return None;
         }
         state.unused_values.clear();
